@@ -44,6 +44,7 @@ class ErrorCode(IntEnum):
     CORRUPTION = 60
     STORAGE_FAILED = 61
     CONFIG = 70
+    CALL_REFUSED = 80
 
 
 class Retry(IntEnum):
@@ -270,6 +271,28 @@ class ConfigError(SsGovernError):
     """One or more faults in the configuration; the message lists them all."""
 
     code = ErrorCode.CONFIG
+
+
+class CallRefusedError(SsGovernError):
+    """A governed call was not sent. The fields `service`, `kind` and `rule` name the cause."""
+
+    code = ErrorCode.CALL_REFUSED
+
+
+class SwitchedOffError(CallRefusedError):
+    """A switch is on for this call."""
+
+
+class CallLimitedError(CallRefusedError):
+    """A limit on the rate or on concurrent calls was reached."""
+
+
+class BreakerOpenError(CallRefusedError):
+    """The breaker of the service or method is open."""
+
+
+class NoInstanceError(CallRefusedError):
+    """The service has no instance that may receive this call."""
 
 
 def _by_code(base: type[SsGovernError]) -> dict[int, type[SsGovernError]]:

@@ -752,3 +752,26 @@ NACOS_PAGE_MAX = 500
 """Items or versions on one page."""
 NACOS_PAGE_BYTES_MAX = 32 << 20
 """Total content size of one page of items."""
+
+# --- governed calls (per process) ----------------------------------------------------------
+
+CALLED_SERVICES_MAX = 1_000
+"""Services that a governor follows. Beyond it, the oldest is dropped until its next call."""
+EXTERNAL_HOSTS_MAX = 256
+"""The same for host names that are no service."""
+LIMIT_KEYS_MAX = 10_000
+"""Counters of one limit with `by`. Beyond it, the least recently used is dropped."""
+LIMIT_KEY_CHARS_MAX = 128
+"""A longer key is replaced by its hash."""
+BULKHEAD_WAITING_MAX = 1_000
+"""Calls that wait for a place under one key. Further ones are rejected."""
+METHOD_BREAKERS_MAX = 1_000
+"""Methods under one breaker rule. Beyond it, closed breakers are dropped."""
+CALL_SERIES_MAX = 10_000
+CALL_SERIES_PER_CALLEE_MAX = 1_000
+"""Histograms of calls. Further calls are counted under `{other}`."""
+ROUTE_CHARS_MAX = 128
+BAGGAGE_CHARS_MAX = 8_192
+TRACESTATE_CHARS_MAX = 512
+CALLER_HEADER_CHARS_MAX = 2_048
+"""Longer headers are ignored. The last applies to `ssg-caller` and to `ssg-labels`."""

@@ -46,6 +46,7 @@ STATUSES: MappingProxyType[ErrorCode, int] = MappingProxyType(
         ErrorCode.CORRUPTION: 500,
         ErrorCode.STORAGE_FAILED: 500,
         ErrorCode.CONFIG: 500,
+        ErrorCode.CALL_REFUSED: 503,
     }
 )
 

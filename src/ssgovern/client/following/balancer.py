@@ -13,6 +13,7 @@ from bisect import bisect_right
 from collections.abc import Container, Sequence
 from enum import StrEnum
 from itertools import accumulate
+from typing import Generic, Protocol, TypeVar
 
 from ssgovern.model import Instance, Status
 from ssgovern.runtime import Rng
@@ -55,8 +56,8 @@ class Balancer:
         self._zone = zone
         self._failures: dict[str, _Failure] = {}
         self._source: Sequence[Instance] | None = None
-        self._far = _Pool((), rng)
-        self._near: _Pool | None = None
+        self._far = WeightedPool[Instance]((), rng)
+        self._near: WeightedPool[Instance] | None = None
 
     def __repr__(self) -> str:
         return f"<Balancer {self._strategy.value} failures={len(self._failures)}>"
@@ -104,15 +105,17 @@ class Balancer:
         self._source = instances
         usable = [instance for instance in instances if instance.available]
         if not usable:
-            usable = [instance for instance in instances if _lacks_only_health(instance)]
-        self._far = _Pool(usable, self._rng, before=self._far)
+            usable = [instance for instance in instances if lacks_only_health(instance)]
+        self._far = WeightedPool(usable, self._rng, before=self._far)
         near = [i for i in usable if i.zone == self._zone] if self._zone else []
-        self._near = _Pool(near, self._rng) if near else None
+        self._near = WeightedPool(near, self._rng) if near else None
         if self._failures:
             ids = {instance.id for instance in instances}
             self._failures = {k: f for k, f in self._failures.items() if k in ids}
 
-    def _pick(self, pool: _Pool, strategy: Strategy, now_s: float) -> Instance | None:
+    def _pick(
+        self, pool: WeightedPool[Instance], strategy: Strategy, now_s: float
+    ) -> Instance | None:
         """Pick an instance that has not failed recently; None if there is none."""
         avoided = {
             instance_id for instance_id, f in self._failures.items() if now_s < f.avoid_until_s
@@ -138,22 +141,35 @@ class Balancer:
         return self._far.weighted_random({i for i, at in failed_s.items() if at >= until_s})
 
 
-class _Pool:
+class Weighted(Protocol):
+    """An instance, or a stand-in that gives it another weight."""
+
+    @property
+    def id(self) -> str: ...
+
+    @property
+    def weight(self) -> float: ...
+
+
+W = TypeVar("W", bound=Weighted)
+
+
+class WeightedPool(Generic[W]):
     """Candidate instances, with precomputed data for choosing quickly."""
 
     __slots__ = ("_rng", "_schedule", "_sums", "instances")
 
     def __init__(
-        self, instances: Sequence[Instance], rng: Rng, *, before: _Pool | None = None
+        self, instances: Sequence[W], rng: Rng, *, before: WeightedPool[W] | None = None
     ) -> None:
         self.instances = instances
         self._rng = rng
         self._sums = list(accumulate(instance.weight for instance in instances))
-        self._schedule: list[tuple[float, str, Instance]] | None = None
+        self._schedule: list[tuple[float, str, W]] | None = None
         if before is not None and before._schedule is not None:
             self._schedule = self._new_schedule(before._schedule)
 
-    def weighted_random(self, avoided: Container[str]) -> Instance | None:
+    def weighted_random(self, avoided: Container[str]) -> W | None:
         if not self.instances:
             return None
         chosen = self._draw(self.instances, self._sums)
@@ -164,12 +180,12 @@ class _Pool:
             return None
         return self._draw(others, list(accumulate(instance.weight for instance in others)))
 
-    def _draw(self, instances: Sequence[Instance], sums: list[float]) -> Instance:
+    def _draw(self, instances: Sequence[W], sums: list[float]) -> W:
         index = bisect_right(sums, self._rng.random() * sums[-1])
         # Floating-point rounding can put the index one past the end.
         return instances[min(index, len(instances) - 1)]
 
-    def next_in_turn(self, avoided: set[str]) -> Instance | None:
+    def next_in_turn(self, avoided: set[str]) -> W | None:
         """Stride scheduling: pick the instance with the fewest calls relative to its weight.
 
         Equal weights give plain round robin. Starting offsets are random, so that callers that
@@ -193,9 +209,7 @@ class _Pool:
             heapq.heappush(schedule, (max(usage, now), instance_id, instance))
         return chosen
 
-    def _new_schedule(
-        self, before: list[tuple[float, str, Instance]]
-    ) -> list[tuple[float, str, Instance]]:
+    def _new_schedule(self, before: list[tuple[float, str, W]]) -> list[tuple[float, str, W]]:
         usage = {instance_id: usage for usage, instance_id, _ in before}
         start = before[0][0] if before else 0.0
         schedule = [
@@ -210,5 +224,6 @@ class _Pool:
         return schedule
 
 
-def _lacks_only_health(instance: Instance) -> bool:
+def lacks_only_health(instance: Instance) -> bool:
+    """Whether an instance may be called as a last resort: it is not drained or disabled."""
     return instance.status is Status.UP and instance.enabled and instance.weight > 0.0

@@ -1,0 +1,168 @@
+"""Chooses one instance from those that lanes and routes allow.
+
+Pure: time and randomness are passed in. A pool is built when instances, rules or ejections change,
+so that a choice takes constant time.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Callable, Sequence
+from itertools import accumulate
+from math import inf, log
+from random import Random
+from typing import NamedTuple
+from zlib import crc32
+
+from ssgovern.capabilities.rules.language.matching import compile_key, labels_of, sticky_point
+from ssgovern.capabilities.rules.language.model import BalancePolicy
+from ssgovern.capabilities.rules.language.request import RequestFacts
+from ssgovern.client.following.balancer import WeightedPool
+from ssgovern.model import Instance
+
+WARMUP_FLOOR = 0.1
+WARMUP_STEPS = 20
+NEAR_INSTANCES_MIN = 2
+"""A zone with fewer instances is not preferred: one instance would get all of the zone's calls."""
+HASH_SLOTS = 4096
+
+
+class Upstream:
+    """An instance as its caller sees it. The object lives as long as the id is in the list."""
+
+    __slots__ = ("address", "host", "id", "in_flight", "instance", "labels", "port", "since_s")
+
+    def __init__(self, instance: Instance, since_s: float) -> None:
+        self.id = instance.id
+        self.in_flight = 0
+        self.since_s = since_s
+        """Since when the instance has been available, for warm-up."""
+        self.update(instance)
+
+    def __repr__(self) -> str:
+        return f"<Upstream {self.address} in_flight={self.in_flight}>"
+
+    def update(self, instance: Instance) -> None:
+        """Adopt a new state of the instance."""
+        self.instance = instance
+        self.host, self.port, self.address = instance.host, instance.port, instance.address
+        self.labels = labels_of(instance)
+
+
+class _WeightedUpstream(NamedTuple):
+    id: str
+    weight: float
+    upstream: Upstream
+
+
+class UpstreamPool:
+    """Instances to choose from in one way. It is not empty."""
+
+    __slots__ = (
+        "_by_slot",
+        "_key",
+        "_random",
+        "_sums",
+        "_weighted",
+        "_weights",
+        "fresh_until_s",
+        "pick",
+        "upstreams",
+    )
+
+    def __init__(
+        self, upstreams: Sequence[Upstream], balance: BalancePolicy, now_s: float, rng: Random
+    ) -> None:
+        self.upstreams = upstreams
+        self._random = rng.random
+        self._weights = [each.instance.weight for each in upstreams]
+        self.fresh_until_s = inf
+        """While an instance warms up, the time at which the weights must be computed again."""
+        for index, upstream in enumerate(upstreams if balance.warmup_s else ()):
+            if (warmth := (now_s - upstream.since_s) / balance.warmup_s) < 1.0:
+                self._weights[index] *= max(WARMUP_FLOOR, warmth)
+                self.fresh_until_s = now_s + balance.warmup_s / WARMUP_STEPS
+        self._sums = list(accumulate(self._weights))
+        self.pick: Callable[[RequestFacts], Upstream] = self._least_loaded
+        if balance.by == "hash" and balance.key:
+            self._key = compile_key(balance.key)
+            self._by_slot: dict[int, Upstream] = {}
+            self.pick = self._by_hash
+        elif balance.by in ("weighted-random", "round-robin"):
+            pairs = zip(upstreams, self._weights, strict=True)
+            self._weighted = WeightedPool([_WeightedUpstream(u.id, w, u) for u, w in pairs], rng)
+            self.pick = self._in_turn if balance.by == "round-robin" else self._at_random
+
+    def _least_loaded(self, _: RequestFacts) -> Upstream:
+        """Draw two different instances by weight; take the one with less load per weight."""
+        sums, last = self._sums, len(self._sums) - 1
+        first = bisect_right(sums, self._random() * sums[last], 0, last)
+        one = self.upstreams[first]
+        if not one.in_flight or not last:
+            return one
+        weight = self._weights[first]
+        point = self._random() * (sums[last] - weight)
+        second = bisect_right(
+            sums, point if point < sums[first] - weight else point + weight, 0, last
+        )
+        other = self.upstreams[second]
+        # The new call is included, or a light instance would win whenever it is idle.
+        if (other.in_flight + 1) * weight < (one.in_flight + 1) * self._weights[second]:
+            return other
+        return one
+
+    def _at_random(self, _: RequestFacts) -> Upstream:
+        chosen = self._weighted.weighted_random(())
+        assert chosen is not None, "a pool is not empty"
+        return chosen.upstream
+
+    def _in_turn(self, _: RequestFacts) -> Upstream:
+        chosen = self._weighted.next_in_turn(set())
+        assert chosen is not None, "a pool is not empty"
+        return chosen.upstream
+
+    def _by_hash(self, facts: RequestFacts) -> Upstream:
+        """Weighted rendezvous hashing: only the keys of an instance that comes or goes move."""
+        value = self._key(facts)
+        if not value:
+            return self._least_loaded(facts)
+        slot = crc32(value.encode(errors="replace")) % HASH_SLOTS
+        owner = self._by_slot.get(slot)
+        if owner is None:
+            scores = [
+                -log(1.0 - sticky_point(upstream.id, str(slot))) / weight
+                for upstream, weight in zip(self.upstreams, self._weights, strict=True)
+            ]
+            owner = self._by_slot[slot] = self.upstreams[scores.index(min(scores))]
+        return owner
+
+
+class ZonedPool:
+    """Prefers the caller's zone until the instance chosen there has `spill_calls` in flight."""
+
+    __slots__ = ("_everywhere", "_near", "_spill_calls", "fresh_until_s", "pick", "upstreams")
+
+    def __init__(
+        self,
+        upstreams: Sequence[Upstream],
+        balance: BalancePolicy,
+        *,
+        zone: str,
+        spill_calls: float,
+        now_s: float,
+        rng: Random,
+    ) -> None:
+        self.upstreams = upstreams
+        self._everywhere = UpstreamPool(upstreams, balance, now_s, rng)
+        self.fresh_until_s = self._everywhere.fresh_until_s
+        self.pick = self._everywhere.pick
+        if zone and balance.near == "zone":
+            near = [each for each in upstreams if each.instance.zone == zone]
+            if NEAR_INSTANCES_MIN <= len(near) < len(upstreams):
+                self._near = UpstreamPool(near, balance, now_s, rng)
+                self._spill_calls = spill_calls
+                self.pick = self._near_first
+
+    def _near_first(self, facts: RequestFacts) -> Upstream:
+        chosen = self._near.pick(facts)
+        return chosen if chosen.in_flight < self._spill_calls else self._everywhere.pick(facts)

@@ -1,0 +1,262 @@
+"""Circuit breakers, and the sliding window that they share with the retry budget.
+
+Pure: time is passed in, and the owner holds a lock. Every admitted call gets a permit, and its
+outcome counts only while that permit is valid. Invariants: a half-open circuit admits exactly
+`probe.calls` calls and closes only when all succeeded; a call from before the circuit opened can
+neither close nor reopen it; a probe that never ends loses its place; new settings keep the counts.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterable
+from math import inf
+
+from ssgovern import limits
+from ssgovern.capabilities.rules.language.matching import compile_match
+from ssgovern.capabilities.rules.language.model import BreakerRule
+
+SLICES = 10
+PROBE_PATIENCE_S = 30.0
+"""How long a probe keeps its place if the call has no time-out."""
+NO_PERMIT = 0
+
+
+class SlidingCount:
+    """Counts calls, and the marked ones among them, over the last `within_s` seconds."""
+
+    __slots__ = ("_past", "_slice_ends_s", "_slice_starts_s", "calls", "marked", "within_s")
+
+    def __init__(self, within_s: float) -> None:
+        self.within_s = within_s
+        self.calls = self.marked = 0
+        """Of the present slice."""
+        self._slice_starts_s = self._slice_ends_s = -inf
+        self._past: deque[tuple[float, int, int]] = deque(maxlen=SLICES)
+
+    def add(self, now_s: float) -> None:
+        """Count a call."""
+        if now_s >= self._slice_ends_s:
+            self._advance(now_s)
+        self.calls += 1
+
+    def totals(self, now_s: float) -> tuple[int, int]:
+        """Return the calls and the marked calls in the window."""
+        if now_s >= self._slice_ends_s:
+            self._advance(now_s)
+        calls, marked = self.calls, self.marked
+        for starts_s, slice_calls, slice_marked in self._past:
+            if starts_s > now_s - self.within_s:
+                calls += slice_calls
+                marked += slice_marked
+        return calls, marked
+
+    def _advance(self, now_s: float) -> None:
+        self._past.append((self._slice_starts_s, self.calls, self.marked))
+        self.calls = self.marked = 0
+        self._slice_starts_s, self._slice_ends_s = now_s, now_s + self.within_s / SLICES
+
+
+class Circuit:
+    """The breaker of one instance, method or service."""
+
+    __slots__ = (
+        "_closed_at_s",
+        "_in_a_row",
+        "_issued",
+        "_openings",
+        "_passed",
+        "_probes",
+        "group",
+        "key",
+        "opened_at_s",
+        "permit",
+        "window",
+    )
+
+    def __init__(self, group: BreakerGroup, key: str) -> None:
+        self.group = group
+        self.key = key
+        self.window = SlidingCount(group.rule.open_when.within_s)
+        self._issued = 1
+        self.permit = 1
+        """The permit of all calls while the circuit is closed; `NO_PERMIT` while it is not."""
+        self.opened_at_s = self._closed_at_s = -inf
+        self._in_a_row = self._openings = self._passed = 0
+        self._probes: dict[int, float] = {}
+        """The permits of probes in flight, with the time at which each expires."""
+
+    def __repr__(self) -> str:
+        return f"<Circuit {self.key!r} {'closed' if self.permit else 'open'}>"
+
+    @property
+    def open_for_s(self) -> float:
+        """The length of the present pause, which doubles with each opening."""
+        rule = self.group.rule
+        doubled_s = rule.open_for_s * 2.0 ** min(self._openings - 1, 32)
+        return max(rule.open_for_s, min(rule.longest_s, doubled_s))
+
+    @property
+    def probe_at_s(self) -> float:
+        """When an open circuit becomes half-open."""
+        return self.opened_at_s + self.open_for_s
+
+    def admit_probe(self, now_s: float, patience_s: float) -> int:
+        """Return a permit for one probe of a circuit that is not closed, or `NO_PERMIT`."""
+        if now_s < self.probe_at_s:
+            return NO_PERMIT
+        self._probes = {permit: at_s for permit, at_s in self._probes.items() if at_s > now_s}
+        # One more is needed if `probe.calls` was lowered below the number that already passed.
+        if len(self._probes) >= max(1, self.group.rule.probe.calls - self._passed):
+            return NO_PERMIT
+        self._issued += 1
+        self._probes[self._issued] = now_s + patience_s
+        return self._issued
+
+    def record(self, permit: int, failed: bool, now_s: float) -> None:
+        """Count the outcome of an admitted call."""
+        if permit == self.permit:
+            self.window.add(now_s)
+            if not failed:
+                self._in_a_row = 0
+                return
+            self.window.marked += 1
+            self._in_a_row += 1
+            if (reason := self._why_open(now_s)) and self.group.may_open():
+                if now_s - self._closed_at_s > self.group.rule.longest_s:
+                    self._openings = 0
+                self._open(now_s, reason)
+        elif self._probes.pop(permit, None) is not None:
+            if failed:
+                self._open(now_s, "a probe failed")
+                return
+            self._passed += 1
+            if self._passed >= self.group.rule.probe.calls:
+                self.close(now_s, "its probes succeeded")
+
+    def abandon(self, permit: int) -> None:
+        """Free the place of a call that ended without an outcome."""
+        self._probes.pop(permit, None)
+
+    def close(self, now_s: float, reason: str) -> None:
+        """Admit all calls again, and count from zero."""
+        self._issued += 1
+        self.permit = self._issued
+        self._closed_at_s = now_s
+        self._probes = {}
+        self._in_a_row = 0
+        self.window = SlidingCount(self.window.within_s)
+        self.group.on_transition(self, reason)
+
+    def _why_open(self, now_s: float) -> str:
+        when = self.group.rule.open_when
+        if when.in_a_row is not None and self._in_a_row >= when.in_a_row:
+            return f"{self._in_a_row} calls in a row failed"
+        if when.ratio is not None:
+            calls, failures = self.window.totals(now_s)
+            if calls >= when.of_at_least and failures / calls >= when.ratio:
+                return f"{failures} of {calls} calls failed"
+        return ""
+
+    def _open(self, now_s: float, reason: str) -> None:
+        self.permit = NO_PERMIT
+        self.opened_at_s = now_s
+        self._openings += 1
+        self._passed = 0
+        self._probes = {}
+        self.group.on_transition(self, reason)
+
+
+class BreakerGroup:
+    """The circuits of one rule: one per instance, one per method, or one for the service."""
+
+    __slots__ = (
+        "_notify",
+        "circuits",
+        "errors",
+        "matches",
+        "next_probe_s",
+        "opened",
+        "population",
+        "rule",
+        "slow_s",
+        "statuses",
+    )
+
+    def __init__(self, rule: BreakerRule, notify: Callable[[Circuit, str], None]) -> None:
+        self._notify = notify
+        self.circuits: dict[str, Circuit] = {}
+        self.opened: dict[str, Circuit] = {}
+        """The circuits that are open or half-open."""
+        self.population = 0
+        """At the level of instances, the number of available ones."""
+        self.configure(rule)
+
+    def __repr__(self) -> str:
+        return f"<BreakerGroup {self.rule.id} open={list(self.opened)}>"
+
+    def configure(self, rule: BreakerRule) -> None:
+        """Apply new settings. Circuits keep their counts and their state."""
+        self.rule = rule
+        self.matches = compile_match(rule.match)
+        self.statuses = statuses_of(rule.failure.status)
+        # A refused stream is a failure to connect, unless the rule lists it itself.
+        errors = rule.failure.errors
+        self.errors = frozenset((*errors, "refused") if "connect" in errors else errors)
+        self.slow_s = inf if rule.failure.slower_than_s is None else rule.failure.slower_than_s
+        for circuit in self.circuits.values():
+            circuit.window.within_s = rule.open_when.within_s
+        self._plan_probes()
+
+    def add(self, key: str) -> Circuit:
+        """Create the circuit of a key."""
+        if self.rule.level == "method" and len(self.circuits) >= limits.METHOD_BREAKERS_MAX:
+            # Keep the most recently opened, but at most half, so that the scan is rare.
+            kept = list(self.opened.items())[-limits.METHOD_BREAKERS_MAX // 2 :]
+            self.circuits, self.opened = dict(kept), dict(kept)
+        circuit = self.circuits[key] = Circuit(self, key)
+        return circuit
+
+    def keep_only(self, keys: Iterable[str], now_s: float) -> None:
+        """Forget the instances that are no longer available, and keep `never-more-than`."""
+        available = dict.fromkeys(keys)
+        self.population = len(available)
+        self.circuits = {k: c for k, c in self.circuits.items() if k in available}
+        self.opened = {k: c for k, c in self.opened.items() if k in available}
+        for circuit in list(self.opened.values())[self._opened_max() :]:
+            circuit.close(now_s, "too few other instances are left")
+        self._plan_probes()
+
+    def may_open(self) -> bool:
+        """Whether one more circuit may open."""
+        return self.rule.level != "instance" or len(self.opened) < self._opened_max()
+
+    def on_transition(self, circuit: Circuit, reason: str) -> None:
+        """Note that a circuit opened or closed."""
+        if self.circuits.get(circuit.key) is not circuit:
+            # A late outcome for a circuit that was dropped.
+            return
+        if circuit.permit:
+            del self.opened[circuit.key]
+        else:
+            self.opened[circuit.key] = circuit
+        self._plan_probes()
+        self._notify(circuit, reason)
+
+    def _opened_max(self) -> int:
+        return int(self.population * self.rule.never_more_than + 1e-9)
+
+    def _plan_probes(self) -> None:
+        by_calls = () if self.rule.probe.http else self.opened.values()
+        self.next_probe_s = min((circuit.probe_at_s for circuit in by_calls), default=inf)
+
+
+def statuses_of(names: Iterable[str]) -> frozenset[int]:
+    """Expand statuses (`503`) and classes (`5xx`); other names are skipped."""
+    statuses: list[int] = []
+    for name in names:
+        if name.isdecimal():
+            statuses.append(int(name))
+        elif name[1:] == "xx":
+            statuses += range(int(name[0]) * 100, int(name[0]) * 100 + 100)
+    return frozenset(statuses)

@@ -1,0 +1,601 @@
+"""One governed call at the caller, from the rules' verdict to its last attempt.
+
+No I/O: a hook sends the attempts and reports their outcomes. The order is lane, switch, limits,
+breakers, route, balance. Invariants: a call is retried only if repeating it is safe; its attempts
+end by its deadline; after `end`, it holds no place, probe or load, and has been counted once.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+from math import inf
+from typing import Literal, Protocol
+
+from ssgovern.capabilities.rules.language.matching import Predicate, always
+from ssgovern.capabilities.rules.language.model import ConnectionPolicy
+from ssgovern.capabilities.rules.sdk import context as contexts
+from ssgovern.capabilities.rules.sdk.balancing import Upstream, ZonedPool
+from ssgovern.capabilities.rules.sdk.breaking import (
+    NO_PERMIT,
+    PROBE_PATIENCE_S,
+    BreakerGroup,
+    Circuit,
+    SlidingCount,
+)
+from ssgovern.capabilities.rules.sdk.context import CURRENT, CallContext
+from ssgovern.capabilities.rules.sdk.counts import (
+    CALLER_SIDE,
+    NO_ANSWER,
+    REFUSED,
+    RETRIED_SIDE,
+    CallSpan,
+    SeriesKey,
+    status_class,
+    template_of,
+)
+from ssgovern.capabilities.rules.sdk.limiting import Ticket
+from ssgovern.capabilities.rules.sdk.passage import GovernedFacts, Passage
+from ssgovern.capabilities.rules.sdk.plans import (
+    ANYWHERE,
+    CallPlan,
+    Destination,
+    EntrancePlan,
+    LimitPlan,
+    RoutePlan,
+    lane_entered,
+)
+from ssgovern.capabilities.rules.sdk.refusal import CallRefusal, refusal_by
+from ssgovern.capabilities.rules.sdk.routing import LaneMap, Selection
+from ssgovern.capabilities.rules.sdk.surroundings import Surroundings
+
+AttemptError = Literal["connect", "refused", "reset", "timeout"]
+"""`connect`: no connection was made. `refused`: the server declined the stream without processing
+it. After `reset` and `timeout`, the request may have been processed.
+"""
+
+RETRIES_MIN = 3
+"""Retries that any budget above 0 allows in its window."""
+_TIMEOUT_MS_MAX = 999_999_999
+
+
+class CalledService(Protocol):
+    """What a call reads of its target; implemented by `CallTarget`."""
+
+    name: str
+    surroundings: Surroundings
+    entrances: tuple[EntrancePlan, ...]
+    switches: Sequence[tuple[Predicate, CallRefusal]]
+    limits: tuple[LimitPlan, ...]
+    breaker_levels: list[list[BreakerGroup]]
+    ejections: list[BreakerGroup]
+    default_ejection: BreakerGroup
+    routes: list[RoutePlan]
+    calls: list[CallPlan]
+    default_call: CallPlan
+    sent_labels: tuple[str, ...]
+    lanes: LaneMap
+    retries: SlidingCount
+
+    def select(
+        self, lane: str, destination: Destination, plan: CallPlan, group: BreakerGroup, now_s: float
+    ) -> Selection:
+        """Return the instances for one kind of call."""
+
+    def pool_of(self, upstreams: Sequence[Upstream], plan: CallPlan, now_s: float) -> ZonedPool:
+        """Build a pool of some instances."""
+
+
+class GovernedCall(Passage):
+    """Check `ticket`, then `refusal`; send to `upstream`; report the outcome; always call `end`."""
+
+    __slots__ = (
+        "_attempt_s",
+        "_circuit",
+        "_context",
+        "_destination",
+        "_ejection",
+        "_error",
+        "_identity",
+        "_idempotent",
+        "_is_ended",
+        "_is_loading",
+        "_parent",
+        "_permit",
+        "_permits",
+        "_plan",
+        "_replayable",
+        "_route",
+        "_stalled",
+        "_started_s",
+        "_status",
+        "_target",
+        "_traceparent",
+        "_tried",
+        "_version",
+        "mirror",
+        "timeout_s",
+        "upstream",
+    )
+
+    upstream: Upstream
+    """The instance of the present attempt. Set once there is neither a ticket nor a refusal."""
+    timeout_s: float | None
+    """The time that the present attempt may take."""
+    mirror: Upstream | None
+    """The instance that gets a copy of the first attempt."""
+    _circuit: Circuit | None
+    """The instance's breaker, until the attempt has an outcome."""
+    _permit: int
+    _permits: tuple[tuple[Circuit, int], ...]
+    """The breakers of the service and the method, until the call has an outcome."""
+    _stalled: RoutePlan | None
+    """The route whose injected delay the call waits for."""
+    _tried: tuple[str, ...]
+    """The instances of earlier attempts."""
+    _parent: CallContext | None
+    """The span that the application gave as parent, in which case the call has none of its own."""
+
+    def __init__(
+        self,
+        target: CalledService,
+        facts: GovernedFacts,
+        route: str,
+        timeout_s: float | None,
+        idempotent: bool | None,
+        replayable: bool,
+    ) -> None:
+        self._target = target
+        self._surroundings = surroundings = target.surroundings
+        self._facts = facts
+        self._route = route or facts.rpc or template_of(facts.path)
+        self._idempotent = idempotent
+        self._replayable = replayable
+        self._taken = []
+        self._tried = self._permits = ()
+        self._status = 0
+        self._error = self._version = self._traceparent = ""
+        self._is_ended = self._is_loading = False
+        self.ticket = self.refusal = self.mirror = self.timeout_s = None
+        self._circuit = self._stalled = None
+
+        self._context = context = CURRENT.get()
+        self._identity = identity = context.identity or surroundings.identity
+        facts.caller = identity.name
+        facts.caller_labels = identity.labels
+        facts.lane = context.lane
+        with surroundings.lock:
+            self._started_s = now_s = surroundings.clock()
+            if target.entrances and not context.lane:
+                random = surroundings.rng.random if context.identity is None else None
+                facts.lane = lane_entered(target.entrances, identity.name, facts, random)
+            for plan in target.calls:
+                if plan.matches is always or plan.matches(facts):
+                    break
+            else:
+                plan = target.default_call
+            self._plan = plan
+            if timeout_s is None or plan.timeout_s < timeout_s:
+                timeout_s = plan.timeout_s
+            self._deadline_s = now_s + timeout_s
+            if context.deadline:
+                self._deadline_s = min((self._deadline_s, *context.deadline))
+            for matches, refusal in target.switches:
+                if matches(facts):
+                    self.refusal = refusal
+                    return
+            self._limits = iter(target.limits)
+            self._proceed(now_s)
+
+    def __repr__(self) -> str:
+        return f"<GovernedCall {self._target.name} attempt={self.attempt} refusal={self.refusal}>"
+
+    @property
+    def attempt(self) -> int:
+        """The number of the present attempt, from 1."""
+        return len(self._tried) + 1
+
+    @property
+    def connections(self) -> ConnectionPolicy:
+        """The settings of the pool of connections to one instance."""
+        return self._plan.connections
+
+    # --- before an attempt -----------------------------------------------------------------
+
+    def _proceed(self, now_s: float) -> None:
+        target, facts = self._target, self._facts
+        if now_s >= self._deadline_s:
+            if self._stalled is not None:
+                self._settle_breakers(0, "timeout", now_s)
+            self._refuse(CallRefusal("deadline", target.name))
+            return
+        route = self._stalled
+        if route is None:
+            # The limits are those from the start of the call, even if the rules have changed since.
+            if not self._pass_limits(now_s):
+                return
+            if target.breaker_levels and not self._pass_breakers(now_s):
+                return
+            for route in target.routes:
+                if route.matches is always or route.matches(facts):
+                    if route.rule.fault is not None and self._maybe_inject(route, now_s):
+                        return
+                    break
+            else:
+                route = None
+        elif route.fault_refusal is not None:
+            self._answer_with_fault(route.fault_refusal, now_s)
+            return
+
+        for group in target.ejections:
+            if group.matches(facts):
+                break
+        else:
+            group = target.default_ejection
+        self._ejection = group
+        self._destination = (
+            ANYWHERE
+            if route is None
+            else route.only or route.side(facts, self._surroundings.rng.random)
+        )
+        target.retries.add(now_s)
+        selection = target.select(facts.lane, self._destination, self._plan, group, now_s)
+        if now_s < group.next_probe_s or not self._maybe_probe(selection, now_s):
+            if isinstance(selection.pool, CallRefusal):
+                self._refuse(selection.pool)
+                return
+            self._start_attempt(selection.pool.pick(facts), NO_PERMIT, now_s)
+        if route is not None and route.mirror is not None:
+            self._maybe_mirror(route, route.mirror, now_s)
+
+    def _pass_breakers(self, now_s: float) -> bool:
+        facts = self._facts
+        for groups in self._target.breaker_levels:
+            for group in groups:
+                if group.matches is always or group.matches(facts):
+                    break
+            else:
+                continue
+            rule = group.rule
+            key = "" if rule.level == "service" else f"{facts.method} {self._route}"
+            circuit = group.circuits.get(key) or group.add(key)
+            permit = circuit.permit
+            if not permit and not rule.probe.http:
+                permit = circuit.admit_probe(now_s, self._patience_s(now_s))
+            if not permit:
+                name = self._target.name
+                self._refuse(refusal_by("breaker", name, rule, rule.answer, rule.fallback))
+                return False
+            self._permits += ((circuit, permit),)
+        return True
+
+    def _patience_s(self, now_s: float) -> float:
+        # Slightly longer than the time-out, so that a probe that times out still counts as failed.
+        return PROBE_PATIENCE_S if self._deadline_s == inf else self._deadline_s - now_s + 1.0
+
+    def _maybe_inject(self, route: RoutePlan, now_s: float) -> bool:
+        fault = route.rule.fault
+        if fault is None or self._surroundings.rng.random() >= fault.share:
+            return False
+        if fault.delay_s:
+            self._stalled = route
+            self._wait_for(Ticket(fault.delay_s, granted=True), None, now_s)
+        elif route.fault_refusal is not None:
+            self._answer_with_fault(route.fault_refusal, now_s)
+        return self.ticket is not None or self.refusal is not None
+
+    def _answer_with_fault(self, refusal: CallRefusal, now_s: float) -> None:
+        # A fault stands for the service's answer, so that it can rehearse breakers and limits.
+        self._settle_breakers(refusal.status, "", now_s)
+        self.refusal = refusal
+
+    def _maybe_probe(self, selection: Selection, now_s: float) -> bool:
+        """Send the call to an ejected instance if one is due for a probe."""
+        ejected = selection.ejected
+        if selection.owner_of is not None:
+            ejected = [selection.owner_of(self._facts)]
+        for upstream in ejected:
+            circuit = self._ejection.opened.get(upstream.id)
+            if circuit and (permit := circuit.admit_probe(now_s, self._patience_s(now_s))):
+                self._start_attempt(upstream, permit, now_s)
+                return True
+        return False
+
+    def _maybe_mirror(self, route: RoutePlan, destination: Destination, now_s: float) -> None:
+        assert route.rule.mirror is not None, "the destination comes from the rule's mirror"
+        if self._replayable and self._surroundings.rng.random() < route.rule.mirror.share:
+            facts = self._facts
+            pool = self._target.select(
+                facts.lane, destination, self._plan, self._ejection, now_s
+            ).pool
+            if not isinstance(pool, CallRefusal):
+                self.mirror = pool.pick(facts)
+
+    def _start_attempt(self, upstream: Upstream, probe_permit: int, now_s: float) -> None:
+        self.upstream = upstream
+        upstream.in_flight += 1
+        self._is_loading = True
+        self._version = upstream.instance.version
+        self._attempt_s = now_s
+        circuit = self._ejection.circuits.get(upstream.id) or self._ejection.add(upstream.id)
+        self._permit = probe_permit or circuit.permit
+        # An ejected instance that is used as a last resort gives no permit.
+        self._circuit = circuit if self._permit else None
+        left_s = self._deadline_s - now_s
+        if self._plan.attempt_timeout_s < left_s:
+            left_s = self._plan.attempt_timeout_s
+        self.timeout_s = None if left_s == inf else left_s
+
+    # --- headers ---------------------------------------------------------------------------
+
+    def headers(self) -> list[tuple[str, str]]:
+        """Return the headers of the present attempt, which replace any of the same name."""
+        headers = [("traceparent", self._traceparent or self._start_trace())]
+        if self._identity.name:
+            headers.append(self._identity.header)
+        if self.timeout_s is not None:
+            headers.append(("ssg-timeout", str(_milliseconds(self.timeout_s))))
+        headers += self._rare_headers()
+        return headers
+
+    def raw_headers(self) -> list[tuple[bytes, bytes]]:
+        """Return `headers()` as bytes."""
+        headers = [(b"traceparent", (self._traceparent or self._start_trace()).encode())]
+        if self._identity.name:
+            headers.append(self._identity.raw_header)
+        if self.timeout_s is not None:
+            headers.append((b"ssg-timeout", b"%d" % _milliseconds(self.timeout_s)))
+        for name, value in self._rare_headers():
+            headers.append((name.encode(), value.encode()))
+        return headers
+
+    def mirror_headers(self) -> list[tuple[str, str]]:
+        """Return the headers of the copy for `mirror`."""
+        return [*self.headers(), ("ssg-mirror", "1")]
+
+    def _rare_headers(self) -> list[tuple[str, str]]:
+        context, lane = self._context, self._facts.lane
+        headers = []
+        if tracestate := (self._parent or context).tracestate:
+            headers.append(("tracestate", tracestate))
+        if lane or context.baggage:
+            own = self._facts.header("baggage")
+            headers.append(("baggage", contexts.join_baggage(lane, context.baggage, own)))
+        if lane:
+            headers.append(("service-lane", lane))
+        if self._tried or context.attempt > 1:
+            # Passed on down the chain, so that retries add up and do not multiply.
+            headers.append(("ssg-attempt", str(max(self.attempt, context.attempt))))
+        names = self._target.sent_labels
+        if names and (labels := contexts.write_labels(self._identity.labels, names)):
+            headers.append(("ssg-labels", labels))
+        return headers
+
+    def _start_trace(self) -> str:
+        context, rng = self._context, self._surroundings.rng
+        parent = contexts.opentelemetry_parent() if "opentelemetry.trace" in sys.modules else None
+        if parent is None and not context.trace_id and (own := self._facts.header("traceparent")):
+            parent = contexts.explicit_parent(own)
+        self._parent = parent
+        if parent is not None:
+            trace_id, span_id, is_sampled = parent.trace_id, parent.span_id, parent.is_sampled
+        elif context.trace_id:
+            trace_id, span_id, is_sampled = context.trace_id, 0, context.is_sampled
+        else:
+            trace_id, span_id = (rng.getrandbits(128) or 1).to_bytes(16).hex(), 0
+            is_sampled = rng.random() < self._surroundings.counts.sample_share
+        span = (span_id or rng.getrandbits(64) or 1).to_bytes(8).hex()
+        self._traceparent = f"00-{trace_id}-{span}-{'01' if is_sampled else '00'}"
+        return self._traceparent
+
+    # --- after an attempt ------------------------------------------------------------------
+
+    def answered(self, status: int) -> float | None:
+        """Report the head of a response. Return the pause before `retry`, or None if it is final."""
+        return self._on_outcome(status, "")
+
+    def failed(self, error: AttemptError) -> float | None:
+        """Report an attempt without a response, and return as `answered` does.
+
+        After a final response, it reports a broken body, which is never retried.
+        """
+        return self._on_outcome(0, error)
+
+    def retry(self) -> None:
+        """Start the next attempt, on another instance if there is one; or set `refusal`."""
+        target, facts = self._target, self._facts
+        with self._surroundings.lock:
+            if self._is_ended:
+                return
+            now_s = self._surroundings.clock()
+            found = self._retry_candidates(now_s)
+            if now_s >= self._deadline_s:
+                found = CallRefusal("deadline", target.name)
+            if isinstance(found, CallRefusal):
+                self._settle_breakers(self._status, self._error, now_s)
+                self.refusal = found
+                return
+            self._status, self._error, self.mirror = 0, "", None
+            self._start_attempt(
+                target.pool_of(found, self._plan, now_s).pick(facts), NO_PERMIT, now_s
+            )
+
+    def end(self) -> None:
+        """Free what the call holds and count it. Without an outcome, it was cancelled."""
+        surroundings = self._surroundings
+        with surroundings.lock:
+            if self._is_ended:
+                return
+            self._is_ended = True
+            now_s = surroundings.clock()
+            if self._is_loading:
+                self._is_loading = False
+                self.upstream.in_flight -= 1
+            if self._circuit is not None:
+                self._end_cancelled(self._circuit, now_s)
+            for circuit, permit in self._permits:
+                circuit.abandon(permit)
+            if self.ticket is not None:
+                self._give_back()
+            elif self._taken:
+                self._release(now_s)
+            refusal = self.refusal
+            if refusal is None:
+                key = self._series(status_class(self._status), CALLER_SIDE)
+            else:
+                is_error = refusal.kind in ("deadline", "empty")
+                key = self._series(NO_ANSWER if is_error else REFUSED, CALLER_SIDE)
+            surroundings.counts.add(key, now_s - self._started_s)
+        if surroundings.counts.span_sink is not None:
+            self._maybe_send_span(key, now_s - self._started_s)
+
+    def _end_cancelled(self, circuit: Circuit, now_s: float) -> None:
+        """A cancellation says nothing about the callee, unless the call was already too slow."""
+        self._circuit = None
+        if now_s - self._attempt_s > circuit.group.slow_s:
+            circuit.record(self._permit, True, now_s)
+        circuit.abandon(self._permit)
+        self._settle_breakers(0, "cancelled", now_s)
+
+    def _on_outcome(self, status: int, error: str) -> float | None:
+        with self._surroundings.lock:
+            is_final = self._status or self._error or not self._is_loading
+            self._status, self._error = status, error
+            if is_final:
+                return None
+            now_s = self._surroundings.clock()
+            circuit, self._circuit = self._circuit, None
+            if circuit is not None:
+                group = circuit.group
+                failed = error in group.errors if error else status in group.statuses
+                circuit.record(
+                    self._permit, failed or now_s - self._attempt_s > group.slow_s, now_s
+                )
+            if error or status in self._plan.retry_statuses:
+                pause_s = self._maybe_plan_retry(now_s)
+                if pause_s is not None:
+                    return pause_s
+            if self._permits:
+                self._settle_breakers(status, error, now_s)
+            return None
+
+    def _settle_breakers(self, status: int, error: str, now_s: float) -> None:
+        """Give the outcome of the whole call to the breakers of the service and the method."""
+        permits, self._permits = self._permits, ()
+        # One impatient caller up the chain must not open the breaker for all.
+        is_cut_short = error == "timeout" and self._deadline_s in (self._context.deadline or ())
+        for circuit, permit in permits:
+            group = circuit.group
+            if now_s - self._admitted_s > group.slow_s:
+                circuit.record(permit, True, now_s)
+            elif is_cut_short or error == "cancelled":
+                circuit.abandon(permit)
+            else:
+                failed = error in group.errors if error else status in group.statuses
+                circuit.record(permit, failed, now_s)
+
+    def _maybe_plan_retry(self, now_s: float) -> float | None:
+        policy, error = self._plan.retry, self._error
+        if self.attempt >= policy.attempts or (error and error not in policy.on):
+            return None
+        if error != "connect" and not self._replayable:
+            return None
+        is_safe = self._idempotent
+        if is_safe is None:
+            is_safe = self._facts.method in policy.methods
+        if not is_safe and error not in ("connect", "refused"):
+            return None
+        if error == "timeout" and self._plan.attempt_timeout_s == inf:
+            # The application's own time-out has run out.
+            return None
+
+        if error == "connect" and now_s < self._deadline_s and self._has_untried(now_s):
+            # No request reached the service, so this retry adds no load and needs no budget.
+            pause_s = 0.0
+        else:
+            jitter = self._surroundings.rng.uniform(0.5, 1.5)
+            pause_s = policy.backoff_s * 2.0 ** len(self._tried) * jitter
+            if self._context.attempt > 1 or now_s + pause_s >= self._deadline_s:
+                return None
+            calls, retries = self._target.retries.totals(now_s)
+            if not policy.budget or retries + 1 > max(RETRIES_MIN, policy.budget * calls):
+                return None
+            self._target.retries.marked += 1
+
+        key = self._series(status_class(self._status), RETRIED_SIDE)
+        self._surroundings.counts.add(key, now_s - self._attempt_s)
+        self._tried += (self.upstream.id,)
+        self._is_loading = False
+        self.upstream.in_flight -= 1
+        return pause_s
+
+    def _has_untried(self, now_s: float) -> bool:
+        tried = (*self._tried, self.upstream.id)
+        found = self._retry_candidates(now_s, tried)
+        return not isinstance(found, CallRefusal) and found[0].id not in tried
+
+    def _retry_candidates(
+        self, now_s: float, tried: tuple[str, ...] = ()
+    ) -> Sequence[Upstream] | CallRefusal:
+        """Prefer the route's other instances. Leave the route only if its instances are silent."""
+        target, lane, group = self._target, self._facts.lane, self._ejection
+        tried = tried or self._tried
+        pool = target.select(lane, self._destination, self._plan, group, now_s).pool
+        if isinstance(pool, CallRefusal):
+            return pool
+        others = [each for each in pool.upstreams if each.id not in tried]
+        if not others and self._error:
+            wider = target.lanes.candidates(lane, self._destination, {*tried, *group.opened})
+            if not isinstance(wider, CallRefusal):
+                others = [each for each in wider if each.id not in tried]
+        return others or pool.upstreams
+
+    # --- counts and spans ------------------------------------------------------------------
+
+    def _series(self, outcome_class: int, side: int) -> SeriesKey:
+        facts = self._facts
+        return (
+            facts.caller,
+            self._target.name,
+            self._route,
+            facts.method,
+            outcome_class,
+            facts.lane,
+            self._version,
+            side,
+        )
+
+    def _maybe_send_span(self, key: SeriesKey, duration_s: float) -> None:
+        counts, refusal = self._surroundings.counts, self.refusal
+        traceparent = self._traceparent or self._start_trace()
+        kept = counts.why_kept(key, duration_s, traceparent[-1] == "1")
+        if not kept or self._parent is not None or counts.span_sink is None:
+            return
+        _, trace_id, span_id, _ = traceparent.split("-")
+        error = self._error or ("" if self._status else "cancelled")
+        upstream = getattr(self, "upstream", None)
+        span = CallSpan(
+            trace_id=trace_id,
+            span_id=span_id,
+            parent_id=f"{self._context.span_id:016x}" if self._context.span_id else "",
+            side=CALLER_SIDE,
+            caller=key[0],
+            callee=key[1],
+            route=key[2],
+            method=key[3],
+            lane=key[5],
+            version=key[6],
+            address="" if upstream is None else upstream.address,
+            status=self._status if refusal is None else refusal.status,
+            error=error if refusal is None else refusal.kind,
+            rule="" if refusal is None else refusal.rule,
+            attempts=0 if upstream is None else self.attempt,
+            started_s=self._surroundings.wall_s() - duration_s,
+            duration_s=duration_s,
+            kept=kept,
+        )
+        counts.span_sink(span)
+
+
+def _milliseconds(seconds: float) -> int:
+    return int(seconds * 1000.0) or 1 if seconds < _TIMEOUT_MS_MAX / 1000.0 else _TIMEOUT_MS_MAX

@@ -1,0 +1,176 @@
+"""Counts of who calls whom, as histograms of durations, and the sink for spans.
+
+Cell `b` of a histogram counts the calls that took from 2^(b/16) to 2^((b+1)/16) seconds, which are
+the cells of an OTLP exponential histogram of scale 4. Invariants: every call is counted exactly
+once, whatever is sampled; the number of series is bounded, and calls beyond the bound are counted
+under `OTHER`.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from math import floor, inf, log2
+from threading import RLock
+from typing import NamedTuple
+
+from ssgovern import limits
+
+CALLER_SIDE = 1
+"""A call as its caller saw it, with all its attempts."""
+CALLEE_SIDE = 2
+RETRIED_SIDE = 3
+"""An attempt that failed and was retried. The last attempt of a call is counted as the call."""
+
+NO_ANSWER = 0
+REFUSED = 6
+"""Status classes besides 1 to 5: an error or a cancellation; a rule answered instead."""
+
+OTHER = "{other}"
+CELLS_PER_DOUBLING = 16
+SHORTEST_S = 1e-6
+SLOW_FACTOR = 5.0
+"""A call is slow if it takes this many times the p99 that its series had at the last drain."""
+SLOW_CALLS_MIN = 100
+"""With fewer calls there is no p99, and `SLOW_DEFAULT_S` applies."""
+SLOW_DEFAULT_S = 1.0
+
+_TEMPLATES_MAX = 4096
+# A segment with a digit is an id, unless it is a word with a short number such as `v2` or `oauth2`.
+_without_ids = re.compile(r"/(?![A-Za-z]+[0-9]{1,2}(?:/|\Z))[^/0-9]*+[0-9][^/]*").sub
+_templates: dict[str, str] = {}
+
+SeriesKey = tuple[str, str, str, str, int, str, str, int]
+"""The first eight fields of `CallSeries`."""
+
+
+class CallSeries(NamedTuple):
+    """The calls of one kind since the last drain. `version` is the callee's."""
+
+    caller: str
+    callee: str
+    route: str
+    method: str
+    status_class: int
+    lane: str
+    version: str
+    side: int
+    cells: dict[int, int]
+
+    @property
+    def calls(self) -> int:
+        """The number of calls."""
+        return sum(self.cells.values())
+
+
+class CallSpan(NamedTuple):
+    """One call. Ids are hex digits. `kept` is `sampled`, `error` or `slow`."""
+
+    trace_id: str
+    span_id: str
+    parent_id: str
+    side: int
+    caller: str
+    callee: str
+    route: str
+    method: str
+    lane: str
+    version: str
+    address: str
+    """The address of the other side, if it is known."""
+    status: int
+    """0 if there was no answer."""
+    error: str
+    """`connect`, `refused`, `reset`, `timeout`, `cancelled`, the kind of a refusal, or ""."""
+    rule: str
+    attempts: int
+    started_s: float
+    """Unix time."""
+    duration_s: float
+    kept: str
+
+
+class CallCounts:
+    """The histograms of one governor."""
+
+    __slots__ = ("_per_callee", "_series", "_slow_s", "lock", "sample_share", "span_sink")
+
+    def __init__(self) -> None:
+        self.lock = RLock()
+        self.sample_share = 0.01
+        """The share of new traces that are sampled."""
+        self.span_sink: Callable[[CallSpan], None] | None = None
+        """Receives sampled, failed and slow calls, in the thread of the call. It must not block."""
+        self._series: dict[SeriesKey, dict[int, int]] = {}
+        self._per_callee: dict[str, int] = {}
+        self._slow_s: dict[SeriesKey, float] = {}
+
+    def __repr__(self) -> str:
+        return f"<CallCounts series={len(self._series)}>"
+
+    def add(self, key: SeriesKey, duration_s: float) -> None:
+        """Count one call. The caller holds `lock`."""
+        cells = self._series.get(key) or self._new_series(key)
+        cell = floor(log2(duration_s if duration_s > SHORTEST_S else SHORTEST_S) * 16.0)
+        cells[cell] = cells.get(cell, 0) + 1
+
+    def why_kept(self, key: SeriesKey, duration_s: float, is_sampled: bool) -> str:
+        """Return why a call's span goes to the sink; "" if it does not."""
+        if is_sampled:
+            return "sampled"
+        if key[4] in (NO_ANSWER, 5):
+            return "error"
+        return "slow" if duration_s > self._slow_s.get(key, SLOW_DEFAULT_S) else ""
+
+    def drain(self) -> list[CallSeries]:
+        """Return the counts since the last drain, and start again from zero."""
+        with self.lock:
+            series, self._series, self._per_callee = self._series, {}, {}
+        self._slow_s = {
+            key: SLOW_FACTOR * quantile_s(cells, 0.99)
+            for key, cells in series.items()
+            if sum(cells.values()) >= SLOW_CALLS_MIN
+        }
+        return [CallSeries(*key, cells) for key, cells in series.items()]
+
+    def restart_in_child(self) -> None:
+        """Forget the parent's counts and lock after a fork."""
+        self.lock = RLock()
+        self._series, self._per_callee = {}, {}
+
+    def _new_series(self, key: SeriesKey) -> dict[int, int]:
+        callee = key[1]
+        known = self._per_callee.get(callee, 0)
+        if len(self._series) >= limits.CALL_SERIES_MAX:
+            key = (OTHER, callee if known else OTHER, OTHER, OTHER, key[4], "", "", key[7])
+        elif known >= limits.CALL_SERIES_PER_CALLEE_MAX:
+            key = (OTHER, callee, OTHER, OTHER, key[4], "", "", key[7])
+        else:
+            self._per_callee[callee] = known + 1
+        return self._series.setdefault(key, {})
+
+
+def quantile_s(cells: dict[int, int], share: float) -> float:
+    """Return a quantile of a histogram, exact to 2.2 %; infinity if it is empty."""
+    left = share * sum(cells.values())
+    for cell in sorted(cells):
+        left -= cells[cell]
+        if left <= 0:
+            return float(2.0 ** ((cell + 0.5) / CELLS_PER_DOUBLING))
+    return inf
+
+
+def status_class(status: int) -> int:
+    """Return the class of an HTTP status, or `NO_ANSWER`."""
+    return status // 100 if 100 <= status < 600 else NO_ANSWER
+
+
+def template_of(path: str) -> str:
+    """Guess the route of a path for which none is declared: `/orders/17` is `/orders/{id}`."""
+    template = _templates.get(path)
+    if template is None:
+        path = path[: limits.ROUTE_CHARS_MAX]
+        if len(_templates) >= _TEMPLATES_MAX:
+            _templates.clear()
+        template = _templates[path] = _without_ids("/{id}", path)
+    return template

@@ -1,0 +1,210 @@
+"""Keeps one target or guard supplied with instances and rules, on the client's loop.
+
+Invariants: a list reaches the target before the client acknowledges it, so a drain ends only when
+calls avoid the instance; a name becomes a service only together with its rules; `ready` is always
+set within a few seconds, whatever the nodes do.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Mapping
+from concurrent.futures import Future
+from functools import partial
+
+from ssgovern.capabilities.rules.language.model import LimitRule, RuleSet
+from ssgovern.capabilities.rules.sdk.breaking import Circuit
+from ssgovern.capabilities.rules.sdk.following import RuleFeed
+from ssgovern.capabilities.rules.sdk.guard import ServiceGuard
+from ssgovern.capabilities.rules.sdk.limiting import Limiter, RateLimiter
+from ssgovern.capabilities.rules.sdk.link import RegistryLink
+from ssgovern.capabilities.rules.sdk.probing import probe_until_closed
+from ssgovern.capabilities.rules.sdk.target import CallTarget
+from ssgovern.client.following.subscription import CACHE_GRACE_S
+from ssgovern.client.following.watch import Watch
+from ssgovern.client.registry import Registry
+from ssgovern.client.values import Change
+from ssgovern.errors import ClosedError
+from ssgovern.model import ServiceKey
+
+_logger = logging.getLogger("ssgovern.calls")
+
+FIRST_LIST_S = 5.0
+"""How long the first call to a name waits for a node, unless connecting has already failed."""
+FIRST_LIST_DOTTED_S = 1.0
+"""The same for a name with a dot, which is most likely a host on the internet."""
+RESUBSCRIBE_S = 30.0
+_POLL_S = 0.05
+
+
+class ServiceFollower:
+    """Follows the rules of a service and, for a target, its instances."""
+
+    def __init__(
+        self,
+        link: RegistryLink,
+        registry: Registry,
+        key: ServiceKey,
+        subject: CallTarget | ServiceGuard,
+        labels: Mapping[str, str],
+    ) -> None:
+        """Any thread may create, start and stop a follower. `labels` select trials of rules."""
+        self.key = key
+        self.subject = subject
+        self.ready: Future[None] = Future()
+        """Done when calls need not wait any longer, with or without a list."""
+        # A running future cannot be cancelled by one of the calls that wait for it.
+        self.ready.set_running_or_notify_cancel()
+        self._link = link
+        self._registry = registry
+        self._labels = labels
+        self._task: asyncio.Task[None] | None = None
+        self._probes: dict[Circuit, asyncio.Task[None]] = {}
+        self._watch: Watch | None = None
+        self._changed = asyncio.Event()
+        self._has_rules = False
+        self._is_listed = False
+
+    def __repr__(self) -> str:
+        return f"<ServiceFollower {self.key} ready={self.ready.done()}>"
+
+    def start(self) -> None:
+        """Begin to follow."""
+        self._link.soon(self._start)
+
+    def stop(self) -> None:
+        """Stop following. The subject keeps what it has."""
+        self._link.soon(lambda: self._task and self._task.cancel())
+
+    def _start(self) -> None:
+        self._task = self._link.spawn(self._run, f"rules of {self.key}")
+        self._task.add_done_callback(lambda _: self._set_ready())
+
+    def _set_ready(self) -> None:
+        if not self.ready.done():
+            self.ready.set_result(None)
+
+    async def _run(self) -> None:
+        subject = self.subject
+        feed = RuleFeed(self._registry, self.key, self._on_rules, labels=self._labels)
+        try:
+            if isinstance(subject, CallTarget):
+                subject.on_opened = partial(self._link.soon, self._probe, subject)
+                await self._follow_instances(feed)
+            else:
+                await feed.start()
+                self._set_ready()
+                await asyncio.get_running_loop().create_future()
+        finally:
+            self._unsubscribe()
+            for task in self._probes.values():
+                task.cancel()
+            with subject.surroundings.lock:
+                for limit in subject.limits:
+                    if limit.rule.shared:
+                        limit.limiter.close()
+            await feed.close()
+
+    # --- rules -----------------------------------------------------------------------------
+
+    def _on_rules(self, rules: RuleSet) -> None:
+        subject = self.subject
+        subject.set_rules(rules, self._limiter_for)
+        self._has_rules = True
+        self._pass_instances()
+        if isinstance(subject, CallTarget) and _has_own(rules, self.key.service):
+            # A switch or a fallback must work while the service has no instance.
+            subject.is_external = False
+
+    def _limiter_for(self, rule: LimitRule) -> Limiter:
+        """Return the counters of a limit that all instances share."""
+        return RateLimiter(rule)
+
+    def _probe(self, target: CallTarget, circuit: Circuit) -> None:
+        self._probes = {key: task for key, task in self._probes.items() if not task.done()}
+        if circuit not in self._probes and self._task is not None and not self._task.done():
+            work = partial(probe_until_closed, target, circuit)
+            self._probes[circuit] = self._link.spawn(work, f"probe of {self.key}")
+
+    # --- instances -------------------------------------------------------------------------
+
+    async def _follow_instances(self, feed: RuleFeed) -> None:
+        watches = self._registry._watches
+        is_dotted = "." in self.key.service
+        watch = self._watch = watches.open(self.key, self)
+        await self._await_first_list(watch, is_dotted)
+        if not watch.views[self.key].instances and (is_dotted or not watch.is_current):
+            # Probably an external host: follow no rules, and keep no file, until it has instances.
+            self._set_ready()
+            if is_dotted and watches.cache is not None and len(watch.readers) == 1:
+                watches.cache.forget(self.key)
+            while is_dotted and not watch.views[self.key].instances:
+                watch = await self._next_change(watch)
+        await feed.start()
+        self._set_ready()
+        while True:
+            watch = await self._next_change(watch)
+
+    async def _await_first_list(self, watch: Watch, is_dotted: bool) -> None:
+        loop = asyncio.get_running_loop()
+        started_s = loop.time()
+        while not watch.settled.is_set():
+            if self._registry._watches.obstacle:
+                # For a bare name, allow for the next of several addresses.
+                patience_s = 0.0 if is_dotted or watch.is_loaded else CACHE_GRACE_S
+            elif watch.is_loaded:
+                patience_s = CACHE_GRACE_S
+            else:
+                patience_s = FIRST_LIST_DOTTED_S if is_dotted else FIRST_LIST_S
+            if loop.time() - started_s >= patience_s:
+                return
+            try:
+                async with asyncio.timeout(_POLL_S):
+                    await watch.settled.wait()
+            except TimeoutError:
+                continue
+
+    async def _next_change(self, watch: Watch) -> Watch:
+        """Wait for a change. Subscribe again if a node refused, as until a role is granted."""
+        if watch.error is None:
+            await self._changed.wait()
+            self._changed.clear()
+            return watch
+        if isinstance(watch.error, ClosedError):
+            raise watch.error
+        if not self._is_listed:
+            _logger.warning("%s is treated as an external host: %s", self.key.service, watch.error)
+        self._unsubscribe()
+        await asyncio.sleep(RESUBSCRIBE_S)
+        watch = self._watch = self._registry._watches.open(self.key, self)
+        await watch.settled.wait()
+        self._pass_instances()
+        return watch
+
+    def _unsubscribe(self) -> None:
+        watch, self._watch = self._watch, None
+        if watch is not None:
+            self._registry._watches.release(watch, self)
+
+    def _pass_instances(self) -> None:
+        target, watch = self.subject, self._watch
+        if self._has_rules and watch is not None and isinstance(target, CallTarget):
+            view = watch.views[self.key]
+            if view.loaded and not (self._is_listed and view.instances is target.instances):
+                self._is_listed = True
+                target.set_instances(view.instances)
+
+    def on_change(self, _change: Change) -> None:
+        """Pass the new list on at once: the client acknowledges it when this returns."""
+        self._pass_instances()
+        self._changed.set()
+
+    def on_ended(self) -> None:
+        """Wake the task, which looks at the error."""
+        self._changed.set()
+
+
+def _has_own(rules: RuleSet, service: str) -> bool:
+    every = (*rules.switches, *rules.limits, *rules.breakers, *rules.routes, *rules.calls)
+    return any(rule.document.startswith(f"{service}.") for rule in every)

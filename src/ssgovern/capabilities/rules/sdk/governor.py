@@ -1,0 +1,310 @@
+"""The entry point of hooks: finds the target of a host, and the guard of a served service.
+
+There is one governor per client, and a default one for code that passes no client. Any thread and
+any event loop may use it. Invariants: only the first call to a host waits, and never long; the
+tables of hosts are bounded; a forked child starts with none of its parent's state.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+import logging
+import os
+import time
+import weakref
+from collections.abc import Mapping
+from ipaddress import ip_address
+from random import Random
+from types import MappingProxyType
+from typing import Any
+
+from ssgovern import limits
+from ssgovern.blocking import registry as blocking
+from ssgovern.capabilities.rules.sdk.context import NO_LABELS, CallerIdentity
+from ssgovern.capabilities.rules.sdk.counts import CallCounts
+from ssgovern.capabilities.rules.sdk.follower import ServiceFollower
+from ssgovern.capabilities.rules.sdk.guard import ServiceGuard
+from ssgovern.capabilities.rules.sdk.link import RegistryLink
+from ssgovern.capabilities.rules.sdk.probing import LoopLag
+from ssgovern.capabilities.rules.sdk.state import GovernorState, state_of
+from ssgovern.capabilities.rules.sdk.surroundings import Surroundings
+from ssgovern.capabilities.rules.sdk.target import CallTarget
+from ssgovern.client.registry import Registry
+from ssgovern.errors import ClosedError, SsGovernError
+from ssgovern.model import DEFAULT_GROUP, ServiceKey, check_name
+
+_logger = logging.getLogger("ssgovern.calls")
+
+READY_S = 10.0
+"""The longest wait for a follower, which takes this long only if the client's loop is stuck."""
+_GROUP_SEPARATOR = "@@"
+
+
+class Governor:
+    """The governed calls that one client makes and serves."""
+
+    def __init__(self, registry: Registry | blocking.Registry | None = None) -> None:
+        """Use `governor_of`: two governors of one client would each apply the limits."""
+        self.counts = CallCounts()
+        self._registry = registry
+        self._options: Mapping[str, Any] = {}
+        self._identities: dict[str, CallerIdentity] = {}
+        self._surroundings = Surroundings(
+            clock=time.monotonic,
+            wall_s=time.time,
+            rng=Random(),
+            # Not at once: a log handler may itself wait for a governed call.
+            log=lambda level, text: self._link.soon(_logger.log, level, text),
+            loop_lag_s=LoopLag().read,
+            counts=self.counts,
+            lock=self.counts.lock,
+        )
+        self._start_afresh()
+        _governors.add(self)
+
+    def __repr__(self) -> str:
+        return f"<Governor {self._surroundings.identity.name!r} hosts={len(self._targets)}>"
+
+    def _start_afresh(self) -> None:
+        self._link = RegistryLink(self._registry, self._options)
+        self._targets: dict[str, CallTarget] = {}
+        """The hosts whose first call need not wait any longer."""
+        self._followers: dict[str, ServiceFollower | None] = {}
+        """By host, oldest first; None for a host that cannot be a service."""
+        self._guards: dict[tuple[str, str], ServiceGuard] = {}
+        self._guard_followers: dict[tuple[str, str], ServiceFollower] = {}
+
+    # --- set-up, without I/O ---------------------------------------------------------------
+
+    def connect_with(self, **options: Any) -> None:
+        """Set the arguments of `ssgovern.connect` for a governor that has no client."""
+        assert self._registry is None, "only the default governor makes its own client"
+        if options != self._options:
+            self._options = options
+            self.close()
+
+    def identify(
+        self, service: str, labels: Mapping[str, str] = NO_LABELS, *, group: str = DEFAULT_GROUP
+    ) -> None:
+        """Name the service of this process, and its instance's `version`, `zone` and metadata."""
+        check_name("service", service)
+        identity = CallerIdentity(service, MappingProxyType({k: v for k, v in labels.items() if v}))
+        self._identities[service] = identity
+        if (guard := self._guards.get((service, group))) is not None:
+            guard.identify(identity)
+        self._adopt(identity)
+        if self is _default:
+            for other in list(_governors):
+                if not other._identities:
+                    other._adopt(identity)
+
+    def _adopt(self, identity: CallerIdentity) -> None:
+        surroundings = self._surroundings
+        with surroundings.lock:
+            surroundings.identity = identity
+            surroundings.zone = identity.labels.get("zone", surroundings.zone)
+            for target in self._targets.values():
+                target.selections.clear()
+
+    def close(self) -> None:
+        """Stop following, and close the client if the governor made it. It may be used again."""
+        with self._surroundings.lock:
+            link, followers = (
+                self._link,
+                [*self._followers.values(), *self._guard_followers.values()],
+            )
+            self._start_afresh()
+        for follower in filter(None, followers):
+            follower.stop()
+        link.close()
+
+    # --- the caller ------------------------------------------------------------------------
+
+    def target(self, host: str) -> CallTarget | None:
+        """Return the target of a host (`name` or `GROUP@@name`); None if `find` must look it up."""
+        return self._targets.get(host)
+
+    async def find(self, host: str) -> CallTarget:
+        """Look a host up. It is external until a node or the disk cache knows it as a service."""
+        target, follower = self._follow(host)
+        if follower is not None:
+            await _ready(follower)
+        return self._publish(host, target, follower)
+
+    def find_blocking(self, host: str) -> CallTarget:
+        """Look a host up from a thread."""
+        target, follower = self._follow(host)
+        if follower is not None:
+            self._block_until_ready(follower)
+        return self._publish(host, target, follower)
+
+    def _follow(self, host: str) -> tuple[CallTarget, ServiceFollower | None]:
+        group, _, name = host.rpartition(_GROUP_SEPARATOR)
+        group = group or DEFAULT_GROUP
+        link = self._link
+        registry = self._open(link) if _may_be_service(group, name) else None
+        with self._surroundings.lock:
+            follower = self._followers.get(host)
+            if follower is not None and isinstance(follower.subject, CallTarget):
+                return follower.subject, follower
+            target = CallTarget(name, self._surroundings)
+            if link is not self._link:
+                # The governor was closed meanwhile; this call alone uses the old client.
+                return target, None
+            self._make_room()
+            if registry is not None:
+                key = ServiceKey(registry.namespace, group, name)
+                labels = self._surroundings.identity.labels
+                follower = ServiceFollower(link, registry, key, target, labels)
+                follower.start()
+            self._followers[host] = follower
+            return target, follower
+
+    def _publish(
+        self, host: str, target: CallTarget, follower: ServiceFollower | None
+    ) -> CallTarget:
+        with self._surroundings.lock:
+            if host in self._followers and self._followers[host] is follower:
+                self._targets[host] = target
+        return target
+
+    def _make_room(self) -> None:
+        if len(self._followers) < limits.EXTERNAL_HOSTS_MAX:
+            return
+        external, services = [], []
+        for host, follower in self._followers.items():
+            subject = follower and follower.subject
+            if isinstance(subject, CallTarget) and not subject.is_external:
+                services.append(host)
+            elif follower is None or follower.ready.done():
+                external.append(host)
+        for host in (
+            *external[: max(0, len(external) + 1 - limits.EXTERNAL_HOSTS_MAX)],
+            *services[: max(0, len(services) - limits.CALLED_SERVICES_MAX)],
+        ):
+            self._targets.pop(host, None)
+            if (follower := self._followers.pop(host)) is not None:
+                follower.stop()
+
+    # --- the callee ------------------------------------------------------------------------
+
+    def guard(self, service: str, *, group: str = DEFAULT_GROUP) -> ServiceGuard:
+        """Return the guard of a service without waiting. Until its rules arrive, it has none."""
+        return self._guards.get((service, group)) or self._add_guard(service, group)
+
+    async def load_guard(self, service: str, *, group: str = DEFAULT_GROUP) -> ServiceGuard:
+        """Return the guard once it has its rules, or after about two seconds without."""
+        guard = self.guard(service, group=group)
+        if (follower := self._guard_followers.get((service, group))) is not None:
+            await _ready(follower)
+        return guard
+
+    def load_guard_blocking(self, service: str, *, group: str = DEFAULT_GROUP) -> ServiceGuard:
+        """The form of `load_guard` for threads."""
+        guard = self.guard(service, group=group)
+        if (follower := self._guard_followers.get((service, group))) is not None:
+            self._block_until_ready(follower)
+        return guard
+
+    def _add_guard(self, service: str, group: str) -> ServiceGuard:
+        check_name("service", service)
+        check_name("group", group)
+        link = self._link
+        try:
+            registry = self._open(link)
+        except SsGovernError as error:
+            _logger.error("%s serves without rules: %s", service, error)
+            registry = None
+        identity = self._identities.get(service) or CallerIdentity(service)
+        with self._surroundings.lock:
+            guard = self._guards.get((service, group))
+            if guard is None:
+                guard = self._guards[service, group] = ServiceGuard(identity, self._surroundings)
+                if registry is not None:
+                    key = ServiceKey(registry.namespace, group, service)
+                    follower = ServiceFollower(link, registry, key, guard, identity.labels)
+                    self._guard_followers[service, group] = follower
+                    follower.start()
+            return guard
+
+    # --- both ------------------------------------------------------------------------------
+
+    def state(self) -> GovernorState:
+        """Return the open breakers, ejected instances and limits of this process."""
+        with self._surroundings.lock:
+            return state_of(self._targets.values(), self._guards.values(), time.monotonic())
+
+    def _open(self, link: RegistryLink) -> Registry:
+        registry = link.open()
+        surroundings = self._surroundings
+        surroundings.zone = surroundings.zone or registry._zone
+        return registry
+
+    def _block_until_ready(self, follower: ServiceFollower) -> None:
+        if not follower.ready.done() and self._link.is_own_thread:
+            raise ClosedError(
+                "a blocking call would stop the event loop of its own client: pass no client, or "
+                "one from `ssgovern.blocking.connect`"
+            )
+        concurrent.futures.wait([follower.ready], READY_S)
+
+    def _restart_in_child(self) -> None:
+        self.counts.restart_in_child()
+        self._surroundings.lock = self.counts.lock
+        # Otherwise all workers would make the same choices, and the same trace ids.
+        self._surroundings.rng.seed()
+        self._surroundings.loop_lag_s = LoopLag().read
+        # Keep the parent's tasks referenced: collecting them would run their clean-up here.
+        _inherited.append(self._link)
+        self._start_afresh()
+        self._link.note_fork()
+
+
+async def _ready(follower: ServiceFollower) -> None:
+    if not follower.ready.done():
+        await asyncio.wait([asyncio.wrap_future(follower.ready)], timeout=READY_S)
+
+
+def _may_be_service(group: str, name: str) -> bool:
+    try:
+        check_name("group", group)
+        check_name("service", name)
+    except SsGovernError:
+        return False
+    try:
+        ip_address(name.strip("[]"))
+    except ValueError:
+        return name.lower() != "localhost"
+    return False
+
+
+_governors: weakref.WeakSet[Governor] = weakref.WeakSet()
+_inherited: list[RegistryLink] = []
+_default = Governor()
+
+
+def governor_of(registry: Registry | blocking.Registry | None = None) -> Governor:
+    """Return the governor of a client, or the default one. It stays valid in a forked child."""
+    if registry is None:
+        return _default
+    # Kept on the client, so that the two are collected together.
+    governor: Governor | None = vars(registry).get("_governor")
+    if governor is None:
+        governor = Governor(registry)
+        governor._adopt(_default._surroundings.identity)
+        governor = vars(registry).setdefault("_governor", governor)
+    return governor
+
+
+def all_governors() -> list[Governor]:
+    """Return the governors of this process, for draining their counts."""
+    return list(_governors)
+
+
+def _restart_all_in_child() -> None:
+    for governor in _governors:
+        governor._restart_in_child()
+
+
+os.register_at_fork(after_in_child=_restart_all_in_child)

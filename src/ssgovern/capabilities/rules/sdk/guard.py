@@ -1,0 +1,193 @@
+"""The callee's side: reads the context of a request, applies limits, and counts the outcome.
+
+No I/O: middleware calls `admit` before the handler and `end` after the response.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from math import inf
+
+from ssgovern import limits
+from ssgovern.capabilities.rules.language.model import NO_RULES, CannedAnswer, RuleSet
+from ssgovern.capabilities.rules.sdk.context import (
+    NO_LABELS,
+    CallContext,
+    CallerIdentity,
+    opentelemetry_parent,
+    read_caller,
+    read_labels,
+)
+from ssgovern.capabilities.rules.sdk.counts import (
+    CALLEE_SIDE,
+    OTHER,
+    REFUSED,
+    CallSpan,
+    SeriesKey,
+    status_class,
+    template_of,
+)
+from ssgovern.capabilities.rules.sdk.limiting import RateLimiter
+from ssgovern.capabilities.rules.sdk.passage import GovernedFacts, Passage
+from ssgovern.capabilities.rules.sdk.plans import (
+    EntrancePlan,
+    LimitPlan,
+    SharedLimiters,
+    lane_entered,
+    plan_entrances,
+    plan_limits,
+)
+from ssgovern.capabilities.rules.sdk.refusal import CallRefusal
+from ssgovern.capabilities.rules.sdk.surroundings import Surroundings
+
+_TOO_LATE = CannedAnswer(status=504)
+_METHOD_CHARS_MAX = 16
+
+
+class ServiceGuard:
+    """Admits the requests of one service that this process serves."""
+
+    __slots__ = ("entrances", "identity", "limits", "name", "rules", "surroundings", "version")
+
+    def __init__(self, identity: CallerIdentity, surroundings: Surroundings) -> None:
+        self.name = identity.name
+        self.surroundings = surroundings
+        self.rules = NO_RULES
+        self.limits: tuple[LimitPlan, ...] = ()
+        self.entrances: tuple[EntrancePlan, ...] = ()
+        self.identify(identity)
+
+    def __repr__(self) -> str:
+        return f"<ServiceGuard {self.name} limits={len(self.limits)}>"
+
+    def identify(self, identity: CallerIdentity) -> None:
+        """Set the labels of this instance."""
+        self.identity = identity
+        self.version = identity.labels.get("version", "")
+
+    def set_rules(self, rules: RuleSet, shared: SharedLimiters = RateLimiter) -> None:
+        """Obey these rules from the next request on."""
+        own = [rule for rule in rules.limits if rule.at == "callee"]
+        entrances = tuple(each for each in plan_entrances(rules.lanes) if each.at(self.name))
+        with self.surroundings.lock:
+            self.limits = plan_limits(self.name, own, self.limits, self.surroundings, shared)
+            self.rules, self.entrances = rules, entrances
+
+    def admit(self, facts: GovernedFacts, carried: Mapping[str, str]) -> Admission:
+        """Start a request. `carried` holds those of its headers that are in `context.CARRIED`."""
+        return Admission(self, facts, carried)
+
+
+class Admission(Passage):
+    """One request at the callee. Check `ticket`, then `refusal`, and always call `end`."""
+
+    __slots__ = ("_guard", "_is_ended", "_started_s", "context")
+
+    def __init__(
+        self, guard: ServiceGuard, facts: GovernedFacts, carried: Mapping[str, str]
+    ) -> None:
+        self._guard = guard
+        self._surroundings = surroundings = guard.surroundings
+        self._facts = facts
+        self._started_s = now_s = surroundings.clock()
+        self._is_ended = False
+        self._taken = []
+        self.ticket = self.refusal = None
+
+        self.context = context = CallContext(guard.identity)
+        if carried:
+            context.read(carried, now_s)
+        rng = surroundings.rng
+        context.span_id = rng.getrandbits(64) or 1
+        if not context.trace_id:
+            context.trace_id = (rng.getrandbits(128) or 1).to_bytes(16).hex()
+            context.is_sampled = rng.random() < surroundings.counts.sample_share
+        facts.caller = read_caller(carried["ssg-caller"]) if "ssg-caller" in carried else ""
+        facts.caller_labels = (
+            read_labels(carried["ssg-labels"]) if "ssg-labels" in carried else NO_LABELS
+        )
+        facts.lane = context.lane
+        if guard.entrances and not context.lane:
+            facts.lane = context.lane = lane_entered(guard.entrances, guard.name, facts, rng.random)
+
+        if guard.limits:
+            self._deadline_s = context.deadline[0] if context.deadline else inf
+            with surroundings.lock:
+                self._limits = iter(guard.limits)
+                self._pass_limits(now_s)
+
+    def __repr__(self) -> str:
+        return f"<Admission {self._guard.name} refusal={self.refusal} ticket={self.ticket}>"
+
+    def release(self) -> None:
+        """Free the request's places now, without a sample of latency, as for a websocket."""
+        with self._surroundings.lock:
+            self._taken = [each for each in self._taken if each[0].bulkhead is not None]
+            self._give_back()
+        if self.context.deadline:
+            self.context.deadline.clear()
+
+    def end(self, status: int, route: str = "") -> None:
+        """Count the request; status 0 means that it got no answer. Later calls do nothing."""
+        surroundings, guard, facts = self._surroundings, self._guard, self._facts
+        now_s = surroundings.clock()
+        if not route:
+            # Paths that the application does not know are chosen by scanners.
+            route = OTHER if status == 404 else facts.rpc or template_of(facts.path)
+        key = (
+            facts.caller,
+            guard.name,
+            route[: limits.ROUTE_CHARS_MAX],
+            facts.method[:_METHOD_CHARS_MAX],
+            status_class(status) if self.refusal is None else REFUSED,
+            facts.lane,
+            guard.version,
+            CALLEE_SIDE,
+        )
+        counts = surroundings.counts
+        with surroundings.lock:
+            if self._is_ended:
+                return
+            self._is_ended = True
+            if self.ticket is not None:
+                self._give_back()
+            elif self._taken:
+                self._release(now_s)
+            counts.add(key, now_s - self._started_s)
+        if self.context.deadline:
+            self.context.deadline.clear()
+        if counts.span_sink is not None:
+            self._maybe_send_span(key, status, now_s - self._started_s)
+
+    def _proceed(self, now_s: float) -> None:
+        if now_s >= self._deadline_s:
+            self._refuse(CallRefusal("deadline", self._guard.name, answer=_TOO_LATE))
+        else:
+            self._pass_limits(now_s)
+
+    def _maybe_send_span(self, key: SeriesKey, status: int, duration_s: float) -> None:
+        counts, context, refusal = self._surroundings.counts, self.context, self.refusal
+        kept = counts.why_kept(key, duration_s, context.is_sampled)
+        if not kept or counts.span_sink is None or opentelemetry_parent() is not None:
+            return
+        span = CallSpan(
+            trace_id=context.trace_id,
+            span_id=f"{context.span_id:016x}",
+            parent_id=context.parent_id,
+            side=CALLEE_SIDE,
+            caller=key[0],
+            callee=key[1],
+            route=key[2],
+            method=key[3],
+            lane=key[5],
+            version=key[6],
+            address=self._facts.ip,
+            status=status,
+            error="" if refusal is None else refusal.kind,
+            rule="" if refusal is None else refusal.rule,
+            attempts=context.attempt,
+            started_s=self._surroundings.wall_s() - duration_s,
+            duration_s=duration_s,
+            kept=kept,
+        )
+        counts.span_sink(span)

@@ -1,0 +1,126 @@
+"""Gives a governor an open client and its event loop, from any thread.
+
+The client is the application's own, asynchronous or blocking, or else one that the link opens on a
+thread of its own. Nothing is opened before the first use, and a forked child opens its own.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import threading
+from collections.abc import Callable, Coroutine, Mapping
+from contextvars import Context
+from typing import Any
+
+from ssgovern.blocking import registry as blocking
+from ssgovern.client.registry import Registry
+from ssgovern.errors import ClosedError
+
+
+class RegistryLink:
+    """One client, and the tasks that a governor runs on its loop."""
+
+    def __init__(
+        self, given: Registry | blocking.Registry | None, options: Mapping[str, Any]
+    ) -> None:
+        """Without a client, `options` are passed to `ssgovern.blocking.connect`."""
+        self._given = given
+        self._options = options
+        self._lock = threading.Lock()
+        self._owned: blocking.Registry | None = None
+        self._opened: tuple[Registry, asyncio.AbstractEventLoop] | None = None
+        self._opening: asyncio.Task[None] | None = None
+        self._tasks: dict[asyncio.Task[None], None] = {}
+        self._is_watched = False
+        self._is_inherited = False
+
+    def note_fork(self) -> None:
+        """Record that this process has just been forked."""
+        self._is_inherited = isinstance(self._given, Registry) and self._given._upkeep is not None
+
+    def open(self) -> Registry:
+        """Return the client, and start to open it if necessary. Does not wait for a node."""
+        with self._lock:
+            if self._opened is None:
+                given = self._given
+                self._opened = (
+                    self._attach(given)
+                    if isinstance(given, Registry)
+                    else self._attach_blocking(given)
+                )
+        registry, loop = self._opened
+        if registry._closed is not None or loop.is_closed():
+            raise ClosedError("the client was closed, so it cannot look up services")
+        return registry
+
+    def close(self) -> None:
+        """Close the client if the link made it."""
+        if self._owned is not None:
+            self._owned.close()
+
+    @property
+    def is_own_thread(self) -> bool:
+        """Whether the calling thread runs the client's loop."""
+        return self._opened is not None and self._opened[1] is asyncio._get_running_loop()
+
+    def soon(self, function: Callable[..., object], *arguments: object) -> None:
+        """Call a function on the client's loop; do nothing if there is none any more."""
+        if self._opened is not None:
+            with contextlib.suppress(RuntimeError):
+                # A fresh context, or every task would keep the trace of the first request.
+                self._opened[1].call_soon_threadsafe(function, *arguments, context=Context())
+
+    def spawn(self, work: Callable[[], Coroutine[Any, Any, None]], name: str) -> asyncio.Task[None]:
+        """On the client's loop: run a task once the client is open, until it is closed."""
+        task = asyncio.create_task(self._run(work), name=f"ssgovern {name}")
+        self._tasks[task] = None
+        task.add_done_callback(self._on_task_ended)
+        return task
+
+    async def _run(self, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        assert self._opened is not None, "tasks are spawned on the client's loop"
+        if self._opening is not None:
+            await asyncio.shield(self._opening)
+        registry = self._opened[0]
+        if not self._is_watched and registry._upkeep is not None:
+            self._is_watched = True
+            registry._upkeep.add_done_callback(lambda _: [task.cancel() for task in self._tasks])
+        if registry._closed is None:
+            with contextlib.suppress(ClosedError):
+                await work()
+
+    def _on_task_ended(self, task: asyncio.Task[None]) -> None:
+        del self._tasks[task]
+        if not task.cancelled() and (failure := task.exception()) is not None:
+            message = f"{task.get_name()} failed"
+            task.get_loop().call_exception_handler({"message": message, "exception": failure})
+
+    def _attach(self, registry: Registry) -> tuple[Registry, asyncio.AbstractEventLoop]:
+        if self._is_inherited:
+            raise ClosedError(
+                "the client belongs to the process this one was forked from; connect again here"
+            )
+        if registry._upkeep is not None:
+            return registry, registry._upkeep.get_loop()
+        loop = asyncio._get_running_loop()
+        if loop is None:
+            raise ClosedError(
+                "this client needs an event loop: open it with `async with` first, or pass one "
+                "from `ssgovern.blocking.connect`, or pass none"
+            )
+        self._opening = loop.create_task(registry.open(), name="ssgovern open")
+        return registry, loop
+
+    def _attach_blocking(
+        self, client: blocking.Registry | None
+    ) -> tuple[Registry, asyncio.AbstractEventLoop]:
+        if client is None:
+            client = self._owned = blocking.connect(**self._options)
+        elif client._thread is not None and client._thread._process != os.getpid():
+            client = self._owned = blocking.Registry(client._make)
+        if client._thread is None:
+            client.open()
+        thread, registry = client._opened()
+        return registry, thread._loop

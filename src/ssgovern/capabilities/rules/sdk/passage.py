@@ -1,0 +1,135 @@
+"""A request's way through the limits, which is the same at the caller and at the callee.
+
+Invariant: whatever a request took is returned exactly once, whether it is rejected by a later rule,
+cancelled while it waits, or ends.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+from math import ceil, inf
+from typing import Protocol
+
+from ssgovern.capabilities.rules.language.request import RequestFacts
+from ssgovern.capabilities.rules.sdk.limiting import Ticket
+from ssgovern.capabilities.rules.sdk.plans import LimitPlan
+from ssgovern.capabilities.rules.sdk.refusal import CallRefusal
+from ssgovern.capabilities.rules.sdk.surroundings import Surroundings
+
+
+class GovernedFacts(RequestFacts, Protocol):
+    """The facts of a request, of which the core fills in those that come from the context."""
+
+    lane: str
+    caller: str
+    caller_labels: Mapping[str, str]
+
+
+class Passage:
+    """The base of `GovernedCall` and `Admission`, which set its slots themselves to save a call."""
+
+    __slots__ = (
+        "_admitted_s",
+        "_awaited",
+        "_deadline_s",
+        "_facts",
+        "_limits",
+        "_surroundings",
+        "_taken",
+        "refusal",
+        "ticket",
+    )
+
+    refusal: CallRefusal | None
+    """Set if the request must not go on."""
+    ticket: Ticket | None
+    """Set while the request must wait; see `waiting.py`."""
+    _surroundings: Surroundings
+    _facts: GovernedFacts
+    _deadline_s: float
+    _admitted_s: float
+    _limits: Iterator[LimitPlan]
+    """The limits that are still ahead."""
+    _taken: list[tuple[LimitPlan, str]]
+    _awaited: tuple[LimitPlan, str] | None
+    """While there is a ticket: the limit that issued it, if a limit did."""
+
+    def resume(self) -> None:
+        """Go on after the wait for `ticket`. Afterwards there may be another ticket."""
+        with self._surroundings.lock:
+            if self.ticket is None:
+                return
+            awaited = self._awaited
+            if self._end_wait() or awaited is None:
+                self._proceed(self._surroundings.clock())
+            else:
+                self._reject(awaited[0], 0.0)
+
+    def _proceed(self, now_s: float) -> None:
+        """Continue after a wait that was granted."""
+        raise NotImplementedError
+
+    def _pass_limits(self, now_s: float) -> bool:
+        """Return True once all limits admitted the request; else set `ticket` or `refusal`."""
+        facts = self._facts
+        for limit in self._limits:
+            if limit.matches(facts):
+                key = "" if limit.key_of is None else limit.key_of(facts)
+                verdict = limit.limiter.take(key, now_s)
+                if verdict is None:
+                    self._taken.append((limit, key))
+                    continue
+                if isinstance(verdict, Ticket):
+                    self._wait_for(verdict, (limit, key), now_s)
+                else:
+                    self._reject(limit, verdict)
+                return False
+        self._admitted_s = now_s
+        return True
+
+    def _wait_for(
+        self, ticket: Ticket, awaited: tuple[LimitPlan, str] | None, now_s: float
+    ) -> None:
+        ticket.wait_s = max(0.0, min(ticket.wait_s, self._deadline_s - now_s))
+        self.ticket, self._awaited = ticket, awaited
+
+    def _end_wait(self) -> bool:
+        """Return whether the ticket was granted."""
+        ticket, self.ticket = self.ticket, None
+        assert ticket is not None, "only a request with a ticket waits"
+        granted = ticket.granted
+        if self._awaited is not None:
+            limit, key = self._awaited
+            if granted:
+                self._taken.append(self._awaited)
+            elif limit.bulkhead is not None:
+                limit.bulkhead.withdraw(key, ticket)
+        return granted
+
+    def _reject(self, limit: LimitPlan, retry_after_s: float) -> None:
+        limit.rejected += 1
+        refusal, answer = limit.refusal, limit.rule.answer
+        if 0.0 < retry_after_s < inf and "retry-after" not in dict(answer.headers):
+            headers = (*answer.headers, ("retry-after", str(ceil(retry_after_s))))
+            refusal = refusal._replace(answer=replace(answer, headers=headers))
+        self._refuse(refusal)
+
+    def _refuse(self, refusal: CallRefusal) -> None:
+        self.refusal = refusal
+        self._give_back()
+
+    def _give_back(self) -> None:
+        """Return all that a request took that was never made."""
+        if self.ticket is not None:
+            self._end_wait()
+        while self._taken:
+            limit, key = self._taken.pop()
+            limit.limiter.give_back(key)
+
+    def _release(self, now_s: float) -> None:
+        """Free the places of a request that has ended."""
+        for limit, key in self._taken:
+            if limit.bulkhead is not None:
+                limit.bulkhead.release(key, now_s, now_s - self._admitted_s)
+        self._taken.clear()

@@ -1,0 +1,241 @@
+"""Rules compiled into the form that a call reads: predicates, defaults filled in, refusals built.
+
+Pure. Plans are built when rules change. The counters behind them (limiters, breakers) belong to the
+target or guard, and outlive the plans.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Callable, Iterator, Sequence
+from hashlib import blake2b
+from itertools import accumulate
+from math import inf
+from typing import NamedTuple
+
+from ssgovern import limits
+from ssgovern.capabilities.rules.language import model
+from ssgovern.capabilities.rules.language.matching import (
+    Predicate,
+    ValueTest,
+    compile_key,
+    compile_labels,
+    compile_match,
+    compile_patterns,
+    sticky_point,
+)
+from ssgovern.capabilities.rules.language.request import RequestFacts
+from ssgovern.capabilities.rules.sdk.breaking import statuses_of
+from ssgovern.capabilities.rules.sdk.limiting import Bulkhead, Limiter, RateLimiter
+from ssgovern.capabilities.rules.sdk.refusal import CallRefusal, refusal_by
+from ssgovern.capabilities.rules.sdk.surroundings import Surroundings
+
+DEFAULT_CALL = model.CallRule(document="default", name="call")
+DEFAULT_EJECTION = model.BreakerRule(
+    document="default", name="ejection", open_when=model.OpenWhen(ratio=0.5, in_a_row=5)
+)
+"""Applies to the calls that no breaker of level `instance` matches."""
+
+SharedLimiters = Callable[[model.LimitRule], Limiter]
+KeyReader = Callable[[RequestFacts], str | None]
+
+
+def _point(
+    sticky: KeyReader | None, facts: RequestFacts, salt: str, random: Callable[[], float]
+) -> float:
+    value = None if sticky is None else sticky(facts)
+    return sticky_point(value, salt) if value else random()
+
+
+# --- lanes ---------------------------------------------------------------------------------
+
+
+class EntrancePlan(NamedTuple):
+    """One way into a lane."""
+
+    lane: str
+    at: ValueTest
+    matches: Predicate
+    share: float
+    sticky: KeyReader | None
+
+
+def plan_entrances(lanes: Sequence[model.LaneRule]) -> tuple[EntrancePlan, ...]:
+    """Compile the entrances of all lanes, in order."""
+    return tuple(
+        EntrancePlan(
+            lane.name,
+            compile_patterns(each.at),
+            compile_match(each.match),
+            each.share,
+            compile_key(each.sticky) if each.sticky else None,
+        )
+        for lane in lanes
+        for each in lane.enter
+    )
+
+
+def lane_entered(
+    entrances: Sequence[EntrancePlan],
+    service: str,
+    facts: RequestFacts,
+    random: Callable[[], float] | None,
+) -> str:
+    """Return the lane that a request enters at a service, or "".
+
+    Without `random`, entrances with a share are skipped: the request has already had its draw.
+    """
+    for lane, at, matches, share, sticky in entrances:
+        if not (at(service or None) and matches(facts)):
+            continue
+        if share >= 1.0 or (random is not None and _point(sticky, facts, lane, random) < share):
+            return lane
+    return ""
+
+
+# --- routes and calls ----------------------------------------------------------------------
+
+
+class Destination:
+    """The instances that one side of a route names."""
+
+    __slots__ = ("accepts", "refusal")
+
+    def __init__(self, labels: model.Labels, refusal: CallRefusal | None = None) -> None:
+        self.accepts = compile_labels(labels)
+        self.refusal = refusal
+        """Set if the call fails when none of these instances is available."""
+
+
+ANYWHERE = Destination(())
+
+
+class RoutePlan:
+    """One route."""
+
+    __slots__ = ("_sides", "_sticky", "_sums", "fault_refusal", "matches", "mirror", "only", "rule")
+
+    def __init__(self, service: str, rule: model.RouteRule) -> None:
+        self.rule = rule
+        self.matches = compile_match(rule.match)
+        refusal = refusal_by("route", service, rule, None) if rule.otherwise == "fail" else None
+        self.only = None if rule.split else Destination(rule.to, refusal)
+        self._sides = [Destination(portion.to, refusal) for portion in rule.split]
+        self._sums = list(accumulate(portion.weight for portion in rule.split))
+        self._sticky = compile_key(rule.sticky) if rule.sticky else None
+        # The refusal keeps copies from falling back to the instances that serve real calls.
+        self.mirror = rule.mirror and Destination(rule.mirror.to, CallRefusal("route", service))
+        answer = rule.fault and rule.fault.answer
+        self.fault_refusal = answer and refusal_by("fault", service, rule, answer)
+
+    def side(self, facts: RequestFacts, random: Callable[[], float]) -> Destination:
+        """Choose a side of the split."""
+        point = random() if self._sticky is None else _point(self._sticky, facts, "", random)
+        return self._sides[bisect_right(self._sums, point * self._sums[-1])]
+
+
+class CallPlan:
+    """The time-outs, retries and balancing of one rule, with the defaults filled in."""
+
+    __slots__ = (
+        "attempt_timeout_s",
+        "balance",
+        "connections",
+        "matches",
+        "retry",
+        "retry_statuses",
+        "rule",
+        "timeout_s",
+    )
+
+    def __init__(self, rule: model.CallRule) -> None:
+        self.rule = rule
+        self.matches = compile_match(rule.match)
+        self.timeout_s = rule.timeout_s or inf
+        self.attempt_timeout_s = rule.attempt_timeout_s or inf
+        self.retry = rule.retry or model.RetryPolicy()
+        self.retry_statuses = statuses_of(self.retry.on)
+        self.balance = rule.balance or model.BalancePolicy()
+        self.connections = rule.connections or model.ConnectionPolicy()
+
+
+def plan_switch(service: str, rule: model.SwitchRule) -> tuple[Predicate, CallRefusal]:
+    """Compile a switch."""
+    answer = rule.answer or (None if rule.fallback else model.CannedAnswer())
+    return compile_match(rule.match), refusal_by("switch", service, rule, answer, rule.fallback)
+
+
+# --- limits --------------------------------------------------------------------------------
+
+
+class LimitPlan:
+    """One limit, with its counters."""
+
+    __slots__ = ("bulkhead", "key_of", "limiter", "matches", "refusal", "rejected", "rule")
+
+    def __init__(self, limiter: Limiter) -> None:
+        self.limiter = limiter
+        self.bulkhead = limiter if isinstance(limiter, Bulkhead) else None
+        self.rejected = 0
+
+    def configure(self, service: str, rule: model.LimitRule) -> None:
+        """Adopt a version of the rule."""
+        self.rule = rule
+        self.matches = compile_match(rule.match)
+        self.key_of = _key_reader(rule.by) if rule.by else None
+        self.refusal = refusal_by("limit", service, rule, rule.answer)
+
+
+def plan_limits(
+    service: str,
+    rules: Sequence[model.LimitRule],
+    before: Sequence[LimitPlan],
+    surroundings: Surroundings,
+    shared: SharedLimiters,
+) -> tuple[LimitPlan, ...]:
+    """Compile limits in their order: concurrency, adaptive, rate. Keep the counters of `before`."""
+    kept = {_counter_identity(plan.rule): plan for plan in before}
+    plans = []
+    for rule in sorted(rules, key=lambda each: (each.rate is not None, each.adaptive is not None)):
+        plan = kept.pop(_counter_identity(rule), None)
+        if plan is not None:
+            plan.limiter.configure(rule)
+        elif rule.rate is None:
+            plan = LimitPlan(Bulkhead(rule, surroundings.loop_lag_s))
+        else:
+            plan = LimitPlan(shared(rule) if rule.shared else RateLimiter(rule))
+        plan.configure(service, rule)
+        plans.append(plan)
+    for plan in kept.values():
+        plan.limiter.close()
+    return tuple(plans)
+
+
+def _counter_identity(rule: model.LimitRule) -> tuple[object, ...]:
+    return rule.id, rule.rate is None, rule.by, rule.shared
+
+
+def _key_reader(keys: Sequence[model.Key]) -> Callable[[RequestFacts], str]:
+    """Requests that lack a key share one counter, so leaving a header out evades nothing."""
+    first, *others = map(compile_key, keys)
+
+    def read(facts: RequestFacts) -> str:
+        key = first(facts) or ""
+        for other in others:
+            key = f"{key}\0{other(facts) or ''}"
+        if len(key) > limits.LIMIT_KEY_CHARS_MAX:
+            return blake2b(key.encode(errors="replace"), digest_size=16).hexdigest()
+        return key
+
+    return read
+
+
+def labels_read_by_callee(rules: Sequence[model.LimitRule]) -> tuple[str, ...]:
+    """Return the caller's labels that the callee's limits match on. No others are sent."""
+
+    def names(match: model.Match) -> Iterator[str]:
+        yield from (name for name, _ in match.caller_labels)
+        for inner in (*match.any, *filter(None, [match.not_])):
+            yield from names(inner)
+
+    return tuple(sorted({n for rule in rules if rule.at == "callee" for n in names(rule.match)}))

@@ -1,0 +1,110 @@
+"""The two measurements that rules need besides calls: `probe.http`, and the lag of event loops."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import threading
+from ssl import SSLContext
+from urllib.parse import quote
+
+from ssgovern.capabilities.rules.sdk.balancing import Upstream
+from ssgovern.capabilities.rules.sdk.breaking import Circuit
+from ssgovern.capabilities.rules.sdk.target import CallTarget
+
+PROBE_TIMEOUT_S = 2.0
+LAG_TICK_S = 0.02
+LAG_IDLE_S = 10.0
+"""The timer that measures lag stops if no limit has read it for this long."""
+
+_is_success = re.compile(rb"HTTP/1\.[01] [23][0-9][0-9]").fullmatch
+_STATUS_BYTES = len("HTTP/1.1 200")
+
+
+async def probe_until_closed(target: CallTarget, circuit: Circuit) -> None:
+    """After a circuit's pause, GET its rule's path until `probe.calls` in a row succeed."""
+    surroundings, group = target.surroundings, circuit.group
+
+    def is_wanted() -> bool:
+        return (
+            group in target.breakers.values()
+            and group.opened.get(circuit.key) is circuit
+            and bool(group.rule.probe.http)
+        )
+
+    passed = 0
+    while True:
+        with surroundings.lock:
+            if not is_wanted():
+                return
+            probe, left_s = group.rule.probe, circuit.probe_at_s - surroundings.clock()
+            upstream = _probed(target, circuit)
+        if left_s > 0.0:
+            # In steps, because a new version of the rule may shorten the pause.
+            await asyncio.sleep(min(left_s, probe.every_s))
+            continue
+        is_well = upstream is not None and await _responds(
+            upstream, target.name, probe.http, target.probe_tls
+        )
+        passed = passed + 1 if is_well else 0
+        with surroundings.lock:
+            if passed >= probe.calls and is_wanted():
+                circuit.close(surroundings.clock(), f"GET {probe.http} succeeded")
+                return
+        await asyncio.sleep(probe.every_s)
+
+
+def _probed(target: CallTarget, circuit: Circuit) -> Upstream | None:
+    if circuit.group.rule.level == "instance":
+        return target.upstreams.get(circuit.key)
+    available = [each for each in target.upstreams.values() if each.instance.available]
+    return target.surroundings.rng.choice(available) if available else None
+
+
+async def _responds(upstream: Upstream, service: str, path: str, tls: SSLContext | None) -> bool:
+    request = (
+        f"GET {quote(path, safe='/?&=%:@+,')} HTTP/1.1\r\nHost: {quote(service)}\r\n"
+        "User-Agent: ssgovern-probe\r\nConnection: close\r\n\r\n"
+    )
+    try:
+        async with asyncio.timeout(PROBE_TIMEOUT_S):
+            reader, writer = await asyncio.open_connection(
+                upstream.host, upstream.port, ssl=tls, server_hostname=service if tls else None
+            )
+            try:
+                writer.write(request.encode())
+                return _is_success(await reader.readexactly(_STATUS_BYTES)) is not None
+            finally:
+                writer.transport.abort()
+    except (OSError, EOFError, UnicodeError):
+        # Time-outs and TLS errors are OSErrors; UnicodeError is a host that DNS cannot encode.
+        return False
+
+
+class LoopLag(threading.local):
+    """Measures how late a timer fires in the event loop of each thread that reads it."""
+
+    _loop: asyncio.AbstractEventLoop | None = None
+    _due_s = _read_s = _worst_s = 0.0
+
+    def read(self) -> float:
+        """Return the worst lag since the last reading; 0 in a thread without a loop."""
+        loop = asyncio._get_running_loop()
+        if loop is None:
+            return 0.0
+        self._read_s = loop.time()
+        if loop is not self._loop:
+            self._loop, self._due_s, self._worst_s = loop, self._read_s, 0.0
+            self._tick(loop)
+        # A timer that is overdue counts already: a busy loop may not get to it for a long time.
+        worst_s, self._worst_s = max(self._worst_s, self._read_s - self._due_s), 0.0
+        return worst_s
+
+    def _tick(self, loop: asyncio.AbstractEventLoop) -> None:
+        now_s = loop.time()
+        if loop is not self._loop or now_s - self._read_s > LAG_IDLE_S:
+            self._loop = None
+            return
+        self._worst_s = max(self._worst_s, now_s - self._due_s)
+        self._due_s = now_s + LAG_TICK_S
+        loop.call_at(self._due_s, self._tick, loop)

@@ -1,0 +1,76 @@
+"""Which instances may receive a call: lane first, then route, then health.
+
+Pure. Invariants: an instance that is drained, disabled or has weight 0 is never a candidate; if any
+other instance exists, there is a candidate unless the lane or the route says `fail`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container, Iterable, Sequence
+from dataclasses import dataclass
+
+from ssgovern.capabilities.rules.language.matching import compile_labels
+from ssgovern.capabilities.rules.language.model import LaneRule
+from ssgovern.capabilities.rules.language.request import RequestFacts
+from ssgovern.capabilities.rules.sdk.balancing import Upstream, ZonedPool
+from ssgovern.capabilities.rules.sdk.plans import Destination
+from ssgovern.capabilities.rules.sdk.refusal import CallRefusal, refusal_by
+from ssgovern.client.following.balancer import lacks_only_health
+
+
+@dataclass(frozen=True, slots=True)
+class Selection:
+    """The instances for all calls that share a lane, a destination and their rules."""
+
+    pool: ZonedPool | CallRefusal
+    ejected: Sequence[Upstream]
+    """The instances that these calls would use if they were not ejected, and so may probe."""
+    owner_of: Callable[[RequestFacts], Upstream] | None
+    """When balancing by hash: the instance that a call belongs to if none is ejected."""
+    fresh_until_s: float
+
+
+class LaneMap:
+    """The instances of one service, sorted into lanes."""
+
+    __slots__ = ("_baseline", "_callable", "_service", "_strict", "members")
+
+    def __init__(
+        self, service: str, upstreams: Iterable[Upstream], lanes: Sequence[LaneRule]
+    ) -> None:
+        self._service = service
+        self._callable = [each for each in upstreams if lacks_only_health(each.instance)]
+        self._strict = {lane.name: lane for lane in lanes if lane.otherwise == "fail"}
+        self.members: dict[str, list[Upstream]] = {}
+        """By lane. A lane without a rule consists of the instances that have its name as label."""
+        for upstream in self._callable:
+            if name := upstream.labels.get("lane"):
+                self.members.setdefault(name, []).append(upstream)
+        for lane in lanes:
+            accepts = compile_labels(lane.members)
+            self.members[lane.name] = [each for each in self._callable if accepts(each.labels)]
+        in_lanes = {each.id for members in self.members.values() for each in members}
+        self._baseline = [
+            each
+            for each in self._callable
+            if each.id not in in_lanes and not each.labels.get("lane")
+        ]
+
+    def candidates(
+        self, lane: str, destination: Destination, avoided: Container[str]
+    ) -> list[Upstream] | CallRefusal:
+        """Return the instances to balance over. `avoided` ones are used only as a last resort."""
+        strict = self._strict.get(lane)
+        scopes = [self.members.get(lane, [])]
+        if strict is None:
+            scopes += [self._baseline, self._callable]
+        healthy = [[each for each in scope if each.instance.healthy] for scope in scopes]
+        preferred = [[each for each in scope if each.id not in avoided] for scope in healthy]
+        may_fail = strict is not None or destination.refusal is not None
+        for scope in preferred if may_fail else (*preferred, *healthy, *scopes):
+            if scope:
+                routed = [each for each in scope if destination.accepts(each.labels)]
+                return routed or destination.refusal or scope
+        if strict is not None:
+            return refusal_by("lane", self._service, strict, None)
+        return destination.refusal or CallRefusal("empty", self._service)

@@ -1,0 +1,77 @@
+"""A snapshot of what rules are doing in this process, for debugging pages and telemetry."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+from ssgovern.capabilities.rules.sdk.guard import ServiceGuard
+from ssgovern.capabilities.rules.sdk.target import CallTarget
+
+
+@dataclass(frozen=True, slots=True)
+class OpenBreaker:
+    """A breaker that is not closed. `subject` is an instance's id, a method and route, or ""."""
+
+    service: str
+    rule: str
+    level: str
+    subject: str
+    probe_in_s: float
+    """0 once it is half-open."""
+
+
+@dataclass(frozen=True, slots=True)
+class LimitUsage:
+    """A limit that this process applies. The last three fields are None for a rate."""
+
+    service: str
+    rule: str
+    at: str
+    rejected: int
+    in_use: int | None = None
+    waiting: int | None = None
+    places: int | None = None
+    """With `by`, the lowest limit of any key."""
+
+
+@dataclass(frozen=True, slots=True)
+class GovernorState:
+    """The called services, and the breakers and limits at one moment."""
+
+    services: tuple[str, ...]
+    external_hosts: tuple[str, ...]
+    open_breakers: tuple[OpenBreaker, ...]
+    ejected: tuple[OpenBreaker, ...]
+    limits: tuple[LimitUsage, ...]
+
+
+def state_of(
+    targets: Iterable[CallTarget], guards: Iterable[ServiceGuard], now_s: float
+) -> GovernorState:
+    """Build the snapshot. The caller holds the lock."""
+    by_name = sorted(targets, key=lambda target: target.name)
+    opened = [
+        OpenBreaker(target.name, rule_id, level, key, max(0.0, circuit.probe_at_s - now_s))
+        for target in by_name
+        for (rule_id, level), group in target.breakers.items()
+        for key, circuit in group.opened.items()
+    ]
+    subjects: list[CallTarget | ServiceGuard] = [*by_name, *guards]
+    return GovernorState(
+        services=tuple(target.name for target in by_name if not target.is_external),
+        external_hosts=tuple(target.name for target in by_name if target.is_external),
+        open_breakers=tuple(each for each in opened if each.level != "instance"),
+        ejected=tuple(each for each in opened if each.level == "instance"),
+        limits=tuple(
+            LimitUsage(
+                subject.name,
+                limit.rule.id,
+                limit.rule.at,
+                limit.rejected,
+                *(() if limit.bulkhead is None else limit.bulkhead.usage()),
+            )
+            for subject in subjects
+            for limit in subject.limits
+        ),
+    )

@@ -1,0 +1,36 @@
+"""What the core of governed calls is handed: time, randomness, a lock and a few services.
+
+Tests pass a simulated clock and a seeded generator; `Governor` passes the real ones.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from random import Random
+from threading import RLock
+
+from ssgovern.capabilities.rules.sdk.context import ANONYMOUS, CallerIdentity
+from ssgovern.capabilities.rules.sdk.counts import CallCounts
+
+
+@dataclass(slots=True, kw_only=True)
+class Surroundings:
+    """Shared by all targets and guards of one governor."""
+
+    clock: Callable[[], float]
+    """Monotonic seconds."""
+    wall_s: Callable[[], float]
+    rng: Random
+    log: Callable[[int, str], None]
+    """Receives a level and a message. It is called under the lock, so it must not block."""
+    loop_lag_s: Callable[[], float]
+    """Returns how late the calling thread's event loop has recently been."""
+    counts: CallCounts
+    lock: RLock = field(default_factory=RLock)
+    """Guards all state of the core. It is re-entrant because the garbage collector can end an
+    abandoned call in a thread that already holds it.
+    """
+    identity: CallerIdentity = ANONYMOUS
+    """The caller of calls that are made outside any request."""
+    zone: str = ""

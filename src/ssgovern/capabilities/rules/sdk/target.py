@@ -1,0 +1,205 @@
+"""The caller's state for one host: its instances, compiled rules and counters.
+
+No I/O: a follower passes in instances and rules, and hooks start calls. Invariant: once
+`set_instances` or `set_rules` returns, every choice of an instance obeys the change. A drain relies
+on this, because the client acknowledges a list right after it has been passed in.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Sequence
+from math import inf
+from ssl import SSLContext
+
+from ssgovern.capabilities.rules.language.matching import Predicate
+from ssgovern.capabilities.rules.language.model import NO_RULES, BreakerRule, RuleSet
+from ssgovern.capabilities.rules.sdk import plans
+from ssgovern.capabilities.rules.sdk.balancing import Upstream, ZonedPool
+from ssgovern.capabilities.rules.sdk.breaking import BreakerGroup, Circuit, SlidingCount
+from ssgovern.capabilities.rules.sdk.call import GovernedCall
+from ssgovern.capabilities.rules.sdk.context import CURRENT
+from ssgovern.capabilities.rules.sdk.counts import CALLER_SIDE, status_class
+from ssgovern.capabilities.rules.sdk.limiting import RateLimiter
+from ssgovern.capabilities.rules.sdk.passage import GovernedFacts
+from ssgovern.capabilities.rules.sdk.plans import CallPlan, Destination
+from ssgovern.capabilities.rules.sdk.refusal import CallRefusal
+from ssgovern.capabilities.rules.sdk.routing import LaneMap, Selection
+from ssgovern.capabilities.rules.sdk.surroundings import Surroundings
+from ssgovern.model import Instance
+
+RETRY_WINDOW_S = 10.0
+_SELECTIONS_MAX = 1024
+
+
+class CallTarget:
+    """One service that this process calls, or an external host."""
+
+    def __init__(self, name: str, surroundings: Surroundings) -> None:
+        self.name = name
+        self.surroundings = surroundings
+        self.is_external = True
+        """True until the name has had an instance or a rule of its own."""
+        self.instances: tuple[Instance, ...] = ()
+        self.upstreams: dict[str, Upstream] = {}
+        self.probe_tls: SSLContext | None = None
+        """Set by a hook that calls the service over TLS, for `probe.http`."""
+        self.on_opened: Callable[[Circuit], None] | None = None
+        """Called under the lock for an open circuit whose rule has `probe.http`."""
+        self.retries = SlidingCount(RETRY_WINDOW_S)
+        self.limits: tuple[plans.LimitPlan, ...] = ()
+        self.breakers: dict[tuple[str, str], BreakerGroup] = {}
+        self.selections: dict[tuple[str, Destination, CallPlan, BreakerGroup], Selection] = {}
+        self._has_list = False
+        self.set_rules(NO_RULES)
+
+    def __repr__(self) -> str:
+        state = "external" if self.is_external else f"instances={len(self.instances)}"
+        return f"<CallTarget {self.name} {state}>"
+
+    # --- for hooks -------------------------------------------------------------------------
+
+    def begin(
+        self,
+        facts: GovernedFacts,
+        route: str = "",
+        timeout_s: float | None = None,
+        idempotent: bool | None = None,
+        replayable: bool = True,
+    ) -> GovernedCall:
+        """Start a call.
+
+        `route` is the path's template, if it is known. `timeout_s` is the application's own limit.
+        `idempotent` overrides the methods that `retry` lists. A call whose body is not `replayable`
+        is retried only if no connection was made.
+        """
+        return GovernedCall(self, facts, route, timeout_s, idempotent, replayable)
+
+    def count_external(self, method: str, status: int, duration_s: float) -> None:
+        """Count a call to an external host; status 0 means that it got no answer."""
+        surroundings, context = self.surroundings, CURRENT.get()
+        caller = (context.identity or surroundings.identity).name
+        key = (caller, self.name, "", method, status_class(status), context.lane, "", CALLER_SIDE)
+        with surroundings.lock:
+            surroundings.counts.add(key, duration_s)
+
+    # --- for the follower ------------------------------------------------------------------
+
+    def set_instances(self, instances: tuple[Instance, ...]) -> None:
+        """Use this list from the next attempt on."""
+        surroundings = self.surroundings
+        now_s, wall_s = surroundings.clock(), surroundings.wall_s()
+        with surroundings.lock:
+            upstreams = {}
+            for instance in instances:
+                upstream = self.upstreams.get(instance.id)
+                if upstream is None or upstream.address != instance.address:
+                    # Clocks are compared only for instances that were there before this process.
+                    age_s = 0.0 if self._has_list else wall_s - instance.registered_at_ms / 1000.0
+                    upstream = Upstream(instance, now_s - max(0.0, age_s))
+                elif upstream.instance is not instance:
+                    if not upstream.instance.available:
+                        upstream.since_s = now_s
+                    upstream.update(instance)
+                upstreams[instance.id] = upstream
+            self.upstreams, self.instances, self._has_list = upstreams, instances, True
+            self._on_changed()
+            if instances:
+                self.is_external = False
+
+    def set_rules(self, rules: RuleSet, shared: plans.SharedLimiters = RateLimiter) -> None:
+        """Obey these rules from the next call on."""
+        name, surroundings = self.name, self.surroundings
+        with surroundings.lock:
+            self.rules = rules
+            self.entrances = plans.plan_entrances(rules.lanes)
+            self.switches: Sequence[tuple[Predicate, CallRefusal]] = [
+                plans.plan_switch(name, rule) for rule in rules.switches
+            ]
+            self.routes = [plans.RoutePlan(name, rule) for rule in rules.routes]
+            self.calls = [CallPlan(rule) for rule in rules.calls]
+            self.default_call = CallPlan(plans.DEFAULT_CALL)
+            self.sent_labels = plans.labels_read_by_callee(rules.limits)
+            own = [rule for rule in rules.limits if rule.at == "caller"]
+            self.limits = plans.plan_limits(name, own, self.limits, surroundings, shared)
+            self._set_breakers((*rules.breakers, plans.DEFAULT_EJECTION))
+            self._on_changed()
+
+    def _set_breakers(self, rules: Sequence[BreakerRule]) -> None:
+        before, self.breakers = self.breakers, {}
+        for rule in rules:
+            group = before.get((rule.id, rule.level)) or BreakerGroup(rule, self._on_transition)
+            group.configure(rule)
+            self.breakers[rule.id, rule.level] = group
+            for circuit in group.opened.values():
+                self._maybe_probe(circuit)
+        service, method, instance = (
+            [group for group in self.breakers.values() if group.rule.level == level]
+            for level in ("service", "method", "instance")
+        )
+        self.breaker_levels = [groups for groups in (service, method) if groups]
+        *self.ejections, self.default_ejection = instance
+
+    def _on_changed(self) -> None:
+        self.lanes = LaneMap(self.name, self.upstreams.values(), self.rules.lanes)
+        available = [instance.id for instance in self.instances if instance.available]
+        for group in (*self.ejections, self.default_ejection):
+            group.keep_only(available, self.surroundings.clock())
+        self.selections.clear()
+
+    def _on_transition(self, circuit: Circuit, reason: str) -> None:
+        rule = circuit.group.rule
+        if rule.level == "instance":
+            self.selections.clear()
+            subject, opened, closed = f"instance {circuit.key}", "is ejected", "is back"
+        else:
+            subject = f"breaker of {circuit.key or 'the service'}"
+            opened, closed = "is open", "is closed"
+        level = logging.INFO if circuit.permit else logging.WARNING
+        state = closed if circuit.permit else f"{opened} for {circuit.open_for_s:g} s"
+        self.surroundings.log(level, f"{self.name}: {subject} {state}: {reason} (rule {rule.id})")
+        self._maybe_probe(circuit)
+
+    def _maybe_probe(self, circuit: Circuit) -> None:
+        if not circuit.permit and circuit.group.rule.probe.http and self.on_opened is not None:
+            self.on_opened(circuit)
+
+    # --- for calls, under the lock ---------------------------------------------------------
+
+    def select(
+        self, lane: str, destination: Destination, plan: CallPlan, group: BreakerGroup, now_s: float
+    ) -> Selection:
+        """Return the instances for one kind of call, from the cache if possible."""
+        # Lanes come from headers, so those that mean nothing here must share one entry.
+        key = (lane if lane in self.lanes.members else "", destination, plan, group)
+        selection = self.selections.get(key)
+        if selection is None or now_s >= selection.fresh_until_s:
+            if len(self.selections) >= _SELECTIONS_MAX:
+                self.selections.clear()
+            selection = self.selections[key] = self._build(lane, destination, plan, group, now_s)
+        return selection
+
+    def pool_of(self, upstreams: Sequence[Upstream], plan: CallPlan, now_s: float) -> ZonedPool:
+        """Build a pool of some instances."""
+        return ZonedPool(
+            upstreams,
+            plan.balance,
+            zone=self.surroundings.zone,
+            spill_calls=plan.balance.spill_at * plan.connections.max,
+            now_s=now_s,
+            rng=self.surroundings.rng,
+        )
+
+    def _build(
+        self, lane: str, destination: Destination, plan: CallPlan, group: BreakerGroup, now_s: float
+    ) -> Selection:
+        found = self.lanes.candidates(lane, destination, group.opened)
+        wanted = self.lanes.candidates(lane, destination, ()) if group.opened else []
+        ejected = [u for u in wanted if u.id in group.opened] if isinstance(wanted, list) else []
+        owner_of = None
+        if ejected and isinstance(wanted, list) and plan.balance.by == "hash":
+            owner_of = self.pool_of(wanted, plan, now_s).pick
+        if isinstance(found, CallRefusal):
+            return Selection(found, ejected, owner_of, inf)
+        pool = self.pool_of(found, plan, now_s)
+        return Selection(pool, ejected, owner_of, pool.fresh_until_s)

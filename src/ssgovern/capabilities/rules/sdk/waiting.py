@@ -1,0 +1,48 @@
+"""Waits for the tickets of a call or an admission, in an event loop or in a thread.
+
+If a wait is cancelled, the hook's `end()` returns the ticket.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import threading
+
+from ssgovern.capabilities.rules.sdk.limiting import Ticket
+from ssgovern.capabilities.rules.sdk.passage import Passage
+
+
+async def wait(passage: Passage) -> None:
+    """Return when the request may go on or has a refusal."""
+    while (ticket := passage.ticket) is not None:
+        await _settled(ticket)
+        passage.resume()
+
+
+def wait_blocking(passage: Passage) -> None:
+    """Block until the request may go on or has a refusal."""
+    while (ticket := passage.ticket) is not None:
+        settled = threading.Event()
+        ticket.wake = settled.set
+        if not ticket.is_settled:
+            settled.wait(ticket.wait_s)
+        passage.resume()
+
+
+async def _settled(ticket: Ticket) -> None:
+    loop = asyncio.get_running_loop()
+    settled = asyncio.Event()
+
+    def wake() -> None:
+        # The waiter's loop may have been closed, which must not fail the call that frees a place.
+        with contextlib.suppress(RuntimeError):
+            loop.call_soon_threadsafe(settled.set)
+
+    ticket.wake = wake
+    if not ticket.is_settled:
+        timer = loop.call_later(ticket.wait_s, settled.set)
+        try:
+            await settled.wait()
+        finally:
+            timer.cancel()
