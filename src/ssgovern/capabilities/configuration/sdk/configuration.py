@@ -347,14 +347,16 @@ class Configuration(Approving, ReleaseCalls):
         group: str = DEFAULT_GROUP,
         timeout: float | None = None,
         on_progress: OnDelivery | None = None,
+        deleted_too: bool = False,
     ) -> Delivery:
         """Wait until every live follower of an item has applied its present version.
 
         On timeout, the result lists the lagging followers and `complete` is false. `on_progress` is
-        called about once a second.
+        called about once a second. A deleted item raises NotFoundError, unless `deleted_too` is set.
         """
         key = self._client.key(name, group)
-        response = await self._read(key, pb.ReadConfigRequest(item=key_to_wire(key)), timeout)
+        request = pb.ReadConfigRequest(item=key_to_wire(key), before=int(deleted_too))
+        response = await self._read(key, request, timeout)
         position = LogPosition(response.epoch, response.revision)
         return await self._client.wait_applied(
             key, position, timeout=timeout, on_progress=on_progress

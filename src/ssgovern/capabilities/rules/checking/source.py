@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 import yaml
@@ -26,7 +26,7 @@ _BOUNDARY = re.compile(r"^---(?=[ \t\n]|$)", re.MULTILINE)
 
 
 class Spot(NamedTuple):
-    """A place in a text. The line and the column count from 1, the index from 0."""
+    """A place in a text. The line and the column count from 1, the offset from 0."""
 
     line: int
     column: int
@@ -48,8 +48,6 @@ class SourceNode:
     size: int = 1
     """The values and characters with all aliases written out."""
     depth: int = 1
-    borrowed: set[str] = field(default_factory=set)
-    """The fields whose values are shared with other places through an anchor."""
 
     def data(self, *, is_json: bool = False) -> Any:
         """Return the plain data. Inside `json`, numbers stay numbers however they are spelled."""
@@ -164,12 +162,10 @@ class _EventReader:
 
     def _fill(self, node: SourceNode, opening: Any, level: int) -> None:
         children: list[SourceNode] = []
-        is_shared: list[bool] = []
         node.is_plain = not opening.flow_style
         while not isinstance(event := next(self._events), yaml.CollectionEndEvent):
             child = self._node(event, level + 1)
             children.append(child)
-            is_shared.append(event.anchor is not None)
             node.size, node.depth = node.size + child.size, max(node.depth, child.depth + 1)
             if node.size > limits.RULE_DOCUMENT_BYTES_MAX:
                 raise fault_at(node.start, "too long with each alias (*name) written out")
@@ -178,18 +174,15 @@ class _EventReader:
             node.entries = children
             return
         node.fields = {}
-        for key, value, shared in zip(children[::2], children[1::2], is_shared[1::2], strict=True):
+        for key, value in zip(children[::2], children[1::2], strict=True):
             if key.scalar is None:
                 raise fault_at(key.start, "the name of a field must be text")
             if key.scalar in node.fields:
                 raise fault_at(key.start, f"{key.scalar!r:.80} is given twice")
             node.fields[key.scalar] = key, value
-            if shared:
-                node.borrowed.add(key.scalar)
         if "<<" in node.fields:
             _, merged = node.fields.pop("<<")
             for each in merged.entries or [merged]:
                 if each.fields is None:
                     raise fault_at(each.start, "'<<' merges mappings only")
-                node.borrowed.update(each.fields.keys() - node.fields.keys())
                 node.fields = {**each.fields, **node.fields}

@@ -1,0 +1,224 @@
+"""What rules mean, stated plainly and without regard for speed.
+
+`explain` prints these decisions, and property tests hold the compiled matcher and the data plane to
+them. Only what depends on rules, the request and the instances is decided here: counters, breaker
+states and load belong to each running process.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from ipaddress import ip_network
+from typing import TypeVar
+
+from ssgovern.capabilities.rules.language import matching
+from ssgovern.capabilities.rules.language.model import (
+    BreakerRule,
+    CallRule,
+    Key,
+    Labels,
+    LaneEntrance,
+    LaneRule,
+    LimitRule,
+    Match,
+    Patterns,
+    Portion,
+    RouteRule,
+    Rule,
+    RuleSet,
+    SwitchRule,
+)
+from ssgovern.capabilities.rules.language.request import PlainRequest, RequestFacts
+from ssgovern.model.instance import Instance
+
+R = TypeVar("R", bound=Rule)
+
+
+def fits_pattern(pattern: str, value: str | None) -> bool:
+    """Whether a value fits one pattern that is not negated."""
+    if value is None:
+        return False
+    if pattern.startswith("~"):
+        is_short = len(value) <= matching.REGEX_INPUT_CHARS_MAX
+        return is_short and re.fullmatch(pattern[1:], value, re.ASCII) is not None
+    if bounds := matching.RANGE.fullmatch(pattern):
+        is_number = re.fullmatch("[0-9]{1,18}", value) is not None
+        return is_number and int(bounds[1]) <= int(value) <= int(bounds[2])
+    if pattern.endswith("*"):
+        return value.startswith(pattern[:-1])
+    if pattern.startswith("*"):
+        return value.endswith(pattern[1:])
+    return value == pattern
+
+
+def fits(patterns: Patterns, value: str | None) -> bool:
+    """Whether a value fits none of the negated patterns and, if there are others, one of those."""
+    wanted = [each for each in patterns if not each.startswith("!")]
+    if any(fits_pattern(each[1:], value) for each in patterns if each.startswith("!")):
+        return False
+    return not wanted or any(fits_pattern(each, value) for each in wanted)
+
+
+def has_labels(wanted: Labels, labels: Mapping[str, str]) -> bool:
+    """Whether labels meet all conditions."""
+    return all(fits(patterns, labels.get(name)) for name, patterns in wanted)
+
+
+def holds(match: Match, request: RequestFacts) -> bool:
+    """Whether a request meets all conditions of a match."""
+    address = matching.parse_address(request.ip)
+    return (
+        fits(match.caller, request.caller or None)
+        and has_labels(match.caller_labels, request.caller_labels)
+        and fits(match.method, request.method or None)
+        and fits(match.path, request.path or None)
+        and fits(match.rpc, request.rpc or None)
+        and fits(match.lane, request.lane or None)
+        and all(fits(each, request.header(name)) for name, each in match.headers)
+        and all(fits(each, request.query(name)) for name, each in match.query)
+        and all(fits(each, request.cookie(name)) for name, each in match.cookies)
+        and (not match.ip or any(address and address in ip_network(each) for each in match.ip))
+        and (not match.any or any(holds(each, request) for each in match.any))
+        and (match.not_ is None or not holds(match.not_, request))
+    )
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Way:
+    """Where the calls of one side of a route go."""
+
+    share: float
+    to: Labels
+    instances: tuple[Instance, ...]
+    """Empty if these calls fail."""
+    is_widened: bool = False
+    """Whether the route's instances were missing, so that others are used."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RuleDecision:
+    """The rules that apply to one request, and the instances that it may reach."""
+
+    lane: str
+    entered: LaneRule | None
+    """The lane that the request enters at this caller."""
+    may_enter: tuple[tuple[LaneRule, float], ...]
+    """Lanes that a random share of such requests enters instead."""
+    switch: SwitchRule | None
+    caller_limits: tuple[LimitRule, ...]
+    breakers: Mapping[str, BreakerRule]
+    """By level."""
+    scope: str
+    """`lane`, `baseline` or `all`: the instances among which the route chooses."""
+    in_scope: tuple[Instance, ...]
+    """The available ones; or, if the service has none, those that only lack health."""
+    route: RouteRule | None
+    ways: tuple[Way, ...]
+    """Several if chance decides between the sides of a split."""
+    call: CallRule | None
+    callee_limits: tuple[LimitRule, ...]
+
+
+def decide(
+    rules: RuleSet, service: str, request: PlainRequest, instances: Sequence[Instance]
+) -> RuleDecision:
+    """Decide a call of `service`, in the order in which the caller and the callee do."""
+    entered, may_enter = _enter(rules, request, request.caller)
+    if entered is not None:
+        request = replace(request, lane=entered.name)
+    at_callee, _ = _enter(rules, request, service)
+    received = request if at_callee is None else replace(request, lane=at_callee.name)
+    scope, in_scope = _scope(rules, request.lane, instances)
+    route = _first(rules.routes, request)
+    breakers = {
+        level: _first([each for each in rules.breakers if each.level == level], request)
+        for level in ("service", "method", "instance")
+    }
+    return RuleDecision(
+        lane=request.lane,
+        entered=entered,
+        may_enter=may_enter,
+        switch=_first(rules.switches, request),
+        caller_limits=_limits(rules, "caller", request),
+        breakers={level: rule for level, rule in breakers.items() if rule is not None},
+        scope=scope,
+        in_scope=in_scope,
+        route=route,
+        ways=_ways(route or RouteRule(), request, in_scope),
+        call=_first(rules.calls, request),
+        callee_limits=_limits(rules, "callee", received),
+    )
+
+
+def _first(rules: Sequence[R], request: RequestFacts) -> R | None:
+    return next((rule for rule in rules if holds(rule.match, request)), None)
+
+
+def _limits(rules: RuleSet, at: str, request: RequestFacts) -> tuple[LimitRule, ...]:
+    return tuple(rule for rule in rules.limits if rule.at == at and holds(rule.match, request))
+
+
+def _value_of(key: Key, request: RequestFacts) -> str | None:
+    return matching.compile_key(key)(request) if key else None
+
+
+def _enter(
+    rules: RuleSet, request: RequestFacts, at: str
+) -> tuple[LaneRule | None, tuple[tuple[LaneRule, float], ...]]:
+    by_chance: list[tuple[LaneRule, float]] = []
+    for lane in () if request.lane else rules.lanes:
+        for entrance in lane.enter:
+            chance = _chance(lane, entrance, request, at)
+            if chance == 1:
+                return lane, tuple(by_chance)
+            if chance:
+                by_chance.append((lane, chance))
+    return None, tuple(by_chance)
+
+
+def _chance(lane: LaneRule, entrance: LaneEntrance, request: RequestFacts, at: str) -> float:
+    if not (fits(entrance.at, at or None) and holds(entrance.match, request)):
+        return 0.0
+    if value := _value_of(entrance.sticky, request):
+        return float(matching.sticky_point(value, lane.name) < entrance.share)
+    return entrance.share
+
+
+def _scope(
+    rules: RuleSet, name: str, instances: Sequence[Instance]
+) -> tuple[str, tuple[Instance, ...]]:
+    lane = next((each for each in rules.lanes if each.name == name), None)
+
+    def is_member(labels: Mapping[str, str]) -> bool:
+        return labels.get("lane") == name if lane is None else has_labels(lane.members, labels)
+
+    def is_baseline(labels: Mapping[str, str]) -> bool:
+        in_lanes = (has_labels(each.members, labels) for each in rules.lanes)
+        return not labels.get("lane") and not any(in_lanes)
+
+    tests = {"lane": is_member, "baseline": is_baseline, "all": lambda _labels: True}
+    available = [each for each in instances if each.available]
+    if lane is not None and lane.otherwise == "fail":
+        return "lane", tuple(each for each in available if is_member(matching.labels_of(each)))
+    usable = available or [each for each in instances if replace(each, healthy=True).available]
+    for scope in ("lane", "baseline", "all") if name else ("baseline", "all"):
+        if found := tuple(each for each in usable if tests[scope](matching.labels_of(each))):
+            return scope, found
+    return "all", ()
+
+
+def _ways(route: RouteRule, request: RequestFacts, scope: tuple[Instance, ...]) -> tuple[Way, ...]:
+    portions = route.split or (Portion(to=route.to, weight=1),)
+    if value := _value_of(route.sticky, request):
+        portions = (portions[matching.portion_at(portions, matching.sticky_point(value))],)
+    total = sum(each.weight for each in portions)
+    return tuple(_way(route, each, each.weight / total, scope) for each in portions if each.weight)
+
+
+def _way(route: RouteRule, portion: Portion, share: float, scope: tuple[Instance, ...]) -> Way:
+    chosen = tuple(each for each in scope if has_labels(portion.to, matching.labels_of(each)))
+    if route.otherwise == "fail":
+        return Way(share=share, to=portion.to, instances=tuple(e for e in chosen if e.available))
+    return Way(share=share, to=portion.to, instances=chosen or scope, is_widened=not chosen)
