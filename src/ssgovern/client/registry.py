@@ -132,6 +132,8 @@ class Registry(ClusterCalls, ConfigCalls, DiscoveryCalls, ActivityCalls):
             timeout_s=timeout_s,
         )
         self._pending: dict[Pending, None] = {}
+        self._companions: dict[asyncio.Task[None], None] = {}
+        """Tasks of capabilities that run until the client is closed."""
         self._upkeep: asyncio.Task[None] | None = None
         self._keeping: asyncio.Task[None] | None = None
         self._closed: asyncio.Event | None = None
@@ -181,6 +183,9 @@ class Registry(ClusterCalls, ConfigCalls, DiscoveryCalls, ActivityCalls):
                 self._closed.set()
 
     async def _end_tasks(self) -> None:
+        for task in list(self._companions):
+            task.cancel()
+            await _ended(task)
         if self._own_host.task is not None:
             self._own_host.task.cancel()
             await _ended(self._own_host.task)

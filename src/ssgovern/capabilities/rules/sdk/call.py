@@ -96,8 +96,8 @@ class GovernedCall(Passage):
         "_destination",
         "_ejection",
         "_error",
-        "_identity",
         "_idempotent",
+        "_identity",
         "_is_ended",
         "_is_loading",
         "_parent",
@@ -391,7 +391,7 @@ class GovernedCall(Passage):
     # --- after an attempt ------------------------------------------------------------------
 
     def answered(self, status: int) -> float | None:
-        """Report the head of a response. Return the pause before `retry`, or None if it is final."""
+        """Report the head of a response. Return the pause before `retry`; None if it is final."""
         return self._on_outcome(status, "")
 
     def failed(self, error: AttemptError) -> float | None:
@@ -453,7 +453,7 @@ class GovernedCall(Passage):
         """A cancellation says nothing about the callee, unless the call was already too slow."""
         self._circuit = None
         if now_s - self._attempt_s > circuit.group.slow_s:
-            circuit.record(self._permit, True, now_s)
+            circuit.record(self._permit, failed=True, now_s=now_s)
         circuit.abandon(self._permit)
         self._settle_breakers(0, "cancelled", now_s)
 
@@ -487,7 +487,7 @@ class GovernedCall(Passage):
         for circuit, permit in permits:
             group = circuit.group
             if now_s - self._admitted_s > group.slow_s:
-                circuit.record(permit, True, now_s)
+                circuit.record(permit, failed=True, now_s=now_s)
             elif is_cut_short or error == "cancelled":
                 circuit.abandon(permit)
             else:

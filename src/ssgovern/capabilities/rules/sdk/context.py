@@ -20,6 +20,7 @@ from typing import ParamSpec, TypeVar
 from urllib.parse import quote, unquote
 
 from ssgovern import limits
+from ssgovern.client import arguments
 from ssgovern.errors import InvalidArgumentError
 
 P = ParamSpec("P")
@@ -40,6 +41,8 @@ CARRIED = frozenset(
 """The request headers that make up the context. `service-lane` is Polaris' header."""
 CARRIED_RAW = {name.encode(): name for name in sorted(CARRIED)}
 NO_LABELS: Mapping[str, str] = MappingProxyType({})
+
+monotonic_s = time.monotonic  # noqa: TID251 - calls are also made in threads without a loop
 
 _LANE_MEMBER = "ssg.lane"
 _is_lane = re.compile(r"[A-Za-z0-9._-]{1,64}").fullmatch
@@ -147,7 +150,7 @@ def carry(function: Callable[P, T]) -> Callable[P, T]:
 @contextmanager
 def lane(name: str) -> Iterator[None]:
     """Put the calls of a `with` block, and all that they cause, in a lane; "" leaves the lane."""
-    if not isinstance(name, str) or (name and not _is_lane(name)):
+    if arguments.text("lane", name) and not _is_lane(name):
         raise InvalidArgumentError(
             f"lane {name!r}: use up to 64 letters, digits, '.', '_' and '-'", field="lane"
         )
@@ -174,7 +177,7 @@ def current_trace_id() -> str:
 def time_left() -> float | None:
     """Return the seconds that the caller of this request still waits; None if it set no limit."""
     for deadline_s in CURRENT.get().deadline or ():
-        return max(0.0, deadline_s - time.monotonic())
+        return max(0.0, deadline_s - monotonic_s())
     return None
 
 

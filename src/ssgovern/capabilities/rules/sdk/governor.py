@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import concurrent.futures
+import contextlib
 import logging
 import os
 import time
@@ -21,7 +22,7 @@ from typing import Any
 
 from ssgovern import limits
 from ssgovern.blocking import registry as blocking
-from ssgovern.capabilities.rules.sdk.context import NO_LABELS, CallerIdentity
+from ssgovern.capabilities.rules.sdk.context import NO_LABELS, CallerIdentity, monotonic_s
 from ssgovern.capabilities.rules.sdk.counts import CallCounts
 from ssgovern.capabilities.rules.sdk.follower import ServiceFollower
 from ssgovern.capabilities.rules.sdk.guard import ServiceGuard
@@ -51,8 +52,8 @@ class Governor:
         self._options: Mapping[str, Any] = {}
         self._identities: dict[str, CallerIdentity] = {}
         self._surroundings = Surroundings(
-            clock=time.monotonic,
-            wall_s=time.time,
+            clock=monotonic_s,
+            wall_s=time.time,  # noqa: TID251 - for the age of instances and the start of spans
             rng=Random(),
             # Not at once: a log handler may itself wait for a governed call.
             log=lambda level, text: self._link.soon(_logger.log, level, text),
@@ -233,7 +234,7 @@ class Governor:
     def state(self) -> GovernorState:
         """Return the open breakers, ejected instances and limits of this process."""
         with self._surroundings.lock:
-            return state_of(self._targets.values(), self._guards.values(), time.monotonic())
+            return state_of(self._targets.values(), self._guards.values(), monotonic_s())
 
     def _open(self, link: RegistryLink) -> Registry:
         registry = link.open()
@@ -263,7 +264,9 @@ class Governor:
 
 async def _ready(follower: ServiceFollower) -> None:
     if not follower.ready.done():
-        await asyncio.wait([asyncio.wrap_future(follower.ready)], timeout=READY_S)
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(READY_S):
+                await asyncio.wrap_future(follower.ready)
 
 
 def _may_be_service(group: str, name: str) -> bool:

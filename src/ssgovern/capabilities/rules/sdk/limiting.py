@@ -226,7 +226,7 @@ class Bulkhead:
         while places.queue and places.in_use + 1 <= places.limit:
             places.in_use += 1
             places.peak = max(places.peak, places.in_use)
-            places.queue.popitem(last=False)[0].settle(True)
+            places.queue.popitem(last=False)[0].settle(granted=True)
 
     def _adapt(
         self, places: _Places, policy: AdaptivePolicy, now_s: float, duration_s: float

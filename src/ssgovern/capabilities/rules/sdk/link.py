@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 import os
 import threading
 from collections.abc import Callable, Coroutine, Mapping
@@ -17,6 +18,8 @@ from typing import Any
 from ssgovern.blocking import registry as blocking
 from ssgovern.client.registry import Registry
 from ssgovern.errors import ClosedError
+
+_logger = logging.getLogger("ssgovern.calls")
 
 
 class RegistryLink:
@@ -32,8 +35,6 @@ class RegistryLink:
         self._owned: blocking.Registry | None = None
         self._opened: tuple[Registry, asyncio.AbstractEventLoop] | None = None
         self._opening: asyncio.Task[None] | None = None
-        self._tasks: dict[asyncio.Task[None], None] = {}
-        self._is_watched = False
         self._is_inherited = False
 
     def note_fork(self) -> None:
@@ -74,28 +75,25 @@ class RegistryLink:
 
     def spawn(self, work: Callable[[], Coroutine[Any, Any, None]], name: str) -> asyncio.Task[None]:
         """On the client's loop: run a task once the client is open, until it is closed."""
-        task = asyncio.create_task(self._run(work), name=f"ssgovern {name}")
-        self._tasks[task] = None
-        task.add_done_callback(self._on_task_ended)
-        return task
-
-    async def _run(self, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
         assert self._opened is not None, "tasks are spawned on the client's loop"
-        if self._opening is not None:
-            await asyncio.shield(self._opening)
         registry = self._opened[0]
-        if not self._is_watched and registry._upkeep is not None:
-            self._is_watched = True
-            registry._upkeep.add_done_callback(lambda _: [task.cancel() for task in self._tasks])
-        if registry._closed is None:
-            with contextlib.suppress(ClosedError):
-                await work()
 
-    def _on_task_ended(self, task: asyncio.Task[None]) -> None:
-        del self._tasks[task]
-        if not task.cancelled() and (failure := task.exception()) is not None:
-            message = f"{task.get_name()} failed"
-            task.get_loop().call_exception_handler({"message": message, "exception": failure})
+        async def run() -> None:
+            if self._opening is not None:
+                await asyncio.shield(self._opening)
+            if registry._closed is None:
+                with contextlib.suppress(ClosedError):
+                    await work()
+
+        def on_ended(task: asyncio.Task[None]) -> None:
+            del registry._companions[task]
+            if not task.cancelled() and (failure := task.exception()) is not None:
+                _logger.critical("%s stopped", name, exc_info=failure)
+
+        task = asyncio.create_task(run(), name=f"ssgovern {name}")
+        registry._companions[task] = None
+        task.add_done_callback(on_ended)
+        return task
 
     def _attach(self, registry: Registry) -> tuple[Registry, asyncio.AbstractEventLoop]:
         if self._is_inherited:

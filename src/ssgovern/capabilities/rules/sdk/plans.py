@@ -124,9 +124,11 @@ class RoutePlan:
         self._sums = list(accumulate(portion.weight for portion in rule.split))
         self._sticky = compile_key(rule.sticky) if rule.sticky else None
         # The refusal keeps copies from falling back to the instances that serve real calls.
-        self.mirror = rule.mirror and Destination(rule.mirror.to, CallRefusal("route", service))
-        answer = rule.fault and rule.fault.answer
-        self.fault_refusal = answer and refusal_by("fault", service, rule, answer)
+        self.mirror = (
+            Destination(rule.mirror.to, CallRefusal("route", service)) if rule.mirror else None
+        )
+        answer = rule.fault.answer if rule.fault else None
+        self.fault_refusal = refusal_by("fault", service, rule, answer) if answer else None
 
     def side(self, facts: RequestFacts, random: Callable[[], float]) -> Destination:
         """Choose a side of the split."""
