@@ -30,6 +30,10 @@ BY_PLOTS = {
     "client_never_claims": "D1",
     "client_ignores_changes": "D1",
     "blames_the_next": "L1",
+    "client_never_asks": "L1",
+    "client_consults_no_other": "L1",
+    "quiet_time_not_granted": "S1",
+    "owner_stays_quiet": "B1",
 }
 
 # Plots that exposed real bugs and now guard against their return.

@@ -375,11 +375,15 @@ class NativeConnection(FrameConnection):
     @property
     def can_push(self) -> bool:
         """Whether pushes may be sent now."""
-        return not self._write_paused and self.is_open
+        # This and `send_push` repeat `is_open` and `send` for speed: they run for every subscriber.
+        transport = self.transport
+        return not (self._write_paused or transport is None or transport.is_closing())
 
     def send_push(self, frame: bytes) -> None:
         """Send one push frame."""
-        self.send(frame)
+        transport = self.transport
+        if transport is not None and not transport.is_closing():
+            transport.write(frame)
 
     def schedule_catch_up(self) -> None:
         """Schedule the pushes that this connection has missed."""

@@ -48,6 +48,11 @@ _logger = logging.getLogger("ssgovern.client")
 GOODBYE_TIMEOUT_S = 1.0
 MAP_TIMEOUT_S = 1.0
 MAP_PAUSE_S = 0.2
+MAP_STUCK_FETCHES = 3
+MAP_STUCK_WITHIN_S = 2.0
+"""The map is stuck if this many fetches in a row, each this soon after the last, change nothing."""
+MAP_SOURCES_MAX = 3
+"""While the map is stuck, further nodes are dialled until this many are connected."""
 CONNECT_WARNING_S = 0.5
 """A client that is not connected after this long logs a warning."""
 
@@ -92,6 +97,8 @@ class Nodes:
         self.map_changed = asyncio.Event()
         """Set, and replaced, when the map changes."""
         self._map_wanted = asyncio.Event()
+        self._consulted: NodeLink | None = None
+        """A node that is being dialled only for its map."""
         self._closed = False
         self.state = ConnectionState(connected=False, since=self._now())
         watches.bind(self)
@@ -128,9 +135,13 @@ class Nodes:
         Prefer a node that reported a newer version, then the home node. If that brings nothing new,
         try the next node, because the home node may be partitioned from the cluster.
         """
-        turn = 0
+        loop = asyncio.get_running_loop()
+        turn = fruitless = 0
         while not self._closed:
+            waiting_since_s = loop.time()
             await self._map_wanted.wait()
+            if loop.time() - waiting_since_s > MAP_STUCK_WITHIN_S:
+                fruitless = 0
             self._map_wanted.clear()
             ready = self.links.ready()
             version = self.map.version
@@ -145,10 +156,25 @@ class Nodes:
                     _logger.info("no shard map from %s: %s", link.name, error)
                     link.map_version = 0
                 turn = 0 if self.map.version > version else turn + 1
+                fruitless = fruitless + 1 if turn else 0
+                if fruitless >= MAP_STUCK_FETCHES:
+                    self._consult_another()
                 if self.home is not None and not self.home.follows and not self.map.is_single:
                     # Continue until the home node has had its turn, and so pushes the map.
                     self.want_map()
             await asyncio.sleep(MAP_PAUSE_S)
+
+    def _consult_another(self) -> None:
+        """Dial one more node for its map, because the few connected ones may all be cut off."""
+        connected = [link.node_id for link in self.links.ready()]
+        if len(connected) >= MAP_SOURCES_MAX or self._consulted is not None:
+            return
+        others = [
+            node for node in self.map.nodes if self.map.is_live(node) and node not in connected
+        ]
+        if others:
+            self._consulted = self.links.of(self._runtime.rng.choice(others))
+            self.links.ensure(self._consulted)
 
     def _map_order(self, link: NodeLink) -> tuple[int, bool]:
         newer = max(0, link.map_version - self.map.version)
@@ -239,6 +265,7 @@ class Nodes:
         """Return whether a connection to the node is currently needed."""
         return (
             link.waiting > 0
+            or link is self._consulted
             or link.feeder.is_wanted
             or self._claims.holds_at(link)
             # Keep an idle connection while its node has a newer map.
@@ -318,6 +345,8 @@ class Nodes:
         """Resume the subscriptions, claims and requests that wait for this node."""
         if self.home is None:
             self._make_home(link)
+        if link is self._consulted:
+            self._consulted = None
         link.reason = ""
         link.feeder.on_connected()
         if self._claims.due_at(link):
@@ -408,6 +437,8 @@ class Nodes:
         return next(link for link in links if link.node_id == best)
 
     def _avoid(self, link: NodeLink) -> None:
+        if link is self._consulted:
+            self._consulted = None
         rng = self._runtime.rng
         now_s = asyncio.get_running_loop().time()
         self.spread.avoid(

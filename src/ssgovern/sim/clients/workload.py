@@ -172,6 +172,11 @@ class Life:
 
     def _programs(self) -> Iterator[Coroutine[object, object, None]]:
         kind = self.plan.kind
+        if kind in ("idler", "idle_provider"):
+            yield self._idle()
+            followed = self.stage.services if kind == "idler" else ()
+            yield from (self._follow_for_ever(key_of(service)) for service in followed)
+            return
         if kind != "watcher":
             yield self._use()
         if kind in ("watcher", "mixed"):
@@ -181,6 +186,25 @@ class Life:
             yield self._read_for_ever()
 
     # --- writing and reading ---------------------------------------------------------------
+
+    async def _idle(self) -> None:
+        """Register one ephemeral instance, then send no request until the faults have ended."""
+        key, name = key_of(self._service()), self.plan.name
+        self.checker.may_register(key, name, self.session_id)
+        while not self.registrations:
+            await asyncio.sleep(self.plan.pace_s)
+            floor = self.checker.floor(key)
+            result = await self._attempt(
+                self.registry.register(key.service, port=80, host=name, instance_id=name, weight=1)
+            )
+            if isinstance(result, Registration):
+                self._registered(
+                    key, name, ExpectedInstance(1.0, {}, ephemeral=True), result, floor
+                )
+        while not self.successes_in_calm:
+            await asyncio.sleep(self.plan.pace_s)
+            if self.stage.is_calm:
+                await self._read()
 
     async def _use(self) -> None:
         while True:
@@ -447,6 +471,17 @@ class Life:
                 self._check_first(key, floor, subscription)
             follower.begin(key, subscription.position, subscription.instances)
             await self._follow(subscription, follower)
+
+    async def _follow_for_ever(self, key: ServiceKey) -> None:
+        subscription = self.registry.subscribe(key.service)
+        while isinstance(await self._attempt(subscription.open()), SsGovernError):
+            await asyncio.sleep(0.1)
+            subscription = self.registry.subscribe(key.service)
+        follower = SubscriptionJudge(self.checker, self.plan.name)
+        follower.begin(key, subscription.position, subscription.instances)
+        self.subscriptions.append((subscription, follower))
+        while (change := await subscription.next_change()) is not None:
+            follower.change(change)
 
     async def _follow_many(self) -> None:
         """Subscribe to one prefix after another, checking read-your-writes on the first lists."""

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from ssgovern.controller.rows import NOBODY, PlacementRow
 from ssgovern.errors import SsGovernError
-from ssgovern.model import ShardId, shard_of
+from ssgovern.model import SessionId, ShardId, shard_of
 from ssgovern.node.offline.repair import METADATA
 from ssgovern.sim.clients.recorder import RECORDED
 from ssgovern.sim.clients.workload import Stage, key_of
@@ -172,6 +172,37 @@ class Director:
 
     def others(self, *nodes: Process) -> list[Process]:
         return [node for node in self.nodes if node not in nodes]
+
+    def is_quiet_at(self, client: Process, node: Process) -> bool:
+        """Whether a node has granted slow heartbeats to a client."""
+        running, life = self._watches[node.name].node, self.stage.lives.get(client.name)
+        if running is None or life is None:
+            return False
+        session = running.registry.sessions.find(SessionId(life.session_id))
+        return session is not None and session.quiet_ms > 0
+
+    def relies_on(self, client: Process, node: Process) -> bool:
+        """Whether a client believes that a node keeps one of its lists current."""
+        watches = [each._watch for each, _ in self.stage.lives[client.name].subscriptions]
+        feeds = [feed for watch in watches if watch is not None for feed in watch.serving.values()]
+        return any(feed.is_current and feed.feeder.node_id == self.number(node) for feed in feeds)
+
+    def is_current(self, client: Process) -> bool:
+        """Whether all lists of a client are current."""
+        return all(each.is_current for each, _ in self.stage.lives[client.name].subscriptions)
+
+    def copies_for(self, client: Process) -> list[Process]:
+        """Return the in-sync copies of the shard of a client's only instance, primary first."""
+        state = self._judge.newest()
+        assert state is not None, "the cluster is founded"
+        [(key, _)] = self.stage.lives[client.name].registrations
+        row = state.rows[shard_of(*key)]
+        copies = [node for node in self.nodes if self.number(node) in row.in_sync]
+        return sorted(copies, key=lambda node: self.number(node) != row.primary)
+
+    def keeps_all_instances(self) -> bool:
+        """Whether no session has ended while its client believed an instance to be registered."""
+        return not self._checker.ended
 
     # --- actions -----------------------------------------------------------------------------
 

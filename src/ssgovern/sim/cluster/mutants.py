@@ -27,6 +27,8 @@ from dataclasses import replace
 from typing import NamedTuple, cast
 
 from ssgovern import limits
+from ssgovern.client.connecting.heartbeats import Beat, HeartbeatSchedule
+from ssgovern.client.connecting.nodes import Nodes
 from ssgovern.client.connecting.shard_map import NOTHING, ClientMap, MapChange
 from ssgovern.client.following.acknowledged import Acknowledged
 from ssgovern.client.registering.claims import ShardClaims
@@ -38,6 +40,7 @@ from ssgovern.node.membership.member_driver import MemberDriver, _Target
 from ssgovern.node.shards.host import ShardHost
 from ssgovern.node.shards.hosted import HostedShard
 from ssgovern.node.shards.replica_driver import ReplicaDriver, _RunsWork
+from ssgovern.registry.sessions import ServerSession, SessionTable
 from ssgovern.replication.messages import AppendEntries, Effect, Send
 from ssgovern.replication.replica import ReplicaLog
 from ssgovern.replication.replicated import ReplicatedPrimary
@@ -295,6 +298,49 @@ def client_ignores_changes(taps: Taps) -> None:
     taps.replace(ClientMap, "apply", make)
 
 
+def client_never_asks(taps: Taps) -> None:
+    """A client that has instances on a node sends it only one-way heartbeats."""
+
+    def make(next_beat: Method) -> object:
+        def one_way(self: HeartbeatSchedule, now_s: float, *, only_follows: bool) -> object:
+            return next_beat(self, now_s, only_follows=True) if only_follows else Beat.ONE_WAY
+
+        return one_way
+
+    taps.replace(HeartbeatSchedule, "next_beat", make)
+
+
+def client_consults_no_other(taps: Taps) -> None:
+    """A client asks only the nodes that it is connected to for a newer map."""
+    taps.replace(Nodes, "_consult_another", lambda _: lambda _self: None)
+
+
+def quiet_time_not_granted(taps: Taps) -> None:
+    """A node grants slow heartbeats, but expires the session after the usual time."""
+
+    def make(deadline: Method) -> object:
+        def usual(self: SessionTable, session: ServerSession) -> float:
+            return min(
+                cast("float", deadline(self, session)), session.last_heard_ms + session.ttl_ms
+            )
+
+        return usual
+
+    taps.replace(SessionTable, "_deadline", make)
+
+
+def owner_stays_quiet(taps: Taps) -> None:
+    """A session keeps its longer time to live when the node becomes primary of its instances."""
+
+    def make(set_quiet: Method) -> object:
+        def lenient(self: SessionTable, session: ServerSession, *, wanted: bool) -> object:
+            return 0 if session.shards else set_quiet(self, session, wanted=wanted)
+
+        return lenient
+
+    taps.replace(SessionTable, "set_quiet", make)
+
+
 # --- the controller --------------------------------------------------------------------------
 
 
@@ -347,6 +393,10 @@ CLUSTER_MUTANTS: dict[str, ClusterMutant] = {
     "client_forgets_its_changes": ClusterMutant(client_forgets_its_changes),
     "client_never_claims": ClusterMutant(client_never_claims, "session_lost_unnoticed"),
     "client_ignores_changes": ClusterMutant(client_ignores_changes, "session_lost_unnoticed"),
+    "client_never_asks": ClusterMutant(client_never_asks, "vanishes_under_idlers"),
+    "client_consults_no_other": ClusterMutant(client_consults_no_other, "cut_off_under_idlers"),
+    "quiet_time_not_granted": ClusterMutant(quiet_time_not_granted, "vanishes_under_idlers"),
+    "owner_stays_quiet": ClusterMutant(owner_stays_quiet, "quiet_owner_vanishes"),
     "fences_early": ClusterMutant(fences_early, "primary_cut_off"),
     "blames_the_next": ClusterMutant(blames_the_next, "mute_candidate"),
 }

@@ -12,9 +12,11 @@ A plot only requires that its waits succeed. Invariants are left to the checkers
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
+from ssgovern.client.connecting.links import IDLE_CLOSE_S
+from ssgovern.client.following.watches import REBALANCE_LAST_S
 from ssgovern.sim.cluster.director import Director, Steps, UnsuitableError, if_ever, until
 from ssgovern.sim.cluster.scenario import ClusterScenario, scripted_cluster
 from ssgovern.sim.world.process import Process
@@ -366,6 +368,75 @@ def _providers(seed: int) -> ClusterScenario:
     return scripted_cluster(seed, kinds, copies=3, min_in_sync=1, pace_s=0.3, services=4)
 
 
+# --- idle clients ----------------------------------------------------------------------------
+
+
+def _until_idle(d: Director) -> Steps:
+    """Wait until the clients have chosen their final nodes."""
+    yield until(d.is_founded)
+    yield REBALANCE_LAST_S + 10.0
+
+
+def _vanishes_under_idlers(d: Director) -> Steps:
+    """A node vanishes without closing its connections; later, one quiet connection does.
+
+    The node has the instance of one client, and only serves subscriptions of another.
+    """
+    yield from _until_idle(d)
+    idlers = d.clients_of("idler")
+
+    def quiet_followers(node: Process) -> list[Process]:
+        return [each for each in idlers if d.is_quiet_at(each, node) and d.relies_on(each, node)]
+
+    primaries = [d.copies_for(each)[0] for each in idlers]
+    gone = _first(n for n in primaries if n is not d.controller() and quiet_followers(n))
+    d.cut(gone, [*d.others(gone), *idlers])
+    # The controller fences the node after 5 s, and the map must arrive within another second.
+    yield until(lambda: all(d.is_current(c) and not d.relies_on(c, gone) for c in idlers), 6.0)
+    yield 8.0
+    yield until(d.keeps_all_instances, 0.0)
+    node = _first(filter(quiet_followers, d.others(gone)))
+    client = quiet_followers(node)[0]
+    d.cut(node, [client])
+    # The follower interval, one heartbeat interval to notice that it is over, and two requests.
+    yield until(lambda: not d.relies_on(client, node), 23.5)
+
+
+def _cut_off_under_idlers(d: Director) -> Steps:
+    """A primary loses its cluster, but still answers clients that have no other connection."""
+    yield from _until_idle(d)
+    yield IDLE_CLOSE_S
+    primary = d.copies_for(d.clients_of("idle_provider")[0])[0]
+    d.cut(primary, d.others(primary))
+    yield 16.0
+    yield until(d.keeps_all_instances, 0.0)
+
+
+def _quiet_owner_vanishes(d: Director) -> Steps:
+    """A client vanishes with its primary; the successor had granted it slow heartbeats."""
+    yield from _until_idle(d)
+    client = _first(c for c in d.clients_of("idler") if d.is_quiet_at(c, d.copies_for(c)[1]))
+    d.kill(d.copies_for(client)[0])
+    d.cut(client, d.nodes)
+    yield 14.0
+
+
+def _first(suitable: Iterable[Process]) -> Process:
+    for each in suitable:
+        return each
+    raise UnsuitableError
+
+
+def _idlers(seed: int) -> ClusterScenario:
+    kinds = ["idler"] * 6
+    return scripted_cluster(seed, kinds, copies=2, min_in_sync=1, pace_s=1.0, services=4, others=1)
+
+
+def _idle_providers(seed: int) -> ClusterScenario:
+    kinds = ["idle_provider"] * 4 + ["idler"] * 2
+    return scripted_cluster(seed, kinds, copies=3, min_in_sync=2, pace_s=1.0, services=2)
+
+
 PLOTS: dict[str, Plot] = {
     "primary_cut_off": Plot(_readers, _primary_cut_off),
     "back_in_another_session": Plot(_two_copies, _back_in_another_session),
@@ -386,4 +457,7 @@ PLOTS: dict[str, Plot] = {
     "mute_candidate": Plot(_one_more, _mute_candidate),
     "sessions_change_hands": Plot(_keepers, _sessions_change_hands),
     "session_lost_unnoticed": Plot(_providers, _session_lost_unnoticed),
+    "vanishes_under_idlers": Plot(_idlers, _vanishes_under_idlers),
+    "cut_off_under_idlers": Plot(_idle_providers, _cut_off_under_idlers),
+    "quiet_owner_vanishes": Plot(_idlers, _quiet_owner_vanishes),
 }
