@@ -133,24 +133,24 @@ async def registrations_us(count: int, depth: int = 16) -> float:
         requests.append(sink.written)
     spent = 0.0
     for request in requests:
-        before = time.perf_counter()
+        before = time.process_time()
         path.connection.data_received(request)
         await asyncio.sleep(0)
         while path.connection.in_flight:
             await asyncio.sleep(0)
-        spent += time.perf_counter() - before
+        spent += time.process_time() - before
     task.cancel()
     return spent / len(requests) / depth * 1e6
 
 
 def reference_us() -> float:
     """Time a fixed Python workload in microseconds, to calibrate for the machine's speed."""
-    before = time.perf_counter()
+    before = time.process_time()
     table: dict[str, tuple[int, str]] = {}
     for number in range(20_000):
         name = f"instance-{number}"
         table[name] = (number, name.upper())
-    return (time.perf_counter() - before) / 20_000 * 1e6
+    return (time.process_time() - before) / 20_000 * 1e6
 
 
 def main() -> None:

@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from ssgovern import limits
+from ssgovern.compiled import twin
 from ssgovern.errors import NotFoundError, SsGovernError
 from ssgovern.model import DONE, LogPosition, Outcome, Pattern, ServiceKey, SessionId, ShardId
 from ssgovern.model.topics import split_group
@@ -49,6 +50,22 @@ from ssgovern.wire.records import InstanceToRegister, Record, registered_of
 class ShardState(Topics[Service]):
     """The state machine of one shard, holding its services and the state of other capabilities."""
 
+    __slots__ = (
+        "_rules",
+        "checked",
+        "emptied",
+        "epoch_starts",
+        "events",
+        "instances",
+        "lost",
+        "owned",
+        "parts",
+        "position",
+        "rechecked",
+        "services",
+        "shard",
+    )
+
     def __init__(self, shard: ShardId) -> None:
         super().__init__()
         self.shard = shard
@@ -81,6 +98,16 @@ class ShardState(Topics[Service]):
 
     # --- the log ---------------------------------------------------------------------------
 
+    @twin(
+        InstanceToRegister,
+        LogPosition,
+        RecentEvents,
+        Service,
+        StoredInstance,
+        TopicChange,
+        DONE=DONE,
+        REGISTERED=REGISTERED,
+    )
     def apply(self, epoch: int, revision: int, record: Record) -> Outcome:
         """Apply the next committed entry."""
         assert revision == self.position.revision + 1, (

@@ -100,6 +100,8 @@ T = TypeVar("T", bound=Topic[Any])
 class Topics(Generic[T]):
     """The topics that a capability keeps in one shard."""
 
+    __slots__ = ("_changed", "_history", "history_floor", "topics")
+
     def __init__(self) -> None:
         self.topics: dict[ServiceKey, T] = {}
         self.history_floor = 0

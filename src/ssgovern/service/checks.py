@@ -7,6 +7,7 @@ entry and is never replayed.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from functools import lru_cache
 from typing import Protocol
 
 from ssgovern import limits
@@ -17,6 +18,7 @@ from ssgovern.model import (
     Reach,
     ServiceKey,
     SessionId,
+    ShardId,
     check_instance,
     check_instance_id,
     check_metadata,
@@ -25,6 +27,7 @@ from ssgovern.model import (
     check_weight,
     instance_id,
     session_secret_matches,
+    shard_of,
     valid_key,
 )
 from ssgovern.model.hosts import without_brackets
@@ -33,7 +36,7 @@ from ssgovern.model.topics import is_service, split_group
 from ssgovern.registry.parts import is_known
 from ssgovern.registry.subscriptions import MaskedPattern, Target, within
 from ssgovern.service.placement import ALL_SHARDS, mask_from_wire
-from ssgovern.wire.codec import encode, key_from_wire
+from ssgovern.wire.codec import decode, encode, key_from_wire, key_to_wire
 from ssgovern.wire.pb import model_pb2, native_pb2
 from ssgovern.wire.records import CHECKS_TAG_BYTE, InstanceToRegister
 
@@ -53,6 +56,16 @@ class Sender(Protocol):
 def service_key(message: model_pb2.ServiceKey) -> ServiceKey:
     """Validate and return a service key."""
     return valid_key(message.namespace, message.group, message.service)
+
+
+@lru_cache(maxsize=16384)
+def place_of(encoded: bytes) -> tuple[ServiceKey, ShardId]:
+    """Validate an encoded service key; return the key and its shard."""
+    key = service_key(decode(model_pb2.ServiceKey, encoded))
+    if encode(key_to_wire(key)) != encoded:
+        # Unknown fields could fill the cache with keys of any size.
+        raise InvalidArgumentError("the service key is not in its usual encoding", field="service")
+    return key, shard_of(*key)
 
 
 def topic(message: model_pb2.ServiceKey) -> ServiceKey:

@@ -70,6 +70,12 @@ class Proposer(Protocol):
         """Queue a record for the log; the waiter receives its outcome exactly once."""
 
 
+RegistrationRun = tuple["RegistryService", Proposer, list[ShardState], SessionId, int, int]
+"""What the compiled path needs to propose a session's consecutive registrations: the registry, its
+proposer and states, the session's id, the wall time in milliseconds, and the version of the rules.
+"""
+
+
 class Followers(Protocol):
     """A consumer of shard changes that must be notified when a shard's state is replaced."""
 
@@ -210,6 +216,18 @@ class RegistryService:
             proposals.append(proposer.propose(shard, record, waiter))
         self.registrations += len(proposals)
         return proposals
+
+    def begin_run(self, session: ServerSession) -> RegistrationRun | None:
+        """Let the compiled path do the work of `register`; None while session ends are queued."""
+        if self._pending_ends.by_shard:
+            return None
+        return self, self._proposer, self._states, session.id, self._wall_ms(), self.placement.rules
+
+    def admit_to_run(self, session: ServerSession, shard: ShardId) -> None:
+        """Raise unless the shard is writable here. A registration must be proposed next."""
+        self.placement.check_write(shard)
+        if not session.shards >> shard & 1:
+            self.sessions.claim(session, 1 << shard)
 
     def _admit_checks(
         self, key: ServiceKey, instance: model_pb2.Instance, sender: Sender | None

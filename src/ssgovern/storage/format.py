@@ -23,6 +23,7 @@ from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from ssgovern import limits
+from ssgovern.compiled import twin
 from ssgovern.errors import LimitExceededError
 from ssgovern.model import LogPosition
 from ssgovern.storage.envelope import (
@@ -152,6 +153,7 @@ def decode_segment_header(encoded: bytes, name: str) -> SegmentHeader:
     return SegmentHeader(*_HEADER.unpack(fields))
 
 
+@twin()
 def encode_records(entries: Iterable[LogEntry], lsn: int, synced_lsn: int, salt: int) -> bytes:
     """Encode `entries` as the bytes of the log from `lsn` on.
 

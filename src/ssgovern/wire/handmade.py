@@ -76,7 +76,8 @@ def _time_ms(number: int) -> bytes:
 
 
 @lru_cache(maxsize=16384)
-def _service_field(key: ServiceKey) -> bytes:
+def service_field(key: ServiceKey) -> bytes:
+    """Return the `service` field of an `InstanceRegistered`."""
     message = model_pb2.ServiceKey(namespace=key.namespace, group=key.group, service=key.service)
     encoded = message.SerializeToString()
     return _REGISTERED_SERVICE + varint(len(encoded)) + encoded
@@ -86,7 +87,7 @@ def registered_record(
     time_ms: int, key: ServiceKey, instance: bytes, session_id: bytes, rules: int = 0
 ) -> bytes:
     """Return a `Record` with an `InstanceRegistered`; `instance` is an encoded Instance."""
-    service = _service_field(key)
+    service = service_field(key)
     instance_bytes = len(instance)
     instance_length = (
         _SHORT[instance_bytes] if instance_bytes < _SHORT_END else varint(instance_bytes)

@@ -8,9 +8,10 @@ from __future__ import annotations
 
 from functools import lru_cache
 
+from ssgovern.compiled import twin
 from ssgovern.model import ServiceKey, SessionId
 from ssgovern.wire.codec import encode, key_from_wire, key_to_wire
-from ssgovern.wire.handmade import registered_record
+from ssgovern.wire.handmade import registered_record, service_field
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2, raw_pb2
 
 RULES = 2
@@ -77,6 +78,7 @@ class InstanceToRegister:
 Record = InstanceToRegister | log_pb2.Record
 
 
+@twin(InstanceToRegister, service_field=service_field)
 def encode_record(record: Record) -> bytes:
     """Encode a record as the body of a log entry."""
     if not isinstance(record, InstanceToRegister):
@@ -99,6 +101,13 @@ def encode_record(record: Record) -> bytes:
     )
 
 
+@lru_cache(maxsize=16384)
+def _key_of(service: bytes) -> ServiceKey:
+    # Besides saving time, caching lets all entries of a service share one key object.
+    return key_from_wire(model_pb2.ServiceKey.FromString(service))
+
+
+@twin(InstanceToRegister, key_of=_key_of)
 def decode_record(body: bytes) -> Record:
     """Decode the body of a log entry. Raises DecodeError if it is malformed."""
     raw = raw_pb2.RawRecord.FromString(body)
@@ -129,9 +138,3 @@ def _registered_of(raw: raw_pb2.RawRecord) -> InstanceToRegister:
             CHECKS_TAG_BYTE in instance and bool(fields.checks) and raw.rules >= RULES_WITH_CHECKS
         ),
     )
-
-
-@lru_cache(maxsize=16384)
-def _key_of(service: bytes) -> ServiceKey:
-    # Besides saving time, caching lets all entries of a service share one key object.
-    return key_from_wire(model_pb2.ServiceKey.FromString(service))

@@ -16,6 +16,7 @@ from ssgovern import limits
 from ssgovern.api.native import replies
 from ssgovern.api.native.offloader import Offloader
 from ssgovern.api.native.work_queue import WorkQueue
+from ssgovern.compiled import twin
 from ssgovern.errors import (
     HelloRequiredError,
     InvalidArgumentError,
@@ -35,19 +36,22 @@ from ssgovern.model import (
     Reach,
     ServiceKey,
     SessionId,
+    ShardId,
     check_text,
     session_secret_matches,
 )
 from ssgovern.model.hosts import counted_as
 from ssgovern.model.session import SESSION_ID_BYTES, SESSION_SECRET_BYTES
+from ssgovern.registry.entries import Service
 from ssgovern.registry.sessions import ServerSession
+from ssgovern.registry.state import ShardState
 from ssgovern.registry.subscriptions import Target
 from ssgovern.service import checks
 from ssgovern.service.access import INTERNAL, Access, Principal
 from ssgovern.service.audit import Audit
 from ssgovern.service.push import PushService
 from ssgovern.service.receiver import SubscriberIdentity
-from ssgovern.service.registry import RegistryService
+from ssgovern.service.registry import RegistrationRun, RegistryService
 from ssgovern.transport.connection import FrameConnection
 from ssgovern.wire.codec import decode, error_to_wire
 from ssgovern.wire.frames import (
@@ -56,12 +60,14 @@ from ssgovern.wire.frames import (
     PROTOCOL_VERSION_MAX,
     PROTOCOL_VERSION_MIN,
     Frame,
+    FrameReader,
     Kind,
     MessageType,
     encode_frame,
     encode_message,
 )
 from ssgovern.wire.pb import applied_pb2, log_pb2, model_pb2, native_pb2
+from ssgovern.wire.records import InstanceToRegister
 
 # These values are used on every frame, and plain ints are faster than enum attributes.
 _REQUEST = int(Kind.REQUEST)
@@ -232,10 +238,28 @@ class NativeConnection(FrameConnection):
             self._on_push(_PUSH, _HEARTBEAT, b"")
             return
         self._reading = True
-        super().data_received(data)
+        self._reader.receive_data(data)
+        try:
+            self._handle_frames()
+        except RemoteProtocolError as error:
+            self.on_protocol_error(error)
         self._reading = False
         if self._output:
             self.flush()
+
+    @twin(
+        FrameReader,
+        InstanceToRegister,
+        Service,
+        ShardState,
+        replies.SingleRegisterReply,
+        SsGovernError,
+        place_of=checks.place_of,
+    )
+    def _handle_frames(self) -> None:
+        reader = self._reader
+        while (frame := reader.next_frame()) is not None:
+            self.on_frame(frame)
 
     def on_frame(self, frame: Frame) -> None:
         kind, flags, type_, request_id, body = frame
@@ -337,6 +361,7 @@ class NativeConnection(FrameConnection):
 
     # --- responses -------------------------------------------------------------------------
 
+    @twin()
     def reply(self, type_: int, request_id: int, body: bytes) -> None:
         """Buffer a response; it is sent at the end of the current read or log batch."""
         if not self._output and not self._reading:
@@ -557,6 +582,27 @@ class NativeConnection(FrameConnection):
         if isinstance(waiter, replies.RegisterBatchReply):
             waiter.expect(proposals)
         self.in_flight += 1
+
+    def _begin_run(self) -> RegistrationRun | None:
+        """Do for consecutive registrations what `on_frame` does for each; None if it would reject.
+
+        Only the twin of `_handle_frames` calls this and `_admit_to_run`.
+        """
+        session, host, transport = self.session, self.host, self.transport
+        if session is None or session.connection is not self or self._write_paused or host.stopping:
+            return None
+        if transport is None or transport.is_closing():
+            return None
+        host.registry.sessions.touch(session, host.now_ms())
+        return host.registry.begin_run(session)
+
+    def _admit_to_run(self, key: ServiceKey, shard: ShardId) -> None:
+        """Raise unless the client may register instances of a service on this node."""
+        host, session = self.host, self.session
+        assert session is not None, "a run has begun"
+        if host.access.enforced:
+            host.access.check(self.principal, "register", *key)
+        host.registry.admit_to_run(session, shard)
 
     def _on_deregister(self, session: ServerSession, request_id: int, body: bytes) -> None:
         self.take_slot()

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from ssgovern.model import Outcome
+from ssgovern.compiled import twin
+from ssgovern.model import DONE, Outcome
 from ssgovern.replication.primary import Proposal
 from ssgovern.wire.codec import encode, error_to_wire
 from ssgovern.wire.frames import MessageType
@@ -61,6 +62,7 @@ class SingleRegisterReply(_WriteReply):
 
     __slots__ = ()
 
+    @twin(InstanceToRegister, Proposal, DONE=DONE)
     def on_outcome(self, proposal: Proposal, outcome: Outcome) -> None:
         self._connection.in_flight -= 1
         before = self._before(outcome) if self._tell_before else None

@@ -14,12 +14,13 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Protocol
 
 from ssgovern import limits
+from ssgovern.compiled import twin
 from ssgovern.model import ShardId
 from ssgovern.node.shards.hosted import HostedShard, HostedShards
 from ssgovern.registry.state import ShardState
 from ssgovern.registry.topics import TopicChange
 from ssgovern.replication.messages import LogItem
-from ssgovern.replication.primary import Proposal
+from ssgovern.replication.primary import NO_WAITER, Proposal
 from ssgovern.wire.records import decode_record
 
 log = logging.getLogger("ssgovern.node")
@@ -66,13 +67,7 @@ class Applier:
         Applying comes first, so that a client that has received its response can read its own
         write.
         """
-        states = self._states
-        shards: dict[ShardId, None] = {}
-        for proposal in proposals:
-            shard = proposal.shard
-            outcome = states[shard].apply(proposal.epoch, proposal.revision, proposal.record)
-            proposal.answer(outcome)
-            shards[shard] = None
+        shards = _apply_and_answer(self._states, proposals)
         if changes := self.registry.take_changes(shards):
             self._publish(changes)
         return shards
@@ -158,3 +153,16 @@ class Applier:
         self._continues = bool(self._changed)
         if self._continues:
             self._loop.call_soon(self._move_sessions)
+
+
+@twin(Proposal, NO_WAITER=NO_WAITER)
+def _apply_and_answer(
+    states: Sequence[ShardState], proposals: Sequence[Proposal]
+) -> dict[ShardId, None]:
+    shards: dict[ShardId, None] = {}
+    for proposal in proposals:
+        shard = proposal.shard
+        outcome = states[shard].apply(proposal.epoch, proposal.revision, proposal.record)
+        proposal.answer(outcome)
+        shards[shard] = None
+    return shards

@@ -22,6 +22,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from ssgovern import limits
+from ssgovern.compiled import twin
 from ssgovern.errors import (
     DiskFullError,
     OutcomeUnknownError,
@@ -34,6 +35,7 @@ from ssgovern.node.metrics.histogram import Histogram
 from ssgovern.registry.state import ShardState
 from ssgovern.replication.primary import NO_WAITER, Proposal, Waiter
 from ssgovern.replication.replicated import ReplicatedPrimary
+from ssgovern.replication.shard_log import ShardLog
 from ssgovern.storage.format import ENTRY, LogEntry, committed_record
 from ssgovern.storage.wal import Wal
 from ssgovern.wire.records import Record, encode_record
@@ -92,6 +94,42 @@ class LogDriver:
     With `sync_interval_s`, batches commit without a sync and the log is synced at that interval.
     A power cut may then lose the writes acknowledged since the last sync.
     """
+
+    __slots__ = (
+        "_after",
+        "_closing",
+        "_drained",
+        "_epoch_starts",
+        "_epochs_refused",
+        "_exclusive",
+        "_failpoint",
+        "_loop",
+        "_node_id",
+        "_noted",
+        "_primaries",
+        "_proposals_done",
+        "_proposals_writing",
+        "_queue",
+        "_sync_interval_s",
+        "_uncommitted",
+        "_uncommitted_bytes",
+        "_unmarked_since",
+        "_unsynced_since",
+        "_waiting",
+        "_wal",
+        "_wal_lock",
+        "_writes",
+        "_writes_done",
+        "_writes_queued",
+        "batch_sizes",
+        "batches",
+        "busy_since",
+        "clock",
+        "entries",
+        "last_write_s",
+        "write_times",
+        "writes_refused",
+    )
 
     def __init__(
         self,
@@ -167,6 +205,7 @@ class LogDriver:
 
     # --- queueing --------------------------------------------------------------------------
 
+    @twin()
     def check_room(self, entries: int, size_bytes: int) -> None:
         """Raise unless this many entries and bytes may be proposed now."""
         if self._closing:
@@ -183,6 +222,7 @@ class LogDriver:
                 f"{self._uncommitted} entries are already uncommitted; try again in a moment"
             )
 
+    @twin(Proposal, ReplicatedPrimary, ShardLog, encode_record=encode_record)
     def propose(self, shard: ShardId, record: Record, waiter: Waiter) -> Proposal:
         """Queue a record; its waiter is answered later, never from this call."""
         if self._epochs_refused:
@@ -304,11 +344,7 @@ class LogDriver:
 
         Proposals that a full disk rejects are answered here.
         """
-        # Hot path: skips the named tuple's constructor, which is written in Python.
-        new = tuple.__new__
-        entries = [
-            new(LogEntry, (p.shard, p.epoch, p.revision, p.body, ENTRY)) for p in batch.proposals
-        ]
+        entries = _log_entries(batch.proposals)
         for write in batch.writes:
             entries += write.entries
         try:
@@ -503,6 +539,13 @@ class LogDriver:
     ) -> int:
         """Remove segments that snapshots have made superfluous; return the bytes freed."""
         return await self._wal.release(snapshotted, before=before)
+
+
+@twin(LogEntry, Proposal, ENTRY=ENTRY)
+def _log_entries(proposals: list[Proposal]) -> list[LogEntry]:
+    # Hot path: skips the named tuple's constructor, which is written in Python.
+    new = tuple.__new__
+    return [new(LogEntry, (p.shard, p.epoch, p.revision, p.body, ENTRY)) for p in proposals]
 
 
 def _ignore() -> None:

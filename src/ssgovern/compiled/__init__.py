@@ -1,0 +1,104 @@
+"""The seam between Python and the optional compiled hot path (ADR 26).
+
+A function marked `@twin` has a twin in `c/` that handles its usual calls and passes all others to
+the function, its reference. Without the extension module, `@twin` changes nothing. A change to a
+reference, or to code that it calls, may need the same change in its twin: `tests/unit/compiled`
+compares the two.
+
+Invariant: a binary that was built from other sources than those in `c/` is never used.
+"""
+
+from __future__ import annotations
+
+import os
+import warnings
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from importlib.util import find_spec
+from typing import Any, TypeVar, cast
+
+from ssgovern import limits
+from ssgovern.compiled.sources import source_digest
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+PURE_VARIABLE = "SS_GOVERN_PURE_PYTHON"
+
+
+def _why_pure() -> str:
+    """Load the extension module, or return why it cannot be used."""
+    if os.environ.get(PURE_VARIABLE, "").strip().lower() not in ("", "0", "false", "no", "off"):
+        return f"{PURE_VARIABLE} is set"
+    if find_spec(f"{__name__}._twins") is None:
+        return "installed without the compiled part"
+    try:
+        from ssgovern.compiled import _twins
+    except ImportError as error:
+        reason = f"the compiled part cannot be loaded: {error}"
+    else:
+        if source_digest() == _twins.SOURCE_DIGEST:
+            return ""
+        reason = "the compiled part was built from other sources"
+    warnings.warn(
+        f"{reason}; using pure Python. Install ss-govern again, or in a checkout run"
+        " `python scripts/build_compiled.py`",
+        RuntimeWarning,
+        stacklevel=2,
+    )
+    return reason
+
+
+WHY_PURE = _why_pure()
+"""Why pure Python runs; empty if the compiled hot path does."""
+HOT_PATH = f"pure Python ({WHY_PURE})" if WHY_PURE else "compiled"
+"""Which hot path runs, for operators."""
+
+if not WHY_PURE:
+    from ssgovern.compiled import _twins
+
+
+def twin(*classes: type, **objects: object) -> Callable[[F], F]:
+    """Mark a function or method that has a twin, and hand in what the twin needs (`c/twins.h`).
+
+    `limits` and a method's own class are always handed in.
+    """
+    shared = {"limits": vars(limits), **{each.__name__: each for each in classes}, **objects}
+
+    def pair(reference: F) -> F:
+        if WHY_PURE:
+            return reference
+        if "." in reference.__qualname__:
+            return cast("F", _MethodTwin(reference, shared))
+        return cast("F", _twins.pair(reference.__qualname__, reference, None, shared))
+
+    return pair
+
+
+class _MethodTwin:
+    """Replaces itself with a method's twin once the class exists."""
+
+    def __init__(self, reference: Callable[..., Any], shared: dict[str, object]) -> None:
+        self._reference = reference
+        self._shared = shared
+
+    def __set_name__(self, owner: type, name: str) -> None:
+        reference, shared = self._reference, {**self._shared, owner.__name__: owner}
+        setattr(owner, name, _twins.pair(reference.__qualname__, reference, owner, shared))
+
+
+@contextmanager
+def references_only() -> Iterator[None]:
+    """Run only the references for a while. For tests and the simulator."""
+    if WHY_PURE:
+        yield
+        return
+    before = _twins.enable(False)  # noqa: FBT003
+    try:
+        yield
+    finally:
+        _twins.enable(before)
+
+
+def handled_calls() -> dict[str, int]:
+    """Return how many calls each twin has handled, by the name of its reference."""
+    return {} if WHY_PURE else {name: handled for name, (handled, _) in _twins.counts().items()}

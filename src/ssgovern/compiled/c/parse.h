@@ -1,0 +1,92 @@
+// Recognizes usual frames, registrations and log records. Knows nothing of Python.
+//
+// A parser returns false for all that it is not sure of, valid or not, and Python decides. So it
+// may reject too much, but must never accept what Python rejects or would read differently.
+// Parsers allocate nothing: their results point into the input.
+#pragma once
+
+#include "bytes.h"
+
+// Numbers from wire/frames.py and proto/, which are never reused.
+enum { KIND_REQUEST = 1, KIND_RESPONSE = 2, KIND_PUSH = 4 };
+enum { TYPE_REGISTER = 10 };
+enum { REQUEST_REGISTRATIONS = 1, REGISTRATION_SERVICE = 1, REGISTRATION_INSTANCE = 2 };
+enum { RECORD_TIME_MS = 1, RECORD_REGISTERED = 2, RECORD_RULES = 7 };
+enum { REGISTERED_SERVICE = 1, REGISTERED_INSTANCE = 2, REGISTERED_SESSION_ID = 3 };
+enum {
+    INSTANCE_ID = 1,
+    INSTANCE_HOST = 2,
+    INSTANCE_PORT = 3,
+    INSTANCE_WEIGHT = 4,
+    INSTANCE_STATUS = 5,
+    INSTANCE_ZONE = 6,
+    INSTANCE_VERSION = 7,
+    INSTANCE_METADATA = 8,
+    INSTANCE_PERSISTENT = 9,
+    INSTANCE_UNHEALTHY = 10,
+    INSTANCE_OUT_OF_SERVICE = 11,
+    INSTANCE_REVISION = 12,
+    INSTANCE_REGISTERED_AT_MS = 13,
+    INSTANCE_LEASE_MS = 14,
+};
+
+enum {
+    FRAME_LENGTH_BYTES = 4,
+    FRAME_HEADER_BYTES = 12,
+    PAIRS_CAPACITY = 64,
+    DEFAULT_ID_CAPACITY = 320,
+};
+
+typedef struct {
+    uint64_t kind, type, request_id;
+    Span body;
+} Frame;
+
+typedef struct {
+    Span key, value;
+} Pair;
+
+typedef struct {
+    Span id, host, zone, version;
+    uint64_t port, lease_ms;
+    double weight;
+    bool in_traffic, persistent;
+    // The encoded fields between the id and the metadata, and after the metadata.
+    Span before_metadata, after_metadata;
+    // In the order in which protobuf's deterministic encoder writes them.
+    Pair pairs[PAIRS_CAPACITY];
+    size_t pair_count;
+    // Holds `id` if the client sent none.
+    char default_id[DEFAULT_ID_CAPACITY];
+} Instance;
+
+// The limits of the same names in limits.py.
+typedef struct {
+    uint64_t id_chars_max, host_bytes_max, zone_bytes_max, version_bytes_max;
+    uint64_t pairs_max, key_bytes_max, value_bytes_max, bytes_max;
+    double weight_max;
+} InstanceLimits;
+
+typedef struct {
+    Span service;
+    Instance instance;
+} Registration;
+
+typedef struct {
+    uint64_t time_ms, rules;
+    Span service, encoded_instance, session_id;
+    Instance instance;
+} RegisteredRecord;
+
+// Consumes one whole frame without flags.
+bool parse_frame(Span *from, uint64_t body_bytes_max, Frame *frame);
+
+// Accepts a RegisterRequest with one valid instance and nothing else. The service is not checked.
+bool parse_registration(Span body, const InstanceLimits *limits, Registration *registration);
+
+// Accepts a Record of a registration without condition and checks. Logs are not validated.
+bool parse_registered_record(Span body, RegisteredRecord *record);
+
+// Encode an instance as `wire.codec.encode` does.
+size_t instance_size(const Instance *instance);
+void write_instance(Writer *to, const Instance *instance);

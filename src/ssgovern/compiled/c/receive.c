@@ -1,0 +1,239 @@
+// Handles the frames that a client has sent: the twin of `NativeConnection._handle_frames`.
+//
+// Consecutive usual registrations form a run. Python decides once per run whether the connection
+// may write (`_begin_run`), and once per service of the run whether it may write there
+// (`_admit_to_run`). Every other frame ends the run and goes to `on_frame`, as does a registration
+// that any check rejects, so that Python reports the error.
+#include "twins.h"
+
+#include "parse.h"
+
+typedef enum { FAILED, UNUSUAL, HANDLED } Handling;
+
+// The items of the tuple that `_begin_run` returns.
+enum { RUN_REGISTRY, RUN_PROPOSER, RUN_STATES, RUN_SESSION_ID, RUN_TIME_MS, RUN_RULES, RUN_ITEMS };
+// The items of the tuple that `place_of` returns.
+enum { PLACE_KEY, PLACE_SHARD, PLACE_ITEMS };
+
+typedef struct {
+    PyObject *connection;
+    // Owned; NULL outside a run.
+    PyObject *context;
+    // Owned; the place that was last admitted, or NULL.
+    PyObject *admitted;
+    // Owned; the encoded service key of the last registration and its place, or NULL.
+    PyObject *service, *place;
+    int64_t registrations;
+    bool has_limits;
+    InstanceLimits limits;
+    uint64_t in_flight_max, service_bytes_max;
+} Run;
+
+static void clear_run(Run *run) {
+    Py_CLEAR(run->context);
+    Py_CLEAR(run->admitted);
+    Py_CLEAR(run->service);
+    Py_CLEAR(run->place);
+    run->registrations = 0;
+}
+
+static bool end_run(Run *run) {
+    bool is_counted = run->registrations == 0 || add_to_attribute(
+                                                     PyTuple_GetItem(run->context, RUN_REGISTRY),
+                                                     names.registrations, run->registrations
+                                                 );
+    clear_run(run);
+    return is_counted;
+}
+
+static bool read_limits(Run *run) {
+    InstanceLimits *limits = &run->limits;
+    OWNED weight_max = PyObject_GetItem(shared.limits, names.WEIGHT_MAX);
+    if (weight_max == NULL) return false;
+    limits->weight_max = PyFloat_AsDouble(weight_max);
+    run->has_limits = !PyErr_Occurred() &&
+                      read_limit(names.INSTANCE_ID_CHARS_MAX, &limits->id_chars_max) &&
+                      read_limit(names.HOST_BYTES_MAX, &limits->host_bytes_max) &&
+                      read_limit(names.ZONE_BYTES_MAX, &limits->zone_bytes_max) &&
+                      read_limit(names.VERSION_BYTES_MAX, &limits->version_bytes_max) &&
+                      read_limit(names.METADATA_PAIRS_MAX, &limits->pairs_max) &&
+                      read_limit(names.METADATA_KEY_BYTES_MAX, &limits->key_bytes_max) &&
+                      read_limit(names.METADATA_VALUE_BYTES_MAX, &limits->value_bytes_max) &&
+                      read_limit(names.INSTANCE_BYTES_MAX, &limits->bytes_max) &&
+                      read_limit(names.IN_FLIGHT_PER_CONNECTION_MAX, &run->in_flight_max) &&
+                      read_limit(names.SERVICE_BYTES_MAX, &run->service_bytes_max);
+    return run->has_limits;
+}
+
+// Call after a check has raised. Python repeats the check, and sends its error to the client.
+static Handling rejected(void) {
+    if (!PyErr_ExceptionMatches(shared.SsGovernError)) return FAILED;
+    PyErr_Clear();
+    return UNUSUAL;
+}
+
+static Handling begin_run(Run *run) {
+    if (run->context != NULL) return HANDLED;
+    OWNED context = CALL(run->connection, names._begin_run);
+    if (context == NULL) return FAILED;
+    if (!is_tuple_of(context, RUN_ITEMS)) return UNUSUAL;
+    run->context = Py_NewRef(context);
+    return HANDLED;
+}
+
+static Handling find_place(Run *run, Span wanted) {
+    Span last;
+    if (run->place != NULL && as_span(run->service, &last) && span_equals(last, wanted))
+        return HANDLED;
+    Py_CLEAR(run->service);
+    Py_CLEAR(run->place);
+    run->service = new_bytes(wanted);
+    if (run->service == NULL) return FAILED;
+    OWNED place = PyObject_CallFunctionObjArgs(shared.place_of, run->service, NULL);
+    if (place == NULL) return rejected();
+    if (!is_tuple_of(place, PLACE_ITEMS)) return UNUSUAL;
+    run->place = Py_NewRef(place);
+    return HANDLED;
+}
+
+// The first test of `sizes.check_registered`.
+static Handling check_service_size(const Run *run, PyObject *place, size_t added_bytes) {
+    PyObject *states = PyTuple_GetItem(run->context, RUN_STATES);
+    OWNED state = PyObject_GetItem(states, PyTuple_GetItem(place, PLACE_SHARD));
+    if (state == NULL) return FAILED;
+    if (!is_a(state, &ShardState.class)) return UNUSUAL;
+    PyObject *services = get(state, ShardState.services);
+    PyObject *service = PyDict_GetItemWithError(services, PyTuple_GetItem(place, PLACE_KEY));
+    if (service == NULL) return PyErr_Occurred() ? FAILED : HANDLED;
+    uint64_t size_bytes;
+    bool fits = is_a(service, &Service.class) &&
+                as_number(get(service, Service.size_bytes), &size_bytes) &&
+                size_bytes + added_bytes <= run->service_bytes_max;
+    return fits ? HANDLED : UNUSUAL;
+}
+
+// Admission comes last, because it makes the session responsible for the shard.
+static Handling admit(Run *run, PyObject *place, size_t size_bytes) {
+    uint64_t in_flight;
+    if (!as_number(get(run->connection, NativeConnection.in_flight), &in_flight)) return UNUSUAL;
+    if (in_flight >= run->in_flight_max) return UNUSUAL;
+
+    Handling handling = check_service_size(run, place, size_bytes);
+    if (handling != HANDLED) return handling;
+
+    OWNED one = new_number(1);
+    OWNED size = new_number(size_bytes);
+    if (one == NULL || size == NULL) return FAILED;
+    PyObject *proposer = PyTuple_GetItem(run->context, RUN_PROPOSER);
+    if (!PERFORM(proposer, names.check_room, one, size)) return rejected();
+
+    if (place == run->admitted) return HANDLED;
+    PyObject *key = PyTuple_GetItem(place, PLACE_KEY);
+    PyObject *shard = PyTuple_GetItem(place, PLACE_SHARD);
+    if (!PERFORM(run->connection, names._admit_to_run, key, shard)) return rejected();
+    OWNED before = run->admitted;
+    run->admitted = Py_NewRef(place);
+    return HANDLED;
+}
+
+static bool propose(Run *run, PyObject *shard, PyObject *record, uint64_t request_id) {
+    OWNED id = new_number(request_id);
+    OWNED waiter = id == NULL ? NULL : NEW(SingleRegisterReply, run->connection, id, Py_False);
+    PyObject *proposer = PyTuple_GetItem(run->context, RUN_PROPOSER);
+    if (waiter == NULL || !PERFORM(proposer, names.propose, shard, record, waiter)) return false;
+    run->registrations++;
+    return add_to_slot(run->connection, NativeConnection.in_flight, 1);
+}
+
+static PyObject *new_encoded_instance(const Instance *instance) {
+    Writer to;
+    PyObject *encoded = new_unwritten(instance_size(instance), &to);
+    if (encoded == NULL) return NULL;
+    write_instance(&to, instance);
+    return written(encoded, to);
+}
+
+// `body` is immutable bytes, so that the parser's spans stay valid while Python code runs.
+static Handling handle_registration(Run *run, uint64_t request_id, PyObject *body) {
+    Span request;
+    Registration registration;
+    const Instance *instance = &registration.instance;
+    if (!run->has_limits && !read_limits(run)) return FAILED;
+    if (!as_span(body, &request)) return UNUSUAL;
+    if (!parse_registration(request, &run->limits, &registration)) return UNUSUAL;
+
+    Handling handling = begin_run(run);
+    if (handling == HANDLED) handling = find_place(run, registration.service);
+    if (handling != HANDLED) return handling;
+    PyObject *place = run->place;
+
+    OWNED id = new_text(instance->id);
+    OWNED encoded = new_encoded_instance(instance);
+    OWNED lease_ms = new_number(0);
+    if (id == NULL || encoded == NULL || lease_ms == NULL) return FAILED;
+    handling = admit(run, place, (size_t)PyBytes_Size(encoded));
+    if (handling != HANDLED) return handling;
+
+    OWNED record =
+        NEW(InstanceToRegister, PyTuple_GetItem(place, PLACE_KEY), id, encoded,
+            PyTuple_GetItem(run->context, RUN_SESSION_ID),
+            PyTuple_GetItem(run->context, RUN_TIME_MS), boolean(instance->persistent),
+            boolean(instance->in_traffic), lease_ms, Py_None,
+            PyTuple_GetItem(run->context, RUN_RULES), Py_False);
+    if (record == NULL) return FAILED;
+    return propose(run, PyTuple_GetItem(place, PLACE_SHARD), record, request_id) ? HANDLED : FAILED;
+}
+
+static bool handle_frame(Run *run, const Frame *frame, PyObject *body) {
+    if (frame->kind == KIND_REQUEST && frame->type == TYPE_REGISTER) {
+        Handling handling = handle_registration(run, frame->request_id, body);
+        if (handling != UNUSUAL) return handling == HANDLED;
+    }
+    if (!end_run(run)) return false;
+    OWNED whole = Py_BuildValue(
+        "iiiKO", (int)frame->kind, 0, (int)frame->type, (unsigned long long)frame->request_id, body
+    );
+    return whole != NULL && PERFORM(run->connection, names.on_frame, whole);
+}
+
+// The span is valid only until Python code runs, which may resize a bytearray.
+static bool as_unread(PyObject *reader, Span *unread) {
+    PyObject *buffer = get(reader, FrameReader._buffer);
+    if (PyByteArray_CheckExact(buffer)) {
+        *unread = (Span){(uint8_t *)PyByteArray_AsString(buffer), (size_t)PyByteArray_Size(buffer)};
+    } else if (!as_span(buffer, unread)) {
+        return false;
+    }
+    uint64_t offset;
+    Span consumed;
+    return as_number(get(reader, FrameReader._offset), &offset) &&
+           read_span(unread, offset, &consumed);
+}
+
+static Handling handle_frames(Run *run, PyObject *reader) {
+    for (;;) {
+        Span unread;
+        uint64_t body_bytes_max;
+        Frame frame;
+        if (!is_a(reader, &FrameReader.class) || !as_unread(reader, &unread)) return UNUSUAL;
+        if (unread.size == 0) return HANDLED;
+        if (!as_number(get(reader, FrameReader.body_bytes_max), &body_bytes_max)) return UNUSUAL;
+        if (!parse_frame(&unread, body_bytes_max, &frame)) return UNUSUAL;
+
+        OWNED body = new_bytes(frame.body);
+        int64_t frame_bytes = FRAME_HEADER_BYTES + (int64_t)frame.body.size;
+        if (body == NULL || !add_to_slot(reader, FrameReader._offset, frame_bytes)) return FAILED;
+        if (!handle_frame(run, &frame, body)) return FAILED;
+    }
+}
+
+// Unlike other twins this one may decline midway, because the reference continues with the first
+// frame that is left: one that is incomplete, has flags, or breaks the protocol.
+PyObject *twin_handle_frames(PyObject *connection, PyObject *const *arguments) {
+    if (!is_a(connection, &NativeConnection.class)) return DECLINED;
+    OWNED reader = Py_NewRef(get(connection, NativeConnection._reader));
+    __attribute__((cleanup(clear_run))) Run run = {.connection = connection};
+    Handling handling = handle_frames(&run, reader);
+    if (handling == FAILED || !end_run(&run)) return NULL;
+    return handling == HANDLED ? Py_NewRef(Py_None) : DECLINED;
+}

@@ -1,0 +1,61 @@
+// Encodes and decodes the log records of registrations: the twins of wire/records.py.
+#include "twins.h"
+
+#include "parse.h"
+
+PyObject *twin_encode_record(PyObject *self, PyObject *const *arguments) {
+    PyObject *record = arguments[0];
+    if (!is_a(record, &InstanceToRegister.class)) return DECLINED;
+    if (get(record, InstanceToRegister.condition) != Py_None) return DECLINED;
+    OWNED service_field = PyObject_CallFunctionObjArgs(
+        shared.service_field, get(record, InstanceToRegister.key), NULL
+    );
+    if (service_field == NULL) return NULL;
+
+    Span service, instance, session_id;
+    uint64_t time_ms, rules;
+    bool is_usual = as_span(service_field, &service) &&
+                    as_span(get(record, InstanceToRegister.instance), &instance) &&
+                    as_span(get(record, InstanceToRegister.session_id), &session_id) &&
+                    as_number(get(record, InstanceToRegister.time_ms), &time_ms) &&
+                    as_number(get(record, InstanceToRegister.rules), &rules);
+    if (!is_usual) return DECLINED;
+
+    size_t registered_size = service.size + bytes_field_size(REGISTERED_INSTANCE, instance.size) +
+                             bytes_field_size(REGISTERED_SESSION_ID, session_id.size);
+    size_t size = number_field_size(RECORD_TIME_MS, time_ms) +
+                  bytes_field_size(RECORD_REGISTERED, registered_size) +
+                  optional_number_size(RECORD_RULES, rules);
+    Writer to;
+    PyObject *body = new_unwritten(size, &to);
+    if (body == NULL) return NULL;
+    write_number_field(&to, RECORD_TIME_MS, time_ms);
+    write_field_head(&to, RECORD_REGISTERED, registered_size);
+    write_span(&to, service);
+    write_bytes_field(&to, REGISTERED_INSTANCE, instance);
+    write_bytes_field(&to, REGISTERED_SESSION_ID, session_id);
+    write_optional_number(&to, RECORD_RULES, rules);
+    return written(body, to);
+}
+
+PyObject *twin_decode_record(PyObject *self, PyObject *const *arguments) {
+    Span body;
+    RegisteredRecord record;
+    if (!as_span(arguments[0], &body) || !parse_registered_record(body, &record)) return DECLINED;
+
+    OWNED service = new_bytes(record.service);
+    OWNED key = service == NULL ? NULL : PyObject_CallFunctionObjArgs(shared.key_of, service, NULL);
+    if (key == NULL) return NULL;
+    OWNED id = new_text(record.instance.id);
+    OWNED instance = new_bytes(record.encoded_instance);
+    OWNED session_id = new_bytes(record.session_id);
+    OWNED time_ms = new_number(record.time_ms);
+    OWNED lease_ms = new_number(record.instance.lease_ms);
+    OWNED rules = new_number(record.rules);
+    if (!id || !instance || !session_id || !time_ms || !lease_ms || !rules) return NULL;
+    return NEW(
+        InstanceToRegister, key, id, instance, session_id, time_ms,
+        boolean(record.instance.persistent), boolean(record.instance.in_traffic), lease_ms, Py_None,
+        rules, Py_False
+    );
+}

@@ -1,0 +1,47 @@
+// Lists all that the C code knows of the Python code: classes with their slots, other objects, and
+// attribute names. Python hands in the classes and objects with each `@twin`.
+#pragma once
+
+// Classes whose slots are read or written directly, by offset.
+// X(class, whether C creates instances and so must know every slot, its slots)
+#define CLASSES(X) \
+    X(FrameReader, false, S(_buffer) S(_offset) S(body_bytes_max)) \
+    X(InstanceToRegister, true, \
+      S(key) S(instance_id) S(instance) S(session_id) S(time_ms) S(persistent) S(in_traffic) \
+      S(lease_ms) S(condition) S(rules) S(has_checks)) \
+    X(LogDriver, false, \
+      S(_closing) S(_epoch_starts) S(_epochs_refused) S(_primaries) S(_queue) S(_uncommitted) \
+      S(_uncommitted_bytes)) \
+    X(NativeConnection, false, S(_output) S(_output_bytes) S(_reader) S(in_flight)) \
+    X(Proposal, true, S(shard) S(epoch) S(revision) S(body) S(record) S(waiter)) \
+    X(RecentEvents, false, S(_events) S(_bytes) S(_entries_max) S(_bytes_max) S(last)) \
+    X(ReplicatedPrimary, false, \
+      S(shard) S(epoch) S(tail) S(deposed) S(_waiting) S(_log) S(_settings)) \
+    X(Service, false, \
+      S(key) S(instances) S(available) S(size_bytes) S(decisions) S(revision) S(history)) \
+    X(ShardLog, false, S(_entries)) \
+    X(ShardState, false, \
+      S(position) S(services) S(owned) S(instances) S(events) S(history_floor) S(_history) \
+      S(_changed)) \
+    X(SingleRegisterReply, true, S(_connection) S(_request_id) S(_tell_before)) \
+    X(StoredInstance, true, \
+      S(key) S(id) S(encoded) S(session_id) S(persistent) S(available) S(lease_ms)) \
+    X(TopicChange, true, \
+      S(topic) S(since) S(revision) S(upserted) S(removed) S(whole) S(offered_s))
+
+#define OBJECTS(X) \
+    X(DONE) X(ENTRY) X(LogEntry) X(LogPosition) X(NO_WAITER) X(REGISTERED) X(SsGovernError) \
+    X(encode_record) X(key_of) X(limits) X(place_of) X(service_field)
+
+#define NAMES(X) \
+    X(FRAME_CHUNK_BYTES) X(HISTORY_CHANGES_PER_SHARD) X(HOST_BYTES_MAX) \
+    X(INSTANCES_PER_SERVICE_MAX) X(INSTANCES_PER_SESSION_MAX) X(INSTANCE_BYTES_MAX) \
+    X(INSTANCE_ID_CHARS_MAX) X(IN_FLIGHT_PER_CONNECTION_MAX) X(METADATA_KEY_BYTES_MAX) \
+    X(METADATA_PAIRS_MAX) X(METADATA_VALUE_BYTES_MAX) X(OUTBOUND_SOFT_BYTES) X(SERVICE_BYTES_MAX) \
+    X(UNCOMMITTED_BYTES_MAX) X(UNCOMMITTED_ENTRIES_MAX) X(VERSION_BYTES_MAX) \
+    X(WAL_RECORD_BYTES_MAX) X(WEIGHT_MAX) X(ZONE_BYTES_MAX) \
+    X(_admit_to_run) X(_begin_run) \
+    X(_wake) \
+    X(append) X(apply) X(check_room) X(encoded) X(in_flight) X(is_needed) \
+    X(on_frame) X(on_outcome) X(pop) X(popleft) X(propose) X(registrations) \
+    X(reply) X(retains)

@@ -1,0 +1,34 @@
+// Lists the twins. A twin stands in for the Python function of the same name, its reference.
+//
+// A twin receives the reference's positional arguments, after `self` (NULL for a function). It
+// either has exactly the reference's effect, or returns DECLINED before it has changed anything,
+// and then the reference runs. A twin raises no error of its own for a request.
+#pragma once
+
+#include "objects.h"
+
+#define DECLINED Py_NewRef(Py_NotImplemented)
+
+// X(C function, the reference's qualified name, its arguments, what Python must hand in)
+#define TWINS(X) \
+    X(handle_frames, "NativeConnection._handle_frames", 0, \
+      "FrameReader InstanceToRegister NativeConnection Service SingleRegisterReply " \
+      "ShardState SsGovernError limits place_of") \
+    X(check_room, "LogDriver.check_room", 2, "LogDriver limits") \
+    X(propose, "LogDriver.propose", 3, "LogDriver Proposal ReplicatedPrimary ShardLog encode_record") \
+    X(log_entries, "_log_entries", 1, "ENTRY LogEntry Proposal") \
+    X(encode_records, "encode_records", 4, "limits") \
+    X(encode_record, "encode_record", 1, "InstanceToRegister service_field") \
+    X(decode_record, "decode_record", 1, "InstanceToRegister key_of") \
+    X(apply_and_answer, "_apply_and_answer", 2, "NO_WAITER Proposal") \
+    X(apply, "ShardState.apply", 3, \
+      "DONE InstanceToRegister LogPosition REGISTERED RecentEvents Service StoredInstance " \
+      "ShardState TopicChange limits") \
+    X(answer_registration, "SingleRegisterReply.on_outcome", 2, \
+      "DONE InstanceToRegister Proposal SingleRegisterReply") \
+    X(reply, "NativeConnection.reply", 3, "NativeConnection limits")
+
+#define X(function, name, argument_count, needs) \
+    PyObject *twin_##function(PyObject *self, PyObject *const *arguments);
+TWINS(X)
+#undef X
