@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from ssgovern.compiled import HOT_PATH
 from ssgovern.cli.options import DEFAULT_SERVER
 from ssgovern.cli.output import counted, toned
 from ssgovern.model import instance_id
@@ -57,6 +58,7 @@ def banner(
         },
         "data": str(Path(config.data_dir).resolve()),
         "durability": durability,
+        "hot path": HOT_PATH,
         "recovered": found,
         "config": source or "defaults",
     }

@@ -139,6 +139,7 @@ def _show(config: ServerConfig, *, as_json: bool) -> None:
 
 def run_server(config: ServerConfig, source: str, failpoints: str) -> int:
     """Run a node, or a machine's nodes, until SIGTERM or Ctrl-C."""
+    from ssgovern.compiled import HOT_PATH
     from ssgovern.node.logs import set_up_logs
     from ssgovern.node.server import run
 
@@ -159,6 +160,7 @@ def run_server(config: ServerConfig, source: str, failpoints: str) -> int:
                 "address": instance_id(ready.host, ready.port),
                 "data_dir": config.data_dir,
                 "durability": config.durability,
+                "hot_path": HOT_PATH,
                 "instances": ready.instances,
             }
             logging.getLogger("ssgovern.node").info("serving", extra=facts)

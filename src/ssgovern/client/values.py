@@ -95,6 +95,8 @@ class NodeStatus:
     resident_bytes: int
     durability: str
     data_dir: str
+    hot_path: str = ""
+    """`compiled`, or `pure Python` with the reason. Empty from older nodes."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,6 +15,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
+from ssgovern.compiled import HOT_PATH
 from ssgovern.api.gateway import Gateway
 from ssgovern.api.native import audit as auditing
 from ssgovern.api.native.connection import NativeConnection
@@ -667,6 +668,7 @@ class Node:
             resident_bytes=self.resident_bytes(),
             durability=self._config.durability,
             data_dir=self._config.data_dir,
+            hot_path=HOT_PATH,
             details=self._details(now_s, request.lately_ms) if request.lately_ms else None,
         )
 

@@ -4,15 +4,19 @@ The interfaces of the cores are more stable than the way a node wires them toget
 planted bugs therefore patch classes, and get the current simulated process from the running loop. A
 real process runs one world at a time.
 
-Invariant: all patches are undone when the `with` block ends.
+Invariants: all patches are undone when the `with` block ends; a patch also takes effect if the hot
+path is compiled.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextlib import ExitStack
 from types import ModuleType, TracebackType
 
+from ssgovern.compiled import references_only
+from ssgovern.sim.bypassed import BYPASSED
 from ssgovern.sim.world.loop import SimLoop
 from ssgovern.sim.world.process import Process
 
@@ -27,6 +31,7 @@ class Taps:
 
     def __init__(self) -> None:
         self._before: list[tuple[type | ModuleType, str, object]] = []
+        self._uncompiled = ExitStack()
 
     def replace(
         self, owner: type | ModuleType, name: str, make: Callable[[Method], object]
@@ -34,6 +39,8 @@ class Taps:
         """Replace an attribute of a class or module with `make(original)`."""
         original = getattr(owner, name, None)
         assert original is not None, f"{owner.__name__} has no {name}: has it been renamed?"
+        if getattr(original, "__qualname__", "") in BYPASSED:
+            self._uncompiled.enter_context(references_only())
         self._before.append((owner, name, owner.__dict__.get(name, _ABSENT)))
         setattr(owner, name, make(original))
 
@@ -75,6 +82,7 @@ class Taps:
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
+        self._uncompiled.close()
         while self._before:
             owner, name, original = self._before.pop()
             if original is _ABSENT:

@@ -500,5 +500,6 @@ class NodeStatus(Body):
     expirations: int
     resident_bytes: int
     durability: str
+    hot_path: str = Field(description="`compiled`, or `pure Python` with the reason")
     ready: bool
     not_ready: str = Field(description="why it is not ready; empty: it is")

@@ -63,6 +63,7 @@ def facts_of(node: NodeStatus) -> dict[str, str | Cell]:
             f" the last took {node.wal_sync_us / 1000:.1f} ms"
         ),
         "durability": node.durability,
+        "hot path": node.hot_path or "pure Python",
         "data": node.data_dir,
         "memory": bytes_text(node.resident_bytes),
         "longest stall": duration_text(node.loop_stall_ms_max),

@@ -559,7 +559,7 @@ class StatusRequest(_message.Message):
     def __init__(self, lately_ms: _Optional[int] = ...) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ("node_name", "node_id", "cluster_id", "version", "uptime_ms", "shards", "services", "instances", "sessions", "connections", "subscriptions", "sessions_protected", "entries_committed", "wal_bytes", "wal_segments", "wal_batches", "wal_sync_us", "writes_refused", "map_version", "loop_stall_ms_max", "pushes", "expirations", "resident_bytes", "durability", "data_dir", "details")
+    __slots__ = ("node_name", "node_id", "cluster_id", "version", "uptime_ms", "shards", "services", "instances", "sessions", "connections", "subscriptions", "sessions_protected", "entries_committed", "wal_bytes", "wal_segments", "wal_batches", "wal_sync_us", "writes_refused", "map_version", "loop_stall_ms_max", "pushes", "expirations", "resident_bytes", "durability", "data_dir", "details", "hot_path")
     NODE_NAME_FIELD_NUMBER: _ClassVar[int]
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
@@ -586,6 +586,7 @@ class StatusResponse(_message.Message):
     DURABILITY_FIELD_NUMBER: _ClassVar[int]
     DATA_DIR_FIELD_NUMBER: _ClassVar[int]
     DETAILS_FIELD_NUMBER: _ClassVar[int]
+    HOT_PATH_FIELD_NUMBER: _ClassVar[int]
     node_name: str
     node_id: int
     cluster_id: bytes
@@ -612,7 +613,8 @@ class StatusResponse(_message.Message):
     durability: str
     data_dir: str
     details: NodeDetails
-    def __init__(self, node_name: _Optional[str] = ..., node_id: _Optional[int] = ..., cluster_id: _Optional[bytes] = ..., version: _Optional[str] = ..., uptime_ms: _Optional[int] = ..., shards: _Optional[int] = ..., services: _Optional[int] = ..., instances: _Optional[int] = ..., sessions: _Optional[int] = ..., connections: _Optional[int] = ..., subscriptions: _Optional[int] = ..., sessions_protected: _Optional[int] = ..., entries_committed: _Optional[int] = ..., wal_bytes: _Optional[int] = ..., wal_segments: _Optional[int] = ..., wal_batches: _Optional[int] = ..., wal_sync_us: _Optional[int] = ..., writes_refused: _Optional[str] = ..., map_version: _Optional[int] = ..., loop_stall_ms_max: _Optional[int] = ..., pushes: _Optional[int] = ..., expirations: _Optional[int] = ..., resident_bytes: _Optional[int] = ..., durability: _Optional[str] = ..., data_dir: _Optional[str] = ..., details: _Optional[_Union[NodeDetails, _Mapping]] = ...) -> None: ...
+    hot_path: str
+    def __init__(self, node_name: _Optional[str] = ..., node_id: _Optional[int] = ..., cluster_id: _Optional[bytes] = ..., version: _Optional[str] = ..., uptime_ms: _Optional[int] = ..., shards: _Optional[int] = ..., services: _Optional[int] = ..., instances: _Optional[int] = ..., sessions: _Optional[int] = ..., connections: _Optional[int] = ..., subscriptions: _Optional[int] = ..., sessions_protected: _Optional[int] = ..., entries_committed: _Optional[int] = ..., wal_bytes: _Optional[int] = ..., wal_segments: _Optional[int] = ..., wal_batches: _Optional[int] = ..., wal_sync_us: _Optional[int] = ..., writes_refused: _Optional[str] = ..., map_version: _Optional[int] = ..., loop_stall_ms_max: _Optional[int] = ..., pushes: _Optional[int] = ..., expirations: _Optional[int] = ..., resident_bytes: _Optional[int] = ..., durability: _Optional[str] = ..., data_dir: _Optional[str] = ..., details: _Optional[_Union[NodeDetails, _Mapping]] = ..., hot_path: _Optional[str] = ...) -> None: ...
 
 class NodeDetails(_message.Message):
     __slots__ = ("loop_stall_ms", "snapshots", "snapshot_age_ms", "lags", "push_bounds_s", "periods")

@@ -119,6 +119,7 @@ async def node_status(context: ApiContext, _request: ApiRequest) -> Answer:
         expirations=found.expirations,
         resident_bytes=found.resident_bytes,
         durability=found.durability,
+        hot_path=found.hot_path,
         ready=not not_ready,
         not_ready=not_ready,
     )
