@@ -164,6 +164,12 @@ Remaining sessions wait for the next tick, so that a mass expiry does not block 
 """
 SESSION_CLAIM_BATCH_MAX = 2_048
 """Sessions that a new primary adopts per loop iteration, rounded up to whole shards."""
+ENDING_INSTANCES_MAX = 2_048
+"""Instances of the large session ends that a node has proposed and not yet applied. Further large
+ends wait, because every copy applies all that is committed in one iteration of its event loop.
+"""
+SMALL_END_INSTANCES_MAX = 8
+"""The end of a session with at most this many instances in a shard never waits for other ends."""
 ENDS_RETRIED_MAX = 1024
 """Session-end entries retried per tick after their shard rejected them."""
 EPOCH_STARTS_KEPT = 64
@@ -219,6 +225,13 @@ REJECTIONS_LOG_MS = 60_000
 HELLO_TIMEOUT_MS = 5_000
 IN_FLIGHT_PER_CONNECTION_MAX = 1024
 """Uncommitted requests per connection. Further requests fail with `OverloadedError`."""
+CLIENT_READ_BUDGET_BYTES = 256 << 10
+"""Input from clients per iteration of the event loop. Further reads wait in line."""
+CLIENT_READ_UNCOMMITTED_MAX = 4_096
+CLIENT_READ_PAUSE_MS_MAX = 1_000
+"""With more uncommitted entries, the line stops for up to this long after each iteration."""
+CLIENT_READ_FREE_BYTES = 512
+"""A read up to this size, such as a heartbeat or a single request, never waits in line."""
 UNCOMMITTED_ENTRIES_MAX = 65_536
 UNCOMMITTED_BYTES_MAX = 64 << 20
 """Uncommitted entries and bytes per node. Writes beyond either limit fail with

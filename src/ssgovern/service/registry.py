@@ -12,6 +12,7 @@ end in a shard is proposed before any later write of that session there.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from functools import partial
 from typing import Protocol
 
 from ssgovern import limits
@@ -92,24 +93,28 @@ class Followers(Protocol):
 class _Ending:
     """Tracks a proposed session end until it has an outcome, which it passes on to a waiter.
 
-    The object is listed in the dict `all_` for as long as the outcome is pending.
+    The object is listed in the dict `all_` for as long as the outcome is pending. `on_done` is
+    called last, with whether the end was applied.
     """
 
-    __slots__ = ("_all", "_key", "_waiter")
+    __slots__ = ("_all", "_key", "_on_done", "_waiter")
 
     def __init__(
         self,
         all_: dict[tuple[SessionId, ShardId], _Ending],
         key: tuple[SessionId, ShardId],
         waiter: Waiter,
+        on_done: Callable[[bool], None] | None,
     ) -> None:
-        self._all, self._key, self._waiter = all_, key, waiter
+        self._all, self._key, self._waiter, self._on_done = all_, key, waiter, on_done
         all_[key] = self
 
     def on_outcome(self, proposal: Proposal, outcome: Outcome) -> None:
         if self._all.get(self._key) is self:
             del self._all[self._key]
         self._waiter.on_outcome(proposal, outcome)
+        if self._on_done is not None:
+            self._on_done(outcome.error is None)
 
 
 class RegistryService:
@@ -134,6 +139,8 @@ class RegistryService:
         self._hosts.warn_of_stored(states)
         self._ending: dict[tuple[SessionId, ShardId], _Ending] = {}
         """Session ends that are proposed but not yet applied, so the instances still exist."""
+        self._ending_instances = 0
+        """The instances of the large ones among them; see `limits.ENDING_INSTANCES_MAX`."""
         self.placement = placement
         self.followers: Followers | None = None
         self.check_runner: CheckRunner | None = None
@@ -368,7 +375,8 @@ class RegistryService:
 
         The session is removed immediately, because an instance registered after the end record
         would never expire. A new hello starts a new session. Shards that have moved are left to
-        their new primary. For shards that reject writes now, the end is queued for `retry_ends`.
+        their new primary. The end is queued for `retry_ends` if its shard rejects writes now, or if
+        it is large and other large ends are in progress.
         """
         self.sessions.end(session)
         count = 0
@@ -398,8 +406,9 @@ class RegistryService:
                 continue
             share = max(1, limits.ENDS_RETRIED_MAX // len(shards))
             for session_id, reason in self._pending_ends.take(shard, share):
-                self._propose_end(session_id, shard, reason, self._pending_ends)
-                count += 1
+                if self._has_room_to_end(session_id, shard, reason):
+                    self._propose_end(session_id, shard, reason, self._pending_ends)
+                    count += 1
         return count
 
     @property
@@ -469,7 +478,26 @@ class RegistryService:
         except (ShardUnavailableError, OverloadedError):
             self._pending_ends.add(session_id, shard, reason)
             return False
+        return self._has_room_to_end(session_id, shard, reason)
+
+    def _has_room_to_end(
+        self, session_id: SessionId, shard: ShardId, reason: log_pb2.SessionEnd
+    ) -> bool:
+        """Whether the ends in progress leave room for this one. If not, queue it."""
+        if self._ending_instances >= limits.ENDING_INSTANCES_MAX and self._weigh(session_id, shard):
+            self._pending_ends.add(session_id, shard, reason)
+            return False
         return True
+
+    def _weigh(self, session_id: SessionId, shard: ShardId) -> int:
+        """Return how many instances a session's end changes in a shard, or 0 if it is small."""
+        count = len(self._states[shard].owned.get(session_id, ()))
+        return count if count > limits.SMALL_END_INSTANCES_MAX else 0
+
+    def _on_large_end(self, instances: int, applied: bool) -> None:
+        self._ending_instances -= instances
+        if applied and not self._ending_instances:
+            self.retry_ends()
 
     def _propose_end(
         self, session_id: SessionId, shard: ShardId, reason: log_pb2.SessionEnd, waiter: Waiter
@@ -477,7 +505,10 @@ class RegistryService:
         record = log_pb2.Record(time_ms=self._wall_ms(), rules=self.placement.rules)
         record.session_ended.session_id = session_id
         record.session_ended.reason = reason
-        ending = _Ending(self._ending, (session_id, shard), waiter)
+        instances = self._weigh(session_id, shard)
+        self._ending_instances += instances
+        on_done = partial(self._on_large_end, instances) if instances else None
+        ending = _Ending(self._ending, (session_id, shard), waiter, on_done)
         self._proposer.propose(shard, record, ending)
 
     def _end_first(self, session_id: SessionId, shard: ShardId) -> None:

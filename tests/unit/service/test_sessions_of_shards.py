@@ -288,3 +288,27 @@ def test_an_end_that_the_disk_refused_is_not_forgotten_when_the_client_is_back(r
     rig.register(session, request, Answer())
     rig.commit()
     assert rig.ids(ORDERS) == ["new"]
+
+
+def test_large_ends_are_applied_a_few_at_a_time(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Large sessions that end together never share one commit, and small ones do not wait.
+
+    All in one commit stalled every copy for seconds, and the nodes lost their leases.
+    """
+    monkeypatch.setattr(limits, "ENDING_INSTANCES_MAX", 40)
+    sessions = [rig.hello(name, Wire(name))[0] for name in "abcdefg"]
+    for name, session in zip("abcdef", sessions, strict=False):
+        register(rig, session, *(f"{name}{number}" for number in range(20)))
+    register(rig, sessions[-1], "small")
+    proposed = [
+        rig.registry.end_session(session, log_pb2.SESSION_END_GOODBYE, Answer())
+        for session in sessions
+    ]
+    assert proposed == [1, 1, 0, 0, 0, 0, 1]
+    assert rig.registry.retry_ends() == 0
+    left = []
+    for _ in range(3):
+        rig.commit()
+        left.append(len(rig.ids(ORDERS)))
+    assert left == [80, 40, 0]
+    assert rig.registry.ends_due == 0
