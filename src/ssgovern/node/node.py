@@ -450,6 +450,7 @@ class Node:
             ),
             status=self.status,
             end_refused=self._session_driver,
+            is_backlogged=lambda: self.host.is_backlogged(),
             wake_push=self._push_driver.wake,
             offloader=Offloader(self._runtime, self.gateway),
             connections_max=config.limits.connections_max,

@@ -15,6 +15,7 @@ from typing import Any, Protocol
 from ssgovern import limits
 from ssgovern.api.native import replies
 from ssgovern.api.native.offloader import Offloader
+from ssgovern.api.native.read_queue import ReadQueue
 from ssgovern.api.native.work_queue import WorkQueue
 from ssgovern.compiled import twin
 from ssgovern.errors import (
@@ -92,6 +93,7 @@ class ConnectionHost(Protocol):
     audit: Audit
     work_queue: WorkQueue
     """Spreads expensive requests over event loop iterations."""
+    reads: ReadQueue
     offloader: Offloader
     stopping: bool
     heartbeat_body: bytes
@@ -233,6 +235,20 @@ class NativeConnection(FrameConnection):
             self.refuse(error)
 
     def data_received(self, data: bytes) -> None:
+        reads = self.host.reads
+        if len(data) > limits.CLIENT_READ_FREE_BYTES or self in reads.waiting:
+            reads.offer(self, data)
+        else:
+            self.handle(data)
+
+    def keep_alive(self) -> None:
+        """Extend the session while this connection waits in the `ReadQueue`."""
+        session = self.session
+        if session is not None and session.connection is self:
+            self.host.registry.sessions.touch(session, self.host.now_ms())
+
+    def handle(self, data: bytes) -> None:
+        """Handle bytes that the client sent."""
         if data == HEARTBEAT_PUSH and not self._reader.buffered_bytes:
             # The most frequent read of all needs no parsing.
             self._on_push(_PUSH, _HEARTBEAT, b"")

@@ -22,6 +22,7 @@ from ssgovern.api.native.connection_limits import ConnectionLimits
 from ssgovern.api.native.map_followers import MapFollowers
 from ssgovern.api.native.offloader import Offloader
 from ssgovern.api.native.peer import PeerAcceptor
+from ssgovern.api.native.read_queue import ReadQueue
 from ssgovern.api.native.replies import RetryEnd
 from ssgovern.api.native.work_queue import WorkQueue
 from ssgovern.capability import with_piece
@@ -96,6 +97,7 @@ class NativeServer:
         administer: Administer | None = None,
         audit: Audit | None = None,
         descriptors: Descriptors | None = None,
+        is_backlogged: Callable[[], bool] = lambda: False,
     ) -> None:
         self.registry = registry
         self.push = push
@@ -124,6 +126,7 @@ class NativeServer:
         self._guard()
         self._loop = asyncio.get_running_loop()
         self.work_queue = WorkQueue()
+        self.reads = ReadQueue(is_backlogged)
         self.offloader = offloader
         self._server: Listening | None = None
         self._tls: TlsListener | None = None

@@ -650,6 +650,12 @@ class ShardHost:
         """Return how many entries of this node's primaries await a local or remote write."""
         return sum(primary.awaited for primary in self.primaries.values())
 
+    def is_backlogged(self) -> bool:
+        """Whether so many entries are about to commit that clients should be slowed down."""
+        most = limits.CLIENT_READ_UNCOMMITTED_MAX
+        # The first count is cheap, but includes shards with too few copies to commit.
+        return self._driver.uncommitted[0] > most and self.uncommitted() > most
+
     def snapshots(self) -> tuple[int, int]:
         """Return the numbers of shard snapshots sent and installed."""
         return self._outgoing.sent, self._replicas.installed

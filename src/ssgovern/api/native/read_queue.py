@@ -1,0 +1,90 @@
+"""Limits the client input that one iteration of the event loop handles.
+
+Without a limit, an iteration reads all that every client has sent, which can take seconds. The
+node's own heartbeats, Raft and replication need several iterations each, so the node would lose its
+lease to its clients. Beyond the budget a connection waits in line with one read, and is not read
+again until that is handled; TCP then slows the client down.
+
+The line also stops while many entries are uncommitted, because all copies apply a backlog in one
+iteration. The stop is limited, so that a shard that cannot commit does not block the others.
+
+The budget is in bytes, not in time, so that simulations stay deterministic.
+
+Invariant: the bytes of a connection are handled in order.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import OrderedDict
+from collections.abc import Callable
+from typing import Protocol
+
+from ssgovern import limits
+
+_POLL_S = 0.002
+
+
+class QueuedReader(Protocol):
+    """A connection, as the queue sees it."""
+
+    transport: asyncio.Transport | None
+
+    def handle(self, data: bytes) -> None:
+        """Handle bytes that the client sent."""
+
+    def keep_alive(self) -> None:
+        """Extend the client's session, because its heartbeats are not being read."""
+
+
+class ReadQueue:
+    """Handles reads at once within a budget, and the others in later iterations, oldest first."""
+
+    def __init__(self, is_backlogged: Callable[[], bool]) -> None:
+        """`is_backlogged` returns whether many of this node's entries wait for their commit."""
+        self._loop = asyncio.get_running_loop()
+        self._is_backlogged = is_backlogged
+        self._left_bytes = limits.CLIENT_READ_BUDGET_BYTES
+        self._refills = False
+        """Whether a refill is scheduled. It always is while connections wait."""
+        self.waiting: OrderedDict[QueuedReader, bytes] = OrderedDict()
+        """The unhandled bytes of each connection that is paused. Do not modify."""
+
+    def __repr__(self) -> str:
+        return f"<ReadQueue waiting={len(self.waiting)} left_bytes={self._left_bytes}>"
+
+    def offer(self, reader: QueuedReader, received: bytes) -> None:
+        """Let `reader` handle the bytes now, or pause it until their turn."""
+        if reader in self.waiting:
+            # TLS may deliver the rest of what it has decrypted.
+            self.waiting[reader] += received
+        elif self._left_bytes > 0:
+            self._spend(reader, received)
+        elif reader.transport is not None:
+            self.waiting[reader] = received
+            reader.transport.pause_reading()
+
+    def _spend(self, reader: QueuedReader, received: bytes) -> None:
+        self._left_bytes -= len(received)
+        if not self._refills:
+            self._refills = True
+            latest = self._loop.time() + limits.CLIENT_READ_PAUSE_MS_MAX / 1000.0
+            self._loop.call_soon(self._maybe_refill, latest)
+        reader.handle(received)
+
+    def _maybe_refill(self, latest: float) -> None:
+        if self._is_backlogged() and self._loop.time() < latest:
+            self._left_bytes = 0
+            self._loop.call_later(_POLL_S, self._maybe_refill, latest)
+            return
+        self._refills = False
+        self._left_bytes = limits.CLIENT_READ_BUDGET_BYTES
+        waiting = self.waiting
+        while waiting and self._left_bytes > 0:
+            reader, received = waiting.popitem(last=False)
+            transport = reader.transport
+            if transport is not None and not transport.is_closing():
+                transport.resume_reading()
+                self._spend(reader, received)
+        for reader in waiting:
+            reader.keep_alive()
