@@ -5,8 +5,11 @@
         async with registry.subscribe("payments") as payments:
             instance = payments.choose()
 
-`ssgovern.blocking` offers the same API without `async`. `ssgovern.asgi` registers an ASGI
-application served by uvicorn or a similar server.
+`ssgovern.blocking` offers the same API without `async`. Two lines put a service and its calls under
+the registry's rules:
+
+    app = ssgovern.asgi.govern(app, service="web", port=8000)  # or ssgovern.wsgi
+    http = ssgovern.httpx.client()  # or ssgovern.aiohttp, .requests, .grpc, .Api
 """
 
 from importlib import import_module
@@ -15,7 +18,12 @@ from typing import TYPE_CHECKING
 from ssgovern.version import __version__
 
 if TYPE_CHECKING:
-    from ssgovern import asgi, blocking
+    from ssgovern import aiohttp as aiohttp
+    from ssgovern import asgi, blocking, wsgi
+    from ssgovern import grpc as grpc
+    from ssgovern import httpx as httpx
+    from ssgovern import httpx2 as httpx2
+    from ssgovern import requests as requests
     from ssgovern.capabilities.configuration.sdk.config import Config
     from ssgovern.capabilities.configuration.sdk.configuration import Configuration
     from ssgovern.capabilities.configuration.sdk.layers import ConfigLayers
@@ -25,6 +33,24 @@ if TYPE_CHECKING:
         ConfigItem,
         ConfigRelease,
         ConfigVersion,
+    )
+    from ssgovern.capabilities.rules.hooks.declared.api import (
+        Api,
+        delete,
+        get,
+        head,
+        patch,
+        post,
+        put,
+    )
+    from ssgovern.capabilities.rules.hooks.declared.operation import InBody, InHeader, InQuery
+    from ssgovern.capabilities.rules.hooks.fallbacks import fallback
+    from ssgovern.capabilities.rules.sdk.context import (
+        carry,
+        current_lane,
+        current_trace_id,
+        lane,
+        time_left,
     )
     from ssgovern.client.connecting.tls import Tls
     from ssgovern.client.following.balancer import Strategy
@@ -55,11 +81,15 @@ if TYPE_CHECKING:
         ShardRow,
     )
     from ssgovern.errors import (
+        BreakerOpenError,
+        CallLimitedError,
+        CallRefusedError,
         ClosedError,
         DeadlineExceededError,
         ErrorCode,
         InvalidArgumentError,
         LimitExceededError,
+        NoInstanceError,
         NotFoundError,
         NotOwnerError,
         OverloadedError,
@@ -67,6 +97,7 @@ if TYPE_CHECKING:
         Retry,
         RevisionConflictError,
         SsGovernError,
+        SwitchedOffError,
         UnauthenticatedError,
         UnavailableError,
     )
@@ -74,7 +105,11 @@ if TYPE_CHECKING:
     from ssgovern.model.health import CheckKind, CheckState, HealthCheck
 
 __all__ = [
+    "Api",
     "Audience",
+    "BreakerOpenError",
+    "CallLimitedError",
+    "CallRefusedError",
     "Change",
     "CheckKind",
     "CheckState",
@@ -98,9 +133,13 @@ __all__ = [
     "EventKind",
     "EventPage",
     "HealthCheck",
+    "InBody",
+    "InHeader",
+    "InQuery",
     "Instance",
     "InvalidArgumentError",
     "LimitExceededError",
+    "NoInstanceError",
     "NodeStatus",
     "NotFoundError",
     "NotOwnerError",
@@ -123,17 +162,35 @@ __all__ = [
     "Strategy",
     "Subscriber",
     "Subscription",
+    "SwitchedOffError",
     "Tls",
     "UnauthenticatedError",
     "UnavailableError",
     "__version__",
     "asgi",
     "blocking",
+    "carry",
     "connect",
+    "current_lane",
+    "current_trace_id",
+    "delete",
+    "fallback",
+    "get",
+    "head",
+    "lane",
+    "patch",
+    "post",
+    "put",
+    "time_left",
+    "wsgi",
 ]
 
 _HOMES = {
+    "Api": "ssgovern.capabilities.rules.hooks.declared.api",
     "Audience": "ssgovern.capabilities.configuration.sdk.values",
+    "BreakerOpenError": "ssgovern.errors",
+    "CallLimitedError": "ssgovern.errors",
+    "CallRefusedError": "ssgovern.errors",
     "Change": "ssgovern.client.values",
     "CheckKind": "ssgovern.model.health",
     "CheckState": "ssgovern.model.health",
@@ -142,9 +199,9 @@ _HOMES = {
     "ClusterStatus": "ssgovern.client.values",
     "Config": "ssgovern.capabilities.configuration.sdk.config",
     "ConfigChange": "ssgovern.capabilities.configuration.sdk.prefix",
+    "ConfigItem": "ssgovern.capabilities.configuration.sdk.values",
     "ConfigLayers": "ssgovern.capabilities.configuration.sdk.layers",
     "ConfigPrefix": "ssgovern.capabilities.configuration.sdk.prefix",
-    "ConfigItem": "ssgovern.capabilities.configuration.sdk.values",
     "ConfigRelease": "ssgovern.capabilities.configuration.sdk.values",
     "ConfigVersion": "ssgovern.capabilities.configuration.sdk.values",
     "Configuration": "ssgovern.capabilities.configuration.sdk.configuration",
@@ -157,9 +214,13 @@ _HOMES = {
     "EventKind": "ssgovern.client.operating.observed",
     "EventPage": "ssgovern.client.operating.observed",
     "HealthCheck": "ssgovern.model.health",
+    "InBody": "ssgovern.capabilities.rules.hooks.declared.operation",
+    "InHeader": "ssgovern.capabilities.rules.hooks.declared.operation",
+    "InQuery": "ssgovern.capabilities.rules.hooks.declared.operation",
     "Instance": "ssgovern.model",
     "InvalidArgumentError": "ssgovern.errors",
     "LimitExceededError": "ssgovern.errors",
+    "NoInstanceError": "ssgovern.errors",
     "NodeStatus": "ssgovern.client.values",
     "NotFoundError": "ssgovern.errors",
     "NotOwnerError": "ssgovern.errors",
@@ -182,18 +243,33 @@ _HOMES = {
     "Strategy": "ssgovern.client.following.balancer",
     "Subscriber": "ssgovern.client.operating.subscribers",
     "Subscription": "ssgovern.client.following.subscription",
+    "SwitchedOffError": "ssgovern.errors",
     "Tls": "ssgovern.client.connecting.tls",
     "UnauthenticatedError": "ssgovern.errors",
     "UnavailableError": "ssgovern.errors",
+    "carry": "ssgovern.capabilities.rules.sdk.context",
     "connect": "ssgovern.client.registry",
+    "current_lane": "ssgovern.capabilities.rules.sdk.context",
+    "current_trace_id": "ssgovern.capabilities.rules.sdk.context",
+    "delete": "ssgovern.capabilities.rules.hooks.declared.api",
+    "fallback": "ssgovern.capabilities.rules.hooks.fallbacks",
+    "get": "ssgovern.capabilities.rules.hooks.declared.api",
+    "head": "ssgovern.capabilities.rules.hooks.declared.api",
+    "lane": "ssgovern.capabilities.rules.sdk.context",
+    "patch": "ssgovern.capabilities.rules.hooks.declared.api",
+    "post": "ssgovern.capabilities.rules.hooks.declared.api",
+    "put": "ssgovern.capabilities.rules.hooks.declared.api",
+    "time_left": "ssgovern.capabilities.rules.sdk.context",
 }
 """The module of each export. Exports are imported lazily, so that `--version` and `--help` start
 quickly.
 """
+_MODULES = ("aiohttp", "asgi", "blocking", "grpc", "httpx", "httpx2", "requests", "wsgi")
+"""Those that need another library are not in `__all__`, so that `import *` works without it."""
 
 
 def __getattr__(name: str) -> object:
-    if name in ("asgi", "blocking"):
+    if name in _MODULES:
         return import_module(f"ssgovern.{name}")
     home = _HOMES.get(name)
     if home is None:

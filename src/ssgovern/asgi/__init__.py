@@ -1,4 +1,4 @@
-"""Keeps an ASGI application registered while its server accepts requests.
+"""Governs an ASGI application: registration, limits, context and counts.
 
 app = ssgovern.asgi.govern(app, service="payments", port=8000)
 """

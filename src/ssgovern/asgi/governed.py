@@ -1,9 +1,9 @@
 """Wraps an ASGI application: registers it once its server listens, and drains it on shutdown.
 
 The `lifespan` protocol reports only startup and completed shutdown; `listening` and `stopping`
-detect the steps between. Requests pass through unchanged. Invariants: no network or signal handling
-starts before the server has started the application in its worker process; a registry outage does
-not block startup or shutdown.
+detect the steps between. Requests go through `asgi_middleware`. Invariants: no network or signal
+handling starts before the server has started the application in its worker process; a registry
+outage does not block startup or shutdown.
 """
 
 from __future__ import annotations
@@ -11,24 +11,25 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-from collections.abc import Awaitable, Callable, MutableMapping, Sequence
-from typing import Any, TypeAlias, TypedDict, Unpack, cast
+from collections.abc import Awaitable, Callable
+from typing import Any, Unpack
 
-from ssgovern.asgi.listening import is_reached, listening_at
 from ssgovern.asgi.stopping import Stopping
-from ssgovern.client.connecting.credentials import TokenSource
-from ssgovern.client.connecting.tls import TlsOption
-from ssgovern.client.registering.presence import DRAIN_S, GRACE_S, Place, Presence
-from ssgovern.client.registry import connect
+from ssgovern.capabilities.rules.hooks.asgi_middleware import (
+    Application,
+    Message,
+    Receive,
+    Scope,
+    Send,
+    serve,
+)
+from ssgovern.capabilities.rules.hooks.serving import Options, ServedService
+from ssgovern.client.registering.listening import is_reached, listening_at, place_of
+from ssgovern.client.registering.presence import DRAIN_S, GRACE_S, Presence
+from ssgovern.client.registry import Registry, connect
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Status
 from ssgovern.runtime.tasks import cancelled
-
-Scope: TypeAlias = MutableMapping[str, Any]
-Message: TypeAlias = MutableMapping[str, Any]
-Receive: TypeAlias = Callable[[], Awaitable[Message]]
-Send: TypeAlias = Callable[[Message], Awaitable[None]]
-Application: TypeAlias = Callable[[Scope, Receive, Send], Awaitable[None]]
 
 _logger = logging.getLogger("ssgovern.asgi")
 
@@ -38,23 +39,9 @@ _WARN_AFTER_S = 10.0
 """Warn if the server is still not listening on the port after this long."""
 
 
-class Connecting(TypedDict, total=False):
-    """Arguments that `govern` passes on to `ssgovern.connect`."""
-
-    addresses: str | Sequence[str]
-    namespace: str
-    client_name: str
-    timeout: float
-    tls: TlsOption
-    token: TokenSource | None
-
-
-class Options(Connecting, Place, total=False):
-    """Arguments that `govern` passes on to `ssgovern.connect` and `Registry.register`."""
-
-
 def govern(
     app: Application,
+    registry: Registry | None = None,
     *,
     service: str,
     port: int,
@@ -72,12 +59,15 @@ def govern(
     signal stops it immediately. Other arguments are as in `ssgovern.connect` and
     `Registry.register`.
 
+    Requests obey the service's limits, and carry their lane, trace and deadline into the calls that
+    they make. Without `registry`, clients such as `ssgovern.httpx.client()` connect as given here.
+
     If `lifespan` is disabled in the server, nothing is registered.
     """
-    if unknown := sorted(set(options) - Options.__optional_keys__):
-        # Fail now: after startup, the mistake would only show up in the server's log.
-        raise TypeError(f"govern() got an unexpected keyword argument {unknown[0]!r}")
-    return Governed(app, service, port, listen, drain_timeout, grace, options)
+    if not isinstance(registry, (Registry, type(None))):
+        raise TypeError("an ASGI application needs a registry from ssgovern.connect")
+    served = ServedService(registry, service, options)
+    return Governed(app, registry, served, port, listen, drain_timeout, grace)
 
 
 class Governed:
@@ -86,23 +76,29 @@ class Governed:
     def __init__(
         self,
         app: Application,
-        service: str,
+        registry: Registry | None,
+        served: ServedService,
         port: int,
         listen: int | str | None,
         drain_s: float,
         grace_s: float,
-        options: Options,
     ) -> None:
         self._app = app
-        self._service = service
+        self._registry = registry
+        self._served = served
         self._port = port
         self._listen = listen
         self._drain_s = drain_s
         self._grace_s = grace_s
-        self._options = options
+        self._is_named = True
+        try:
+            served.identify()
+        except SsGovernError:
+            # The lifespan's startup fails with the same error.
+            self._is_named = False
 
     def __repr__(self) -> str:
-        return f"<Governed {self._service}:{self._port} {self._app!r}>"
+        return f"<Governed {self._served.name}:{self._port} {self._app!r}>"
 
     def __getattr__(self, name: str) -> Any:
         if name == "_app":
@@ -112,7 +108,11 @@ class Governed:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Handle a request, or the lifespan protocol."""
-        if scope["type"] == "lifespan":
+        kind, served = scope["type"], self._served
+        if kind in ("http", "websocket") and self._is_named:
+            guard = served.governor.guard(served.name, group=served.group)
+            await serve(guard, self._app, scope, receive, send)
+        elif kind == "lifespan":
             await self._live(scope, receive, send)
         else:
             await self._app(scope, receive, send)
@@ -127,7 +127,8 @@ class Governed:
             await receive()
             await send({"type": "lifespan.startup.failed", "message": f"ssgovern: {error}"})
             return
-        lifespan = _Lifespan(presence, self._listen, self._drain_s, self._grace_s)
+        lifespan = _Lifespan(presence, self._served, self._listen, self._drain_s, self._grace_s)
+        was_open = self._registry is not None and self._registry.is_open
         received: list[str] = []
         answered: list[str] = []
 
@@ -142,6 +143,8 @@ class Governed:
             answered.append(message["type"])
             if message["type"] == "lifespan.startup.complete":
                 lifespan.begin()
+            elif message["type"].startswith("lifespan.shutdown."):
+                await self._disconnect(was_open=was_open)
             await send(message)
 
         try:
@@ -163,31 +166,39 @@ class Governed:
             await lifespan.end()
 
     def _presence(self, listens_at: Callable[[str], Awaitable[bool]]) -> Presence:
-        options = {"client_name": self._service, **self._options}
-        names = sorted(Connecting.__optional_keys__ & options.keys())
-        connecting = {name: options.pop(name) for name in names}
+        served = self._served
         return Presence(
-            connect(**cast("Connecting", connecting)),
-            self._service,
+            connect(**served.connecting) if self._registry is None else self._registry,
+            served.name,
             self._port,
             _logger.log,
             listens_at,
-            **cast("Place", options),
+            owns_registry=self._registry is None,
+            **served.place,
         )
+
+    async def _disconnect(self, *, was_open: bool) -> None:
+        """Close the connection of governed calls, unless the program opened it beforehand."""
+        if self._registry is None:
+            self._served.governor.close()
+        elif not was_open and self._registry.is_open:
+            await self._registry.close()
 
 
 class _Lifespan:
     """One run of the application, from startup to shutdown."""
 
     def __init__(
-        self, presence: Presence, listen: int | str | None, drain_s: float, grace_s: float
+        self,
+        presence: Presence,
+        served: ServedService,
+        listen: int | str | None,
+        drain_s: float,
+        grace_s: float,
     ) -> None:
         self._presence = presence
-        if listen is None:
-            self._listen: int | str = presence.port
-        else:
-            # A port from the environment is a string.
-            self._listen = int(listen) if str(listen).isdecimal() else listen
+        self._served = served
+        self._listen = place_of(presence.port, listen)
         self._drain_s = drain_s
         self._grace_s = grace_s
         self.address = ""
@@ -214,6 +225,8 @@ class _Lifespan:
             self.address = await self._listening()
             if not self.address:
                 return
+            # Rules first, so that the first requests already obey them.
+            await self._served.governor.load_guard(self._served.name, group=self._served.group)
             async with self._presence as presence:
                 presence.want(Status.UP)
                 await self._stop_requested.wait()

@@ -143,6 +143,11 @@ class Registry(ClusterCalls, ConfigCalls, DiscoveryCalls, ActivityCalls):
 
     # --- lifecycle -------------------------------------------------------------------------
 
+    @property
+    def is_open(self) -> bool:
+        """Whether the client has been opened and not closed. It need not be connected."""
+        return self._upkeep is not None and self._closed is None
+
     async def open(self) -> None:
         """Start to connect. `async with` calls it."""
         if self._upkeep is not None:

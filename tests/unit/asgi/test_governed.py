@@ -12,8 +12,9 @@ from typing import Any
 import pytest
 
 from ssgovern import asgi
-from ssgovern.asgi.governed import Connecting, Message, Receive, Scope, Send
-from ssgovern.asgi.listening import listening_at
+from ssgovern.asgi.governed import Message, Receive, Scope, Send
+from ssgovern.capabilities.rules.hooks.serving import Connecting
+from ssgovern.client.registering.listening import listening_at
 from ssgovern.client.registry import connect
 
 START, STOP = {"type": "lifespan.startup"}, {"type": "lifespan.shutdown"}
@@ -71,9 +72,9 @@ def test_an_unknown_option_is_rejected_immediately() -> None:
 
 
 def test_it_accepts_the_options_of_connect() -> None:
-    """The wrapper accepts every `connect` option that applies to a client without subscriptions."""
+    """The wrapper accepts every `connect` option that `register` does not also have."""
     taken = set(inspect.signature(connect).parameters)
-    assert Connecting.__optional_keys__ == taken - {"cache_dir", "zone", "on_connection", "runtime"}
+    assert Connecting.__optional_keys__ == taken - {"zone", "on_connection", "runtime"}
 
 
 def test_it_exposes_the_applications_attributes() -> None:

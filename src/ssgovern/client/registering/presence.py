@@ -49,7 +49,8 @@ class Place(TypedDict, total=False):
 class Presence:
     """Keeps one instance of a program registered.
 
-    Use with `async with`; leaving the block removes the instance.
+    Use with `async with`; leaving the block removes the instance. Unless `owns_registry` is false,
+    the block also opens and closes the client.
 
     `log` receives a `logging` level and a message for operators. `listens_at` checks whether the
     program is reachable at a local address. Raises the errors that `register` would raise for these
@@ -63,6 +64,8 @@ class Presence:
         port: int,
         log: Callable[[int, str], None],
         listens_at: Callable[[str], Awaitable[bool]],
+        *,
+        owns_registry: bool = True,
         **place: Unpack[Place],
     ) -> None:
         check_key(ServiceKey(registry.namespace, place.get("group", DEFAULT_GROUP), service))
@@ -79,6 +82,7 @@ class Presence:
             )
         )
         self._registry = registry
+        self._owns_registry = owns_registry
         self._service = service
         self.port = instance.port
         self._log = log
@@ -100,7 +104,8 @@ class Presence:
         return self._registration
 
     async def __aenter__(self) -> Self:
-        await self._registry.open()
+        if self._owns_registry:
+            await self._registry.open()
         self._keeping = asyncio.create_task(self._keep(), name=f"ssgovern {self._service}")
         return self
 
@@ -113,7 +118,13 @@ class Presence:
         try:
             await self._stop_keeping()
         finally:
-            await self._registry.close()
+            if self._owns_registry:
+                await self._registry.close()
+            elif self._registration is not None:
+                try:
+                    await self._registration.deregister(timeout=_AWAY_S)
+                except SsGovernError as failure:
+                    self._log(WARNING, f"{self._service} was not deregistered: {failure}")
 
     def want(self, status: Status) -> None:
         """Set the desired status; it is registered as soon as a node is reachable."""

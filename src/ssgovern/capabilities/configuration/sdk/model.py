@@ -7,10 +7,14 @@ InvalidArgumentError with the path of the offending value.
 from __future__ import annotations
 
 import dataclasses
+import datetime
+import decimal
 import enum
+import functools
 import sys
 import types
-from collections.abc import Mapping
+import uuid
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Literal, TypeVar, Union, cast, get_args, get_origin, get_type_hints
 
 from ssgovern.errors import InvalidArgumentError
@@ -19,16 +23,19 @@ T = TypeVar("T")
 
 _NAMES = {str: "text", int: "a whole number", float: "a number", bool: "true or false"}
 _BOOLEANS = {"true": True, "yes": True, "on": True, "false": False, "no": False, "off": False}
+_FROM_TEXT: dict[type, Callable[[str], object]] = {
+    datetime.datetime: datetime.datetime.fromisoformat,
+    datetime.date: datetime.date.fromisoformat,
+    datetime.time: datetime.time.fromisoformat,
+    decimal.Decimal: decimal.Decimal,
+    uuid.UUID: uuid.UUID,
+}
+"""Types that JSON carries as text."""
+_hints_of = functools.lru_cache(256)(get_type_hints)
 
 
 def converted(value: Any, model: type[T]) -> T:
     """Convert a plain value to `model`. Raises InvalidArgumentError."""
-    validate = getattr(model, "model_validate", None)
-    if validate is not None:
-        return cast("T", _by_library(lambda: validate(value)))
-    if hasattr(model, "__struct_fields__"):
-        convert = sys.modules["msgspec"].convert
-        return cast("T", _by_library(lambda: convert(value, model, strict=False)))
     return cast("T", _convert(value, model, ""))
 
 
@@ -52,6 +59,10 @@ def _convert(value: Any, model: Any, path: str) -> Any:
     origin, inner = get_origin(model), get_args(model)
     if model is Any or model is object:
         return value
+    if hasattr(model, "model_validate"):
+        return _by_library(lambda: model.model_validate(value))
+    if hasattr(model, "__struct_fields__"):
+        return _by_library(lambda: sys.modules["msgspec"].convert(value, model, strict=False))
     if origin in (Union, types.UnionType):
         return _one_of(value, inner, path)
     if origin is Literal:
@@ -65,7 +76,7 @@ def _convert(value: Any, model: Any, path: str) -> Any:
             if value in (member.value, member.name):
                 return member
         raise _mismatch(path, value, f"one of {', '.join(str(each.value) for each in model)}")
-    kind = origin or model
+    kind = list if origin is Sequence else origin or model
     if kind in (list, tuple, set, frozenset) and isinstance(value, list):
         element_type = inner[0] if inner else Any
         return kind(
@@ -100,7 +111,7 @@ def _dataclass(value: Any, model: type, path: str) -> Any:
         value = {}
     if not isinstance(value, dict):
         raise _mismatch(path, value, "a mapping")
-    hints = get_type_hints(model)
+    hints = _hints_of(model)
     given: dict[str, Any] = {}
     # Keys may use dashes instead of underscores.
     by_field = {str(name).replace("-", "_"): each for name, each in value.items()}
@@ -134,6 +145,11 @@ def _scalar(value: Any, kind: Any, path: str) -> Any:
             raise _mismatch(path, value, expected) from None
         if isinstance(value, str) or number == value:
             return number
+    if kind in _FROM_TEXT and type(value) in (str, int, float):
+        try:
+            return _FROM_TEXT[kind](str(value))
+        except (ValueError, decimal.InvalidOperation):
+            raise _mismatch(path, value, expected) from None
     if isinstance(kind, type) and isinstance(value, kind) and type(value) is not bool:
         return value
     if kind is bool and isinstance(value, bool):

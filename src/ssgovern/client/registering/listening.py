@@ -37,3 +37,10 @@ def listening_at(place: int | str) -> str | None:
 def is_reached(host: str, address: str) -> bool:
     """Return whether connections to `host` reach a server that is bound to `address`."""
     return is_loopback(host) or not is_loopback(address)
+
+
+def place_of(port: int, listen: int | str | None) -> int | str:
+    """Return where the server listens: `listen` if it is given, else the registered port."""
+    place = port if listen is None else listen
+    # A port from the environment is a string.
+    return int(place) if str(place).isdecimal() else place

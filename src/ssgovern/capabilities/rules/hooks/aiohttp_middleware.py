@@ -1,0 +1,234 @@
+"""Governs the requests of an aiohttp session, by pointing each attempt's URL at an instance.
+
+`Host`, the TLS name, cookies and `response.url` keep the service's name. The session's connector
+pools connections by address, and closes those of removed instances when they have been idle.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import http.client
+import inspect
+from collections.abc import Mapping
+from typing import Any, cast
+
+import aiohttp
+from aiohttp import ClientHandlerType, ClientRequest, ClientResponse
+from aiohttp.helpers import TimerNoop
+from aiohttp.http import StreamWriter
+from multidict import CIMultiDict, CIMultiDictProxy
+from yarl import URL
+
+from ssgovern.capabilities.rules.hooks.attempts import AsyncAttempts
+from ssgovern.capabilities.rules.hooks.exchange import (
+    MIRROR_TIMEOUT_S,
+    SMALL_BODY_BYTES,
+    AnyRegistry,
+    AsyncExchange,
+    FailureKind,
+    HeaderPairs,
+)
+from ssgovern.capabilities.rules.hooks.facts import joined
+from ssgovern.capabilities.rules.language.model import CannedAnswer
+from ssgovern.capabilities.rules.sdk.balancing import Upstream
+from ssgovern.capabilities.rules.sdk.call import GovernedCall
+from ssgovern.errors import DeadlineExceededError, SsGovernError
+
+_NEEDS_WRITER = "stream_writer" in inspect.signature(ClientResponse.__init__).parameters
+
+
+class GoverningMiddleware:
+    """A client middleware. It must be the last, so that the others see one request per call."""
+
+    def __init__(self, registry: AnyRegistry | None, services: Mapping[str, str] | None) -> None:
+        self._attempts = AsyncAttempts(registry, services)
+
+    async def __call__(self, request: ClientRequest, handler: ClientHandlerType) -> ClientResponse:
+        url = request.url
+        host = url.raw_host or ""
+        if not url.is_default_port():
+            host = f"{host}:{url.port}"
+        exchange = _AiohttpExchange(request, handler)
+        try:
+            return await self._attempts.run(host, exchange)
+        except (aiohttp.ClientOSError, aiohttp.ServerDisconnectedError) as error:
+            if exchange.target.is_external or isinstance(error, aiohttp.ClientConnectorError):
+                raise
+            # The session repeats requests after these two errors, outside the retry budget.
+            raise aiohttp.ClientConnectionResetError(str(error)) from error
+
+
+class _AiohttpExchange(AsyncExchange[ClientResponse]):
+    def __init__(self, request: ClientRequest, handler: ClientHandlerType) -> None:
+        self._request = request
+        self._handler = handler
+        self._url = request.url
+        self.method = request.method
+        self.path = request.url.path
+        body = request.body
+        self.replayable = isinstance(body, (bytes, aiohttp.BytesPayload))
+
+    def header(self, name: str, /) -> str | None:
+        return joined(name, self._request.headers.getall(name, ()))
+
+    def query_string(self) -> str:
+        return self._url.raw_query_string
+
+    async def send(self, call: GovernedCall) -> ClientResponse:
+        request = self._request
+        request.headers.update(call.headers())
+        request.url = self._at(call.upstream)
+        request.proxy = None
+        request.server_hostname = self._tls_name()
+        limit = asyncio.timeout(call.timeout_s)
+        try:
+            async with limit:
+                response = await self._handler(request)
+                if not response.content.is_eof():
+                    await _receive_if_small(response)
+        except TimeoutError as error:
+            if not limit.expired():
+                raise
+            raise aiohttp.ServerTimeoutError(
+                f"{self._url.host} at {call.upstream.address} did not answer in time"
+            ) from error
+        finally:
+            request.url = self._url
+        self.status = response.status
+        return response
+
+    async def discard(self, response: ClientResponse) -> None:
+        response.release()
+
+    async def send_copy(self, upstream: Upstream, headers: HeaderPairs) -> None:
+        request = self._request
+        merged = request.headers.copy()
+        merged.update(headers)
+        merged.popall("transfer-encoding", None)
+        body = request.body
+        # A request of its own: the original's handler would tie it to the caller's time-out.
+        async with request.session.request(
+            request.method,
+            self._at(upstream),
+            headers=merged,
+            data=None if isinstance(body, bytes) else await body.as_bytes(),
+            middlewares=(_directly,),
+            allow_redirects=False,
+            raise_for_status=False,
+            ssl=request.ssl,
+            server_hostname=self._tls_name(),
+            timeout=aiohttp.ClientTimeout(MIRROR_TIMEOUT_S),
+        ) as response:
+            await _receive_if_small(response)
+
+    async def send_untouched(self) -> ClientResponse:
+        response = await self._handler(self._request)
+        self.status = response.status
+        return response
+
+    def failure(self, error: Exception) -> FailureKind | None:
+        if isinstance(error, (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError)):
+            return "connect"
+        if isinstance(error, TimeoutError):
+            # A plain TimeoutError is the session's total time-out, which a retry would exceed.
+            self.is_out_of_time = not isinstance(error, aiohttp.ServerTimeoutError)
+            return "timeout"
+        broken = aiohttp.ClientConnectionError, aiohttp.ClientPayloadError, ConnectionError
+        return "reset" if isinstance(error, (*broken, aiohttp.ClientResponseError)) else None
+
+    def canned(self, answer: CannedAnswer) -> ClientResponse:
+        request = self._request
+        protocol = cast("Any", _NoConnection())
+        versioned: dict[str, Any] = {}
+        if _NEEDS_WRITER:
+            versioned["stream_writer"] = StreamWriter(protocol, request.loop)
+        response = request.response_class(
+            request.method,
+            request.original_url,
+            writer=None,
+            continue100=None,
+            timer=TimerNoop(),
+            request_info=request.request_info,
+            traces=[],
+            loop=request.loop,
+            session=request.session,
+            **versioned,
+        )
+        headers = [*answer.headers, ("content-length", str(len(answer.body)))]
+        response.version, response.status = aiohttp.HttpVersion11, answer.status
+        response.reason = http.client.responses.get(answer.status, "")
+        response._headers = CIMultiDictProxy(CIMultiDict(headers))
+        response._raw_headers = tuple((name.encode(), value.encode()) for name, value in headers)
+        response.content = aiohttp.StreamReader(protocol, SMALL_BODY_BYTES, loop=request.loop)
+        response.content.feed_data(answer.body)
+        response.content.feed_eof()
+        return response
+
+    def substitute(self, value: Any) -> ClientResponse:
+        return value if isinstance(value, ClientResponse) else super().substitute(value)
+
+    def translate(self, error: SsGovernError) -> Exception:
+        if isinstance(error, DeadlineExceededError):
+            return aiohttp.ServerTimeoutError(str(error))
+        return aiohttp.ClientConnectionError(str(error))
+
+    def hand_over(self, response: ClientResponse, call: GovernedCall) -> bool:
+        if response.connection is None or response.status == 101 or response.content.is_eof():
+            return False
+        response.connection.add_callback(functools.partial(_on_released, response.content, call))
+        return True
+
+    def _at(self, upstream: Upstream) -> URL:
+        url = self._url
+        return URL.build(
+            scheme=url.scheme,
+            authority=upstream.address,
+            path=url.raw_path,
+            query_string=url.raw_query_string,
+            encoded=True,
+        )
+
+    def _tls_name(self) -> str | None:
+        is_tls = self._url.scheme in ("https", "wss")
+        return (self._request.server_hostname or self._url.raw_host) if is_tls else None
+
+
+class _NoConnection:
+    """The protocol under a canned body, which has no flow to control."""
+
+    connected = True
+    _reading_paused = False
+
+    def pause_reading(self) -> None:
+        return
+
+    def resume_reading(self, resume_parser: bool = True) -> None:
+        return
+
+
+async def _directly(request: ClientRequest, handler: ClientHandlerType) -> ClientResponse:
+    request.proxy = None
+    return await handler(request)
+
+
+async def _receive_if_small(response: ClientResponse) -> None:
+    """Wait for a body that fits into the buffer, without consuming it."""
+    size = response.content_length
+    room = min(SMALL_BODY_BYTES, response.content.get_read_buffer_limits()[1])
+    if size is None or size > room or "content-encoding" in response.headers:
+        return
+    try:
+        if (error := response.content.exception()) is not None:
+            raise error
+        await response.content.wait_eof()
+    except BaseException:
+        response.close()
+        raise
+
+
+def _on_released(content: aiohttp.StreamReader, call: GovernedCall) -> None:
+    error = content.exception()
+    if isinstance(error, (aiohttp.ClientPayloadError, aiohttp.ServerTimeoutError)):
+        call.failed("timeout" if isinstance(error, TimeoutError) else "reset")
+    call.end()

@@ -1,0 +1,127 @@
+"""Applies limits, context and counts to the requests of an ASGI application.
+
+Pure ASGI: the application runs in the server's own task. A request ends with the last byte of its
+response, so background tasks keep its lane and trace but neither its places nor its deadline.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, MutableMapping
+from typing import Any, TypeAlias
+
+from ssgovern.capabilities.rules.hooks.facts import LazyFacts, raw_header
+from ssgovern.capabilities.rules.hooks.routes import asgi_route
+from ssgovern.capabilities.rules.sdk.context import CARRIED_RAW, CURRENT
+from ssgovern.capabilities.rules.sdk.guard import Admission, ServiceGuard
+from ssgovern.capabilities.rules.sdk.refusal import CallRefusal
+from ssgovern.capabilities.rules.sdk.waiting import wait
+
+Scope: TypeAlias = MutableMapping[str, Any]
+Message: TypeAlias = MutableMapping[str, Any]
+Receive: TypeAlias = Callable[[], Awaitable[Message]]
+Send: TypeAlias = Callable[[Message], Awaitable[None]]
+Application: TypeAlias = Callable[[Scope, Receive, Send], Awaitable[None]]
+
+_BODIES = frozenset(
+    {
+        "http.response.body",
+        "http.response.pathsend",
+        "http.response.zerocopysend",
+        "websocket.http.response.body",
+    }
+)
+_HANDSHAKES = {"websocket.accept": 101, "websocket.close": 403}
+
+
+class _AsgiRequest(LazyFacts):
+    """The facts of one request, and the observer of its response."""
+
+    admission: Admission
+    status = 0
+    is_ended = False
+
+    def __init__(self, scope: Scope, send: Send) -> None:
+        self._scope = scope
+        self._send = send
+        self._root_path = scope.get("root_path", "")
+        self.method = scope.get("method", "GET")
+        self.path = path = scope["path"]
+        if self._root_path and path.startswith(f"{self._root_path}/"):
+            # Callers and their rules do not see the prefix that a proxy is said to have removed.
+            self.path = path.removeprefix(self._root_path)
+
+    @property
+    def ip(self) -> str:  # type: ignore[override]
+        client = self._scope.get("client")
+        return client[0] if client else ""
+
+    def header(self, name: str, /) -> str | None:
+        return raw_header(self._scope["headers"], name)
+
+    def query_string(self) -> str:
+        return str(self._scope.get("query_string", b""), "utf-8", "replace")
+
+    async def send(self, message: Message) -> None:
+        kind = message["type"]
+        if kind in _BODIES:
+            if not message.get("more_body"):
+                # Before sending: the caller may start its next request as soon as it has this.
+                self.end(self.status)
+            elif self.admission.context.deadline:
+                # The caller's time-out covered only the head of a streamed response.
+                self.admission.context.deadline.clear()
+        elif kind in _HANDSHAKES:
+            self.end(_HANDSHAKES[kind])
+        elif "status" in message:
+            self.status = message["status"]
+        await self._send(message)
+
+    def end(self, status: int) -> None:
+        if not self.is_ended:
+            self.is_ended = True
+            self.admission.end(status, asgi_route(self._scope, self._root_path))
+
+
+async def serve(
+    guard: ServiceGuard, app: Application, scope: Scope, receive: Receive, send: Send
+) -> None:
+    """Serve an HTTP request or a websocket, of which only the handshake is limited and counted."""
+    carried: dict[str, str] = {}
+    for raw_name, raw_value in scope.get("headers", ()):
+        if raw_name in CARRIED_RAW:
+            name, value = CARRIED_RAW[raw_name], raw_value.decode("latin-1")
+            carried[name] = f"{carried[name]},{value}" if name in carried else value
+    request = _AsgiRequest(scope, send)
+    request.admission = admission = guard.admit(request, carried)
+    token = CURRENT.set(admission.context)
+    try:
+        if admission.ticket is not None:
+            await wait(admission)
+        if admission.refusal is None:
+            await app(scope, receive, request.send)
+        else:
+            await _refuse(admission.refusal, scope, receive, request.send)
+    except Exception:
+        request.end(500)
+        raise
+    finally:
+        if not request.is_ended:
+            # The caller left, or the server cancelled the request.
+            request.end(request.status)
+        CURRENT.reset(token)
+
+
+async def _refuse(refusal: CallRefusal, scope: Scope, receive: Receive, send: Send) -> None:
+    answer = refusal.answer
+    assert answer is not None, "a callee's refusal always has an answer"
+    prefix = "http"
+    if scope["type"] == "websocket":
+        await receive()
+        if "websocket.http.response" not in (scope.get("extensions") or {}):
+            await send({"type": "websocket.close"})
+            return
+        prefix = "websocket.http"
+    headers = [(name.encode(), value.encode()) for name, value in answer.headers]
+    headers.append((b"content-length", b"%d" % len(answer.body)))
+    await send({"type": f"{prefix}.response.start", "status": answer.status, "headers": headers})
+    await send({"type": f"{prefix}.response.body", "body": answer.body})

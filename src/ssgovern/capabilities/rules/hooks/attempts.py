@@ -1,0 +1,205 @@
+"""Runs a governed call: waits, attempts, mirror and fallback. Once with `await`, once without.
+
+The governor decides and the `Exchange` sends; this module knows no library. Invariant: every call
+that begins is ended, here or by the response that it was handed over to.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import logging
+import threading
+import time
+from collections.abc import Mapping
+
+from ssgovern.capabilities.rules.hooks.exchange import (
+    AnyRegistry,
+    AsyncExchange,
+    BlockingExchange,
+    Exchange,
+    HeaderPairs,
+    Response,
+)
+from ssgovern.capabilities.rules.hooks.fallbacks import fallback_named
+from ssgovern.capabilities.rules.sdk.balancing import Upstream
+from ssgovern.capabilities.rules.sdk.call import GovernedCall
+from ssgovern.capabilities.rules.sdk.governor import governor_of
+from ssgovern.capabilities.rules.sdk.refusal import CallRefusal
+from ssgovern.capabilities.rules.sdk.waiting import wait, wait_blocking
+from ssgovern.runtime.tasks import cancelled
+
+MIRROR_TASKS_MAX = 100
+"""Copies in flight per client. Further ones are dropped, so that a slow mirror costs nothing."""
+MIRROR_THREADS_MAX = 8
+
+_logger = logging.getLogger("ssgovern.calls")
+
+
+class AsyncAttempts:
+    """Runs the calls of one asynchronous client. `services` maps hosts to other service names."""
+
+    def __init__(self, registry: AnyRegistry | None, services: Mapping[str, str] | None) -> None:
+        self._governor = governor_of(registry)
+        self._services = _by_host(services)
+        self._mirrors: dict[asyncio.Task[None], None] = {}
+
+    async def run(self, host: str, exchange: AsyncExchange[Response]) -> Response:
+        """Return the response, or raise one of the library's errors."""
+        name = self._services.get(host, host)
+        exchange.target = target = self._governor.target(name) or await self._governor.find(name)
+        if target.is_external:
+            began_s = time.monotonic()
+            try:
+                return await exchange.send_untouched()
+            finally:
+                _count_external(exchange, began_s)
+
+        call = target.begin(
+            exchange, exchange.route, exchange.timeout_s, exchange.idempotent, exchange.replayable
+        )
+        is_handed_over = False
+        try:
+            if call.ticket is not None:
+                await wait(call)
+            if call.refusal is None and call.mirror is not None:
+                self._mirror(exchange, call.mirror, call.mirror_headers())
+            while call.refusal is None:
+                try:
+                    response = await exchange.send(call)
+                except Exception as error:
+                    pause_s = _pause_after(error, exchange, call)
+                    if pause_s is None:
+                        raise
+                else:
+                    pause_s = None if exchange.status is None else call.answered(exchange.status)
+                    if pause_s is None:
+                        is_handed_over = exchange.hand_over(response, call)
+                        return response
+                    await exchange.discard(response)
+                await asyncio.sleep(pause_s)
+                call.retry()
+        finally:
+            if not is_handed_over:
+                call.end()
+
+        function = fallback_named(call.refusal.fallback)
+        if function is None:
+            return _refuse(exchange, call.refusal)
+        value = function(exchange)
+        return exchange.substitute(await value if inspect.isawaitable(value) else value)
+
+    async def close(self) -> None:
+        """Abandon the copies in flight."""
+        for task in list(self._mirrors):
+            await cancelled(task)
+
+    def _mirror(
+        self, exchange: AsyncExchange[Response], upstream: Upstream, headers: HeaderPairs
+    ) -> None:
+        async def send() -> None:
+            try:
+                await exchange.send_copy(upstream, headers)
+            except Exception:
+                _logger.debug("the copy for %s failed", upstream.address, exc_info=True)
+
+        if len(self._mirrors) < MIRROR_TASKS_MAX:
+            task = asyncio.create_task(send(), name="ssgovern mirror")
+            self._mirrors[task] = None
+            task.add_done_callback(self._mirrors.pop)
+
+
+class BlockingAttempts:
+    """Runs the calls of one blocking client, from any number of threads."""
+
+    def __init__(self, registry: AnyRegistry | None, services: Mapping[str, str] | None) -> None:
+        self._governor = governor_of(registry)
+        self._services = _by_host(services)
+        self._mirrors = threading.BoundedSemaphore(MIRROR_THREADS_MAX)
+
+    def run(self, host: str, exchange: BlockingExchange[Response]) -> Response:
+        """Return the response, or raise one of the library's errors."""
+        name = self._services.get(host, host)
+        exchange.target = target = self._governor.target(name) or self._governor.find_blocking(name)
+        if target.is_external:
+            began_s = time.monotonic()
+            try:
+                return exchange.send_untouched()
+            finally:
+                _count_external(exchange, began_s)
+
+        call = target.begin(
+            exchange, exchange.route, exchange.timeout_s, exchange.idempotent, exchange.replayable
+        )
+        is_handed_over = False
+        try:
+            if call.ticket is not None:
+                wait_blocking(call)
+            if call.refusal is None and call.mirror is not None:
+                self._mirror(exchange, call.mirror, call.mirror_headers())
+            while call.refusal is None:
+                try:
+                    response = exchange.send(call)
+                except Exception as error:
+                    pause_s = _pause_after(error, exchange, call)
+                    if pause_s is None:
+                        raise
+                else:
+                    pause_s = None if exchange.status is None else call.answered(exchange.status)
+                    if pause_s is None:
+                        is_handed_over = exchange.hand_over(response, call)
+                        return response
+                    exchange.discard(response)
+                time.sleep(pause_s)
+                call.retry()
+        finally:
+            if not is_handed_over:
+                call.end()
+
+        function = fallback_named(call.refusal.fallback)
+        if function is None:
+            return _refuse(exchange, call.refusal)
+        if inspect.iscoroutinefunction(function):
+            raise TypeError(
+                f"the fallback {call.refusal.fallback!r} is asynchronous, but this client blocks"
+            )
+        return exchange.substitute(function(exchange))
+
+    def _mirror(
+        self, exchange: BlockingExchange[Response], upstream: Upstream, headers: HeaderPairs
+    ) -> None:
+        def send() -> None:
+            try:
+                exchange.send_copy(upstream, headers)
+            except Exception:
+                _logger.debug("the copy for %s failed", upstream.address, exc_info=True)
+            finally:
+                self._mirrors.release()
+
+        if self._mirrors.acquire(blocking=False):
+            threading.Thread(target=send, name="ssgovern mirror", daemon=True).start()
+
+
+def _by_host(services: Mapping[str, str] | None) -> dict[str, str]:
+    return {host.lower(): service for host, service in (services or {}).items()}
+
+
+def _pause_after(
+    error: Exception, exchange: Exchange[Response], call: GovernedCall
+) -> float | None:
+    """Report a failed attempt. Return the pause before the next, or None if there is none."""
+    kind = exchange.failure(error)
+    pause_s = None if kind is None else call.failed(kind)
+    return None if exchange.is_out_of_time else pause_s
+
+
+def _refuse(exchange: Exchange[Response], refusal: CallRefusal) -> Response:
+    if refusal.answer is not None:
+        return exchange.canned(refusal.answer)
+    error = refusal.error()
+    raise exchange.translate(error) from error
+
+
+def _count_external(exchange: Exchange[Response], began_s: float) -> None:
+    seconds = time.monotonic() - began_s
+    exchange.target.count_external(exchange.method, exchange.status or 0, seconds)

@@ -1,0 +1,1 @@
+"""`ssgovern.Api`: typed clients that are declared instead of written."""

@@ -1,0 +1,118 @@
+"""What a library's hook provides so that `attempts` can run one request."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any, Generic, Literal, TypeAlias, TypeVar
+
+from ssgovern.capabilities.rules.hooks.declared.encoding import as_json
+from ssgovern.capabilities.rules.hooks.facts import LazyFacts
+from ssgovern.capabilities.rules.language.model import CannedAnswer
+
+if TYPE_CHECKING:
+    from ssgovern import blocking
+    from ssgovern.capabilities.rules.sdk.balancing import Upstream
+    from ssgovern.capabilities.rules.sdk.call import GovernedCall
+    from ssgovern.capabilities.rules.sdk.target import CallTarget
+    from ssgovern.client.registry import Registry
+    from ssgovern.errors import SsGovernError
+
+AnyRegistry: TypeAlias = "Registry | blocking.Registry"
+FailureKind: TypeAlias = Literal["connect", "refused", "reset", "timeout"]
+HeaderPairs: TypeAlias = Sequence[tuple[str, str]]
+Response = TypeVar("Response")
+
+SMALL_BODY_BYTES = 64 << 10
+"""A response of a stated length up to this is read within its attempt, so that it can be retried
+if the callee dies between the head and the body.
+"""
+MIRROR_TIMEOUT_S = 5.0
+
+
+class Exchange(LazyFacts, Generic[Response]):
+    """One request in one library, and the facts that rules match."""
+
+    route = ""
+    """The path's template, if the caller knows it."""
+    timeout_s: float | None = None
+    """The time-out that the caller's code has set."""
+    idempotent: bool | None = None
+    replayable = True
+    """Whether the body can be sent again. If not, only a failure to connect is retried."""
+    is_out_of_time = False
+    """Set by `failure` if the library's own total time-out has ended the request."""
+    status: int | None = None
+    """The HTTP status of the last response; None if it is known only when a stream ends."""
+    target: CallTarget
+    """Set before the first attempt."""
+
+    def failure(self, error: Exception) -> FailureKind | None:
+        """Classify an error of `send`; None if the callee is not to blame."""
+        raise NotImplementedError
+
+    def canned(self, answer: CannedAnswer) -> Response:
+        """Return a rule's answer as the library's response."""
+        raise NotImplementedError
+
+    def substitute(self, value: Any) -> Response:
+        """Return a fallback's result as the library's response."""
+        return self.canned(
+            CannedAnswer(
+                status=200, headers=(("content-type", "application/json"),), body=as_json(value)
+            )
+        )
+
+    def translate(self, error: SsGovernError) -> Exception:
+        """Return a refusal as an error that the library's users catch."""
+        raise NotImplementedError
+
+    def hand_over(self, response: Response, call: GovernedCall) -> bool:
+        """If the body is still arriving, arrange to end the call after it, and return True."""
+        raise NotImplementedError
+
+
+class AsyncExchange(Exchange[Response]):
+    """An exchange of an asyncio library."""
+
+    async def send(self, call: GovernedCall) -> Response:
+        """Make one attempt, within the call's time-out, and set `status`."""
+        raise NotImplementedError
+
+    async def discard(self, response: Response) -> None:
+        """Close a response that will be replaced by a retry's."""
+        raise NotImplementedError
+
+    async def send_copy(self, upstream: Upstream, headers: HeaderPairs) -> None:
+        """Send the request to a mirror and discard the response. Runs beside `send`."""
+        raise NotImplementedError
+
+    async def send_untouched(self) -> Response:
+        """Send the request as the library would without the hook, and set `status`."""
+        raise NotImplementedError
+
+
+class BlockingExchange(Exchange[Response]):
+    """`AsyncExchange` for a blocking library."""
+
+    def send(self, call: GovernedCall) -> Response:
+        """Make one attempt, within the call's time-out, and set `status`."""
+        raise NotImplementedError
+
+    def discard(self, response: Response) -> None:
+        """Close a response that will be replaced by a retry's."""
+        raise NotImplementedError
+
+    def send_copy(self, upstream: Upstream, headers: HeaderPairs) -> None:
+        """Send the request to a mirror and discard the response. Runs in another thread."""
+        raise NotImplementedError
+
+    def send_untouched(self) -> Response:
+        """Send the request as the library would without the hook, and set `status`."""
+        raise NotImplementedError
+
+
+def sooner(first_s: float | None, second_s: float | None) -> float | None:
+    """Return the shorter of two time-outs, where None is no limit."""
+    if first_s is None or second_s is None:
+        return second_s if first_s is None else first_s
+    return min(first_s, second_s)

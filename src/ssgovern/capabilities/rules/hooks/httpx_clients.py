@@ -1,0 +1,148 @@
+"""Builds governed clients of httpx and httpx2: the library's own client on our transport."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Mapping
+from types import ModuleType
+from typing import Any, Self
+
+from ssgovern.capabilities.rules.hooks.attempts import AsyncAttempts, BlockingAttempts
+from ssgovern.capabilities.rules.hooks.exchange import AnyRegistry
+from ssgovern.capabilities.rules.hooks.httpx_exchange import (
+    AsyncHttpxExchange,
+    BlockingHttpxExchange,
+    HttpxSetup,
+    family_of,
+)
+from ssgovern.capabilities.rules.hooks.pools import InstancePools
+from ssgovern.capabilities.rules.language.model import ConnectionPolicy
+from ssgovern.capabilities.rules.sdk.balancing import Upstream
+
+SERVICES = "ssgovern.services"
+"""The request extension by which an `Api` maps its host to its service."""
+
+_OF_OTHER_HOSTS = ("http1", "http2", "limits", "mounts", "proxy", "transport")
+"""Options of httpx that configure connections; they go to the client for other hosts."""
+
+
+def async_client(
+    library: ModuleType,
+    registry: AnyRegistry | None,
+    services: Mapping[str, str] | None,
+    options: dict[str, Any],
+) -> Any:
+    """Return the library's `AsyncClient`, governed."""
+    core = family_of(library).core
+    setup = _setup(library.AsyncClient, core.AsyncConnectionPool, core.AnyIOBackend(), options)
+    transport = _AsyncHttpxTransport(AsyncAttempts(registry, services), setup)
+    return library.AsyncClient(transport=transport, **options)
+
+
+def blocking_client(
+    library: ModuleType,
+    registry: AnyRegistry | None,
+    services: Mapping[str, str] | None,
+    options: dict[str, Any],
+) -> Any:
+    """Return the library's `Client`, governed."""
+    core = family_of(library).core
+    setup = _setup(library.Client, core.ConnectionPool, core.SyncBackend(), options)
+    transport = _BlockingHttpxTransport(BlockingAttempts(registry, services), setup)
+    return library.Client(transport=transport, **options)
+
+
+def library_of(client: object) -> ModuleType:
+    """Return httpx or httpx2, whichever the client belongs to. Raises TypeError."""
+    for name in ("httpx", "httpx2"):
+        library = sys.modules.get(name)
+        if library is not None and isinstance(client, (library.AsyncClient, library.Client)):
+            return library
+    raise TypeError(f"a client of httpx or httpx2 is needed, not {client!r}")
+
+
+def _setup(client_class: Any, pool_class: Any, backend: Any, options: dict[str, Any]) -> HttpxSetup:
+    """Remove the options about connections from `options` and apply them."""
+    library = sys.modules[client_class.__module__.partition(".")[0]]
+    trust_env = options.get("trust_env", True)
+    tls = library.create_ssl_context(
+        verify=options.pop("verify", True), cert=options.pop("cert", None), trust_env=trust_env
+    )
+    connecting = {name: options.pop(name) for name in _OF_OTHER_HOSTS if name in options}
+    plain = client_class(verify=tls, trust_env=trust_env, **connecting)
+
+    def make_pool(_host: str, upstream: Upstream, policy: ConnectionPolicy) -> Any:
+        return pool_class(
+            ssl_context=tls,
+            max_connections=policy.max,
+            keepalive_expiry=policy.idle_s,
+            http1=connecting.get("http1", True),
+            http2=connecting.get("http2", False),
+            network_backend=_ToInstance(backend, upstream.host, upstream.port),
+        )
+
+    unset = None if "timeout" in options else plain.timeout.as_dict()
+    return HttpxSetup(family_of(library), plain, InstancePools(make_pool), unset)
+
+
+class _ToInstance:
+    """A network backend that connects to one instance, whatever host the URL names."""
+
+    def __init__(self, backend: Any, host: str, port: int) -> None:
+        self._backend = backend
+        self._host = host
+        self._port = port
+
+    def connect_tcp(self, host: str, port: int, **options: Any) -> Any:
+        return self._backend.connect_tcp(self._host, self._port, **options)
+
+
+def _name(request: Any) -> str:
+    """Return the name to look up. With a port, it is no service's name."""
+    url = request.url
+    host: str = url.host if url.port is None else f"{url.host}:{url.port}"
+    services = request.extensions.get(SERVICES)
+    return host if services is None else services.get(host, host)
+
+
+class _AsyncHttpxTransport:
+    def __init__(self, attempts: AsyncAttempts, setup: HttpxSetup) -> None:
+        self._attempts = attempts
+        self._setup = setup
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.aclose()
+
+    def handle_async_request(self, request: Any) -> Any:
+        name = _name(request)
+        return self._attempts.run(name, AsyncHttpxExchange(self._setup, request, name))
+
+    async def aclose(self) -> None:
+        await self._attempts.close()
+        for pool in self._setup.pools.take_all():
+            await pool.aclose()
+        await self._setup.plain.aclose()
+
+
+class _BlockingHttpxTransport:
+    def __init__(self, attempts: BlockingAttempts, setup: HttpxSetup) -> None:
+        self._attempts = attempts
+        self._setup = setup
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def handle_request(self, request: Any) -> Any:
+        name = _name(request)
+        return self._attempts.run(name, BlockingHttpxExchange(self._setup, request, name))
+
+    def close(self) -> None:
+        for pool in self._setup.pools.take_all():
+            pool.close()
+        self._setup.plain.close()

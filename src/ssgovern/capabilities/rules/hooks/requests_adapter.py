@@ -1,0 +1,219 @@
+"""Governs the requests of a `requests` session, through one adapter for each instance."""
+
+from __future__ import annotations
+
+import http.client
+import io
+from collections.abc import Mapping
+from typing import Any
+from urllib.parse import unquote, urlsplit
+
+import requests
+import urllib3
+from requests.adapters import HTTPAdapter
+from urllib3.exceptions import ConnectTimeoutError, ReadTimeoutError
+
+from ssgovern.capabilities.rules.hooks.attempts import BlockingAttempts
+from ssgovern.capabilities.rules.hooks.exchange import (
+    MIRROR_TIMEOUT_S,
+    AnyRegistry,
+    BlockingExchange,
+    FailureKind,
+    HeaderPairs,
+    sooner,
+)
+from ssgovern.capabilities.rules.hooks.facts import header_text
+from ssgovern.capabilities.rules.hooks.pools import DEFAULT_POLICY, InstancePools
+from ssgovern.capabilities.rules.language.model import CannedAnswer, ConnectionPolicy
+from ssgovern.capabilities.rules.sdk.balancing import Upstream
+from ssgovern.capabilities.rules.sdk.call import GovernedCall
+from ssgovern.errors import DeadlineExceededError, SsGovernError
+
+_LEAST_S = 0.001
+"""urllib3 rejects a time-out of zero."""
+
+
+class GoverningAdapter(HTTPAdapter):
+    """Sends to instances of services, and as an `HTTPAdapter` to all other hosts."""
+
+    def __init__(
+        self, registry: AnyRegistry | None, services: Mapping[str, str] | None, **options: Any
+    ) -> None:
+        super().__init__(**options)
+        self._attempts = BlockingAttempts(registry, services)
+        self.pools = InstancePools(_InstanceAdapter)
+
+    def send(  # type: ignore[override]
+        self, request: requests.PreparedRequest, **options: Any
+    ) -> requests.Response:
+        exchange = _RequestsExchange(self, request, options)
+        return self._attempts.run(exchange.host, exchange)
+
+    def close(self) -> None:
+        for adapter in self.pools.take_all():
+            adapter.close()
+        super().close()
+
+
+class _InstanceAdapter(HTTPAdapter):
+    """Connects to one instance, whatever host the URL names."""
+
+    def __init__(self, _host: str, upstream: Upstream, policy: ConnectionPolicy) -> None:
+        super().__init__(pool_maxsize=policy.max)
+        self._place = {"host": upstream.host, "port": upstream.port}
+
+    def build_connection_pool_key_attributes(self, *arguments: Any, **keywords: Any) -> Any:
+        place, pool = super().build_connection_pool_key_attributes(*arguments, **keywords)
+        named = {"server_hostname": place["host"]} if place["scheme"] == "https" else {}
+        return {**place, **self._place}, {**pool, **named}
+
+    def close(self) -> None:
+        # urllib3 would leave the connections open until their pool is collected.
+        pools = self.poolmanager.pools
+        for key in pools.keys():  # noqa: SIM118 - it cannot be iterated
+            pools[key].close()
+        super().close()
+
+
+class _RequestsExchange(BlockingExchange[requests.Response]):
+    def __init__(
+        self, adapter: GoverningAdapter, request: requests.PreparedRequest, options: dict[str, Any]
+    ) -> None:
+        self._adapter = adapter
+        self._request = request
+        self._options = options
+        self._url = url = urlsplit(request.url or "")
+        self.host = url.netloc.rpartition("@")[2]
+        self.method = request.method or ""
+        self.path = unquote(url.path)
+        self.replayable = request.body is None or isinstance(request.body, (bytes, str))
+        self._connect_s, self._read_s = _phases(options.get("timeout"))
+        if self.replayable:
+            # An upload may take longer than the read time-out, which starts after it.
+            self.timeout_s = self._read_s
+
+    def header(self, name: str, /) -> str | None:
+        value: str | bytes | None = self._request.headers.get(name)
+        return header_text(value) if isinstance(value, bytes) else value
+
+    def query_string(self) -> str:
+        return self._url.query
+
+    def send(self, call: GovernedCall) -> requests.Response:
+        response = self._send_to(
+            call.upstream,
+            call.connections,
+            call.headers(),
+            call.timeout_s,
+            stream=bool(self._options.get("stream")),
+        )
+        self.status = response.status_code
+        return response
+
+    def discard(self, response: requests.Response) -> None:
+        response.close()
+
+    def send_copy(self, upstream: Upstream, headers: HeaderPairs) -> None:
+        self._send_to(upstream, DEFAULT_POLICY, headers, MIRROR_TIMEOUT_S, stream=True).close()
+
+    def send_untouched(self) -> requests.Response:
+        response = HTTPAdapter.send(self._adapter, self._request, **self._options)
+        self.status = response.status_code
+        return response
+
+    def failure(self, error: Exception) -> FailureKind | None:
+        cause = error.args[0] if error.args else None
+        # NewConnectionError is a subclass of ConnectTimeoutError.
+        if isinstance(getattr(cause, "reason", None), ConnectTimeoutError):
+            return "connect"
+        if isinstance(error, requests.Timeout) or isinstance(cause, ReadTimeoutError):
+            return "timeout"
+        broken = requests.ConnectionError, requests.exceptions.ChunkedEncodingError
+        return "reset" if isinstance(error, broken) else None
+
+    def canned(self, answer: CannedAnswer) -> requests.Response:
+        raw = urllib3.HTTPResponse(
+            io.BytesIO(answer.body),
+            headers=urllib3.HTTPHeaderDict(
+                [*answer.headers, ("content-length", str(len(answer.body)))]
+            ),
+            status=answer.status,
+            reason=http.client.responses.get(answer.status, ""),
+            preload_content=False,
+        )
+        return self._adapter.build_response(self._request, raw)
+
+    def substitute(self, value: Any) -> requests.Response:
+        return value if isinstance(value, requests.Response) else super().substitute(value)
+
+    def translate(self, error: SsGovernError) -> Exception:
+        is_late = isinstance(error, DeadlineExceededError)
+        kind = requests.Timeout if is_late else requests.ConnectionError
+        return kind(str(error), request=self._request)
+
+    def hand_over(self, response: requests.Response, call: GovernedCall) -> bool:
+        raw: Any = response.raw
+        if raw.closed:
+            return False
+        # The attempt's time-out is still on the socket, and would cut a slow stream.
+        raw._fp.fp.raw._sock.settimeout(self._read_s)
+        raw.release_conn = _Releasing(raw, call)
+        return True
+
+    def _send_to(
+        self,
+        upstream: Upstream,
+        policy: ConnectionPolicy,
+        headers: HeaderPairs,
+        timeout_s: float | None,
+        *,
+        stream: bool,
+    ) -> requests.Response:
+        outgoing = self._request.copy()
+        outgoing.headers.setdefault("Host", self.host)
+        outgoing.headers.update(headers)
+        total_s = None if timeout_s is None else max(timeout_s, _LEAST_S)
+        timeout = urllib3.Timeout(total_s, sooner(self._connect_s, total_s), self._read_s)
+        pools = self._adapter.pools
+        lease = pools.lease(self.host, self.target, upstream, policy, outgoing)
+        try:
+            options: dict[str, Any] = {**self._options, "timeout": timeout, "proxies": None}
+            response = lease.pool.send(outgoing, **options)
+            if not stream:
+                # Read within the attempt, so that a broken body is retried.
+                response.content  # noqa: B018
+        finally:
+            # A stream survives the closing of its pool: urllib3 closes only idle connections.
+            lease.users.discard(outgoing)
+            if pools.retired:
+                for adapter in pools.take_unused():
+                    adapter.close()
+        # Authentication and redirects send again through these two.
+        response.request, response.connection = self._request, self._adapter
+        return response
+
+
+class _Releasing:
+    """Replaces `release_conn`, which urllib3 calls when a body ends, breaks or is closed."""
+
+    def __init__(self, raw: Any, call: GovernedCall) -> None:
+        self._release = raw.release_conn
+        self._call = call
+
+    def __call__(self) -> None:
+        self._call.end()
+        self._release()
+
+    def __del__(self) -> None:
+        # A response that its user forgot to close must not fill a bulkhead for ever.
+        self._call.end()
+
+
+def _phases(timeout: Any) -> tuple[float | None, float | None]:
+    """Return the connect and read time-outs from any form that requests accepts."""
+    if isinstance(timeout, urllib3.Timeout):
+        phases = timeout.connect_timeout, timeout._read
+        connect_s, read_s = (each if isinstance(each, (int, float)) else None for each in phases)
+        return connect_s, read_s
+    connect_s, read_s = timeout if isinstance(timeout, tuple) else (timeout, timeout)
+    return connect_s, read_s

@@ -1,0 +1,56 @@
+"""Finds the route template that served a request, such as `/orders/{id}`.
+
+Counts use templates because raw paths are unbounded. A request that no known framework routed has
+the empty template. No framework is imported here.
+"""
+
+from __future__ import annotations
+
+import functools
+import sys
+from collections.abc import Mapping
+from typing import Any
+
+_DJANGO_PATHS_MAX = 1024
+
+
+def asgi_route(scope: Mapping[str, Any], root_path: str) -> str:
+    """Return the template after the application ran; `root_path` is the scope's from before."""
+    route = scope.get("route")
+    if route is None:
+        return _django_route(scope["path"].removeprefix(root_path))
+    if "fastapi" in scope:
+        # The route of an included router does not know the prefix under which it was included.
+        route = scope["fastapi"].get("effective_route_context") or route
+    template: str = getattr(route, "path_format", None) or getattr(route, "path", "")
+    mounted = scope.get("root_path", "")
+    if mounted == root_path or hasattr(route, "routes"):
+        return template
+    # A mount's prefix is only known with its parameters filled in.
+    names = {str(value): f"{{{name}}}" for name, value in scope.get("path_params", {}).items()}
+    segments = mounted.removeprefix(root_path).split("/")
+    return "/".join([names.get(each, each) for each in segments]) + template
+
+
+def wsgi_route(environ: Mapping[str, Any]) -> str:
+    """Return the template. Flask forgets it after the request, so call in `start_response`."""
+    rule = getattr(environ.get("werkzeug.request"), "url_rule", None)
+    if rule is not None:
+        return str(rule.rule)
+    return _django_route(environ.get("PATH_INFO", ""))
+
+
+def _django_route(path: str) -> str:
+    return _resolved_by_django(path) if "django.urls" in sys.modules else ""
+
+
+@functools.lru_cache(_DJANGO_PATHS_MAX)
+def _resolved_by_django(path: str) -> str:
+    # Django keeps the match on its request object, which a middleware outside Django never sees.
+    settings, urls = sys.modules["django.conf"].settings, sys.modules["django.urls"]
+    if not settings.configured or not getattr(settings, "ROOT_URLCONF", None):
+        return ""
+    try:
+        return f"/{urls.resolve(path).route.removeprefix('^').removesuffix('$')}"
+    except urls.Resolver404:
+        return ""

@@ -1,0 +1,1 @@
+"""The hooks of grpcio: channels to a service, and interceptors for a server."""

@@ -1,0 +1,204 @@
+"""What the asynchronous and the blocking channel share: methods, facts, and answers of rules.
+
+An attempt first waits until the instance's channel is connected. A failure up to then is known
+to have sent nothing, which gRPC's UNAVAILABLE alone would not show.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
+from fnmatch import fnmatchcase
+from typing import Any, Literal, TypeAlias
+
+import grpc
+
+from ssgovern.capabilities.rules.hooks.exchange import Exchange, FailureKind, HeaderPairs, sooner
+from ssgovern.capabilities.rules.hooks.facts import joined
+from ssgovern.capabilities.rules.hooks.pools import InstancePool, InstancePools
+from ssgovern.capabilities.rules.hooks.rpc.statuses import code_of, status_of
+from ssgovern.capabilities.rules.language.model import CannedAnswer, ConnectionPolicy
+from ssgovern.capabilities.rules.sdk.balancing import Upstream
+from ssgovern.capabilities.rules.sdk.call import GovernedCall
+from ssgovern.errors import DeadlineExceededError, SsGovernError
+
+Shape: TypeAlias = Literal["unary_unary", "unary_stream", "stream_unary", "stream_stream"]
+ChannelOptions: TypeAlias = Sequence[tuple[str, Any]]
+
+CONNECT_S_MAX = 20.0
+"""gRPC's own limit for one connection attempt."""
+
+
+@dataclass(frozen=True, slots=True)
+class RpcMethod:
+    """One method of a stub."""
+
+    shape: Shape
+    path: str
+    serializer: Callable[[Any], bytes] | None
+    deserializer: Callable[[bytes], Any] | None
+    is_idempotent: bool
+
+    def on(self, channel: Any) -> Any:
+        """Return the library's callable for this method on one of its channels."""
+        return getattr(channel, self.shape)(self.path, self.serializer, self.deserializer)
+
+
+class RpcChannels:
+    """The library's channels behind one governed channel. `library` is `grpc` or `grpc.aio`."""
+
+    def __init__(
+        self,
+        library: Any,
+        service: str,
+        credentials: grpc.ChannelCredentials | None,
+        options: ChannelOptions,
+        compression: grpc.Compression | None,
+        idempotent: Iterable[str],
+    ) -> None:
+        self.service = service
+        self.pools = InstancePools(self._to_instance)
+        self.is_closed = False
+        self._library = library
+        self._credentials = credentials
+        self._options = options
+        self._compression = compression
+        self._idempotent = [idempotent] if isinstance(idempotent, str) else list(idempotent)
+        self._plain: list[Any] = []
+
+    def method(self, shape: Shape, path: str, serializer: Any, deserializer: Any) -> RpcMethod:
+        """Describe a method of a stub."""
+        rpc = path.removeprefix("/")
+        is_idempotent = any(fnmatchcase(rpc, each) for each in self._idempotent)
+        return RpcMethod(shape, path, serializer, deserializer, is_idempotent)
+
+    def plain(self) -> Any:
+        """Return the channel for a name that is no service."""
+        if not self._plain:
+            self._plain.append(self._open(self.service, self._options))
+        return self._plain[0]
+
+    def take_all(self) -> list[Any]:
+        """Return every channel, for the caller to close."""
+        self.is_closed = True
+        plain, self._plain = self._plain, []
+        return [*plain, *self.pools.take_all()]
+
+    def _to_instance(self, _host: str, upstream: Upstream, _policy: ConnectionPolicy) -> Any:
+        ours = {
+            "grpc.default_authority": self.service.rpartition("@@")[2],
+            "grpc.enable_http_proxy": 0,
+            "grpc.use_local_subchannel_pool": 1,
+            # By default, an instance that restarts at its address would wait up to two minutes.
+            "grpc.initial_reconnect_backoff_ms": 100,
+            "grpc.max_reconnect_backoff_ms": 1000,
+        }
+        return self._open(upstream.address, list((ours | dict(self._options)).items()))
+
+    def _open(self, address: str, options: ChannelOptions) -> Any:
+        if self._credentials is None:
+            return self._library.insecure_channel(address, options, self._compression)
+        return self._library.secure_channel(address, self._credentials, options, self._compression)
+
+
+class RpcExchange(Exchange[Any]):
+    """One RPC. Its response is the library's call object, or one that is already settled."""
+
+    method = "POST"
+
+    def __init__(
+        self,
+        channels: RpcChannels,
+        method: RpcMethod,
+        request: Any,
+        timeout_s: float | None,
+        metadata: Iterable[tuple[str, Any]] | None,
+        options: dict[str, Any],
+    ) -> None:
+        if channels.is_closed:
+            raise ValueError("the channel is closed")
+        self._channels = channels
+        self._method = method
+        self._request = request
+        self._metadata = tuple(metadata or ())
+        self._options = options
+        self._lease: InstancePool[Any] | None = None
+        self._is_unreachable = False
+        self.is_streaming = method.shape != "unary_unary"
+        self.path = self.route = method.path
+        self.rpc = method.path.removeprefix("/")
+        self.timeout_s = timeout_s
+        self.idempotent = method.is_idempotent
+        self.replayable = not self.is_streaming
+
+    def header(self, name: str, /) -> str | None:
+        found = (value for key, value in self._metadata if key == name and isinstance(value, str))
+        return joined(name, found)
+
+    def failure(self, error: Exception) -> FailureKind | None:
+        if self._is_unreachable:
+            return "connect"
+        is_late = isinstance(error, grpc.RpcError) and error.code() is _LATE
+        return "timeout" if is_late else None
+
+    def canned(self, answer: CannedAnswer) -> Any:
+        code = code_of(answer.status)
+        if code is not grpc.StatusCode.OK:
+            raise self._error(code, answer.body.decode(errors="replace") or "refused by a rule")
+        if self._method.shape.endswith("stream"):
+            return self._settled([])
+        deserializer = self._method.deserializer
+        return self._settled([b"" if deserializer is None else deserializer(b"")])
+
+    def substitute(self, value: Any) -> Any:
+        return self._settled(list(value) if self._method.shape.endswith("stream") else [value])
+
+    def translate(self, error: SsGovernError) -> Exception:
+        is_late = isinstance(error, DeadlineExceededError)
+        return self._error(_LATE if is_late else grpc.StatusCode.UNAVAILABLE, str(error))
+
+    def _error(self, code: grpc.StatusCode, details: str) -> Exception:
+        raise NotImplementedError
+
+    def _settled(self, messages: list[Any]) -> Any:
+        raise NotImplementedError
+
+    def _channel(self, call: GovernedCall) -> Any:
+        """Return the channel of the attempt's instance, leased until `_release`."""
+        channels = self._channels
+        self._is_unreachable = False
+        self._lease = channels.pools.lease(
+            channels.service, self.target, call.upstream, call.connections, self
+        )
+        return self._lease.pool
+
+    def _release(self) -> None:
+        if self._lease is not None:
+            self._lease.users.discard(self)
+
+    def _not_connected(self, call: GovernedCall) -> Exception:
+        details = f"cannot connect to {self._channels.service} at {call.upstream.address}"
+        self._is_unreachable = True
+        return self._error(grpc.StatusCode.UNAVAILABLE, details)
+
+    def _arguments(self, call: GovernedCall, connecting_s: float) -> dict[str, Any]:
+        """Return the arguments of an attempt. Rules limit only how long a stream may connect."""
+        headers: HeaderPairs = call.headers()
+        timeout_s = self.timeout_s if self.is_streaming else sooner(call.timeout_s, self.timeout_s)
+        if self.is_streaming:
+            headers = [each for each in headers if each[0] != "ssg-timeout"]
+        return self._with(headers, None if timeout_s is None else timeout_s - connecting_s)
+
+    def _with(self, headers: HeaderPairs, timeout_s: float | None) -> dict[str, Any]:
+        replaced = dict(headers)
+        kept = [each for each in self._metadata if each[0] not in replaced]
+        return {**self._options, "timeout": timeout_s, "metadata": (*kept, *headers)}
+
+    def _end_stream(self, call: GovernedCall, code: grpc.StatusCode) -> None:
+        if code is not grpc.StatusCode.CANCELLED:
+            call.answered(status_of(code))
+        call.end()
+        self._release()
+
+
+_LATE = grpc.StatusCode.DEADLINE_EXCEEDED

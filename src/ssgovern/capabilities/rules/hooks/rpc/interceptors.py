@@ -1,0 +1,191 @@
+"""Server interceptors: limits, context and counts around each handler of a gRPC server."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import contextmanager
+from typing import Any
+from urllib.parse import unquote
+
+import grpc
+
+from ssgovern.capabilities.rules.hooks.facts import LazyFacts, joined
+from ssgovern.capabilities.rules.hooks.rpc.statuses import code_of, status_of
+from ssgovern.capabilities.rules.sdk.context import CARRIED, CURRENT
+from ssgovern.capabilities.rules.sdk.governor import Governor
+from ssgovern.capabilities.rules.sdk.guard import Admission
+from ssgovern.capabilities.rules.sdk.waiting import wait, wait_blocking
+
+_NO_DEADLINE_S = 1e8
+"""A blocking server reports a huge remaining time for an RPC without a deadline."""
+
+
+class _IncomingRpc(LazyFacts):
+    method = "POST"
+
+    def __init__(self, path: str, context: Any) -> None:
+        self._context = context
+        self.metadata = [
+            (key, value)
+            for key, value in context.invocation_metadata() or ()
+            if isinstance(value, str)
+        ]
+        self.path = path
+        self.rpc = path.removeprefix("/")
+
+    @property
+    def ip(self) -> str:  # type: ignore[override]
+        family, _, address = unquote(self._context.peer()).partition(":")
+        return address.rpartition(":")[0].strip("[]") if family.startswith("ip") else ""
+
+    def header(self, name: str, /) -> str | None:
+        return joined(name, (value for key, value in self.metadata if key == name))
+
+
+class _RpcGate:
+    """Wraps handlers of every style: functions, generators, and their asynchronous forms."""
+
+    def __init__(self, governor: Governor, service: str, group: str) -> None:
+        self._governor = governor
+        self._service = service
+        self._group = group
+
+    def _wrap(self, handler: Any, path: str) -> Any:
+        if handler is None:
+            return None
+        shape = "_".join(
+            "stream" if streams else "unary"
+            for streams in (handler.request_streaming, handler.response_streaming)
+        )
+        behaviour = getattr(handler, shape)
+        wrap: Callable[[Any, str], Any]
+        if inspect.isasyncgenfunction(behaviour):
+            wrap = self._async_generator
+        elif inspect.iscoroutinefunction(behaviour):
+            wrap = self._coroutine
+        else:
+            wrap = self._generator if handler.response_streaming else self._function
+        return getattr(grpc, f"{shape}_rpc_method_handler")(
+            wrap(behaviour, path), handler.request_deserializer, handler.response_serializer
+        )
+
+    def _coroutine(self, behaviour: Any, path: str) -> Any:
+        async def handle(request: Any, context: Any) -> Any:
+            with self._admitted(path, context) as admission:
+                await _enter(admission, context)
+                return await behaviour(request, context)
+
+        return handle
+
+    def _async_generator(self, behaviour: Any, path: str) -> Any:
+        async def handle(request: Any, context: Any) -> AsyncIterator[Any]:
+            with self._admitted(path, context) as admission:
+                await _enter(admission, context)
+                async for message in behaviour(request, context):
+                    yield message
+
+        return handle
+
+    def _function(self, behaviour: Any, path: str) -> Any:
+        def handle(request: Any, context: Any) -> Any:
+            with self._admitted(path, context) as admission:
+                if not _enter_blocking(admission, context):
+                    return None
+                token = CURRENT.set(admission.context)
+                try:
+                    return behaviour(request, context)
+                finally:
+                    CURRENT.reset(token)
+
+        return handle
+
+    def _generator(self, behaviour: Any, path: str) -> Any:
+        def handle(request: Any, context: Any) -> Iterator[Any]:
+            with self._admitted(path, context) as admission:
+                if not _enter_blocking(admission, context):
+                    return
+                messages = None
+                while True:
+                    # Set for each step: the thread is shared, and the server may drop the stream.
+                    token = CURRENT.set(admission.context)
+                    try:
+                        if messages is None:
+                            messages = iter(behaviour(request, context))
+                        message = next(messages)
+                    except StopIteration:
+                        return
+                    finally:
+                        CURRENT.reset(token)
+                    yield message
+
+        return handle
+
+    @contextmanager
+    def _admitted(self, path: str, context: Any) -> Iterator[Admission]:
+        request = _IncomingRpc(path, context)
+        carried = {key: request.header(key) or "" for key, _ in request.metadata if key in CARRIED}
+        left_s = context.time_remaining()
+        if left_s is not None and left_s < _NO_DEADLINE_S:
+            carried.setdefault("ssg-timeout", str(max(0, int(left_s * 1000))))
+        guard = self._governor.guard(self._service, group=self._group)
+        admission = guard.admit(request, carried)
+        status = 0
+        try:
+            yield admission
+            status = _status_set(context) or 200
+        except (GeneratorExit, asyncio.CancelledError):
+            raise
+        except BaseException:
+            status = _status_set(context) or 500
+            raise
+        finally:
+            admission.end(status if admission.refusal is None else admission.refusal.status, path)
+
+
+class AioServerInterceptor(_RpcGate, grpc.aio.ServerInterceptor):
+    """For `grpc.aio.server(interceptors=[...])`."""
+
+    async def intercept_service(self, continuation: Any, handler_call_details: Any) -> Any:
+        return self._wrap(await continuation(handler_call_details), handler_call_details.method)
+
+
+class BlockingServerInterceptor(_RpcGate, grpc.ServerInterceptor):
+    """For `grpc.server(..., interceptors=[...])`."""
+
+    def intercept_service(self, continuation: Any, handler_call_details: Any) -> Any:
+        return self._wrap(continuation(handler_call_details), handler_call_details.method)
+
+
+async def _enter(admission: Admission, context: Any) -> None:
+    """Wait for admission or abort. Each RPC has its own task, so the context is not reset."""
+    if admission.ticket is not None:
+        await wait(admission)
+    if admission.refusal is not None:
+        await context.abort(*_abort_with(admission))
+    CURRENT.set(admission.context)
+
+
+def _enter_blocking(admission: Admission, context: Any) -> bool:
+    if admission.ticket is not None:
+        wait_blocking(admission)
+    if admission.refusal is not None:
+        # This raises in a blocking server, but returns in a thread of an asynchronous one.
+        context.abort(*_abort_with(admission))
+    return admission.refusal is None
+
+
+def _abort_with(admission: Admission) -> tuple[grpc.StatusCode, str]:
+    assert admission.refusal is not None, "the caller has checked"
+    answer = admission.refusal.answer
+    assert answer is not None, "a callee's refusal always has an answer"
+    code = code_of(answer.status)
+    details = answer.body.decode(errors="replace") or "refused by a rule"
+    return grpc.StatusCode.UNAVAILABLE if code is grpc.StatusCode.OK else code, details
+
+
+def _status_set(context: Any) -> int | None:
+    """Return the status that the handler has set, if any, and if the context can report it."""
+    code = context.code() if hasattr(context, "code") else None
+    return status_of(code) if isinstance(code, grpc.StatusCode) else None

@@ -1,0 +1,142 @@
+"""Applies limits, context and counts to the requests of a WSGI application.
+
+A request ends when the server closes its body. The context is current only while the application's
+code runs, because the server's thread is shared.
+"""
+
+from __future__ import annotations
+
+import http.client
+from collections.abc import Iterable, Iterator
+from typing import Any
+from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
+
+from ssgovern.capabilities.rules.hooks.facts import LazyFacts, header_text
+from ssgovern.capabilities.rules.hooks.routes import wsgi_route
+from ssgovern.capabilities.rules.sdk.context import CARRIED, CURRENT
+from ssgovern.capabilities.rules.sdk.guard import Admission, ServiceGuard
+from ssgovern.capabilities.rules.sdk.refusal import CallRefusal
+from ssgovern.capabilities.rules.sdk.waiting import wait_blocking
+
+
+def _variable(header: str) -> str:
+    name = header.upper().replace("-", "_")
+    return name if name in ("CONTENT_TYPE", "CONTENT_LENGTH") else f"HTTP_{name}"
+
+
+_CARRIED = [(name, _variable(name)) for name in sorted(CARRIED)]
+
+
+class _WsgiRequest(LazyFacts):
+    """The facts of one request, and the observer of its response."""
+
+    admission: Admission
+    status = 0
+    route = ""
+
+    def __init__(self, environ: WSGIEnvironment, start_response: StartResponse) -> None:
+        self._environ = environ
+        self._start_response = start_response
+        self.method = environ["REQUEST_METHOD"]
+        self.path = _decoded(environ.get("PATH_INFO") or "/")
+        self.ip = environ.get("REMOTE_ADDR", "")
+
+    def header(self, name: str, /) -> str | None:
+        value = self._environ.get(_variable(name))
+        return None if value is None else _decoded(value)
+
+    def query_string(self) -> str:
+        return _decoded(self._environ.get("QUERY_STRING", ""))
+
+    def start_response(self, status: str, *rest: Any, **named: Any) -> Any:
+        self.status = int(status[:3])
+        self.route = wsgi_route(self._environ)
+        return self._start_response(status, *rest, **named)
+
+    def end(self, status: int) -> None:
+        self.admission.end(status, self.route)
+
+
+class _WsgiBody:
+    """A body that the application produces while the server iterates."""
+
+    def __init__(self, request: _WsgiRequest, body: Iterable[bytes]) -> None:
+        self._request = request
+        self._body = body
+        self._chunks: Iterator[bytes] | None = None
+
+    def __iter__(self) -> Iterator[bytes]:
+        return self
+
+    def __next__(self) -> bytes:
+        request = self._request
+        context = request.admission.context
+        token = CURRENT.set(context)
+        try:
+            if self._chunks is None:
+                self._chunks = iter(self._body)
+            chunk = next(self._chunks)
+        except Exception as error:
+            request.end(request.status if isinstance(error, StopIteration) else 500)
+            raise
+        finally:
+            CURRENT.reset(token)
+        if context.deadline:
+            # The caller's time-out covered only the head of a streamed response.
+            context.deadline.clear()
+        return chunk
+
+    def close(self) -> None:
+        self._request.end(self._request.status)
+        token = CURRENT.set(self._request.admission.context)
+        try:
+            if hasattr(self._body, "close"):
+                self._body.close()
+        finally:
+            CURRENT.reset(token)
+
+
+def serve(
+    guard: ServiceGuard,
+    app: WSGIApplication,
+    environ: WSGIEnvironment,
+    start_response: StartResponse,
+) -> Iterable[bytes]:
+    """Serve one request."""
+    request = _WsgiRequest(environ, start_response)
+    carried = {name: environ[variable] for name, variable in _CARRIED if variable in environ}
+    request.admission = admission = guard.admit(request, carried)
+    token = CURRENT.set(admission.context)
+    try:
+        if admission.ticket is not None:
+            wait_blocking(admission)
+        if admission.refusal is None:
+            body = app(environ, request.start_response)
+        else:
+            body = _refuse(admission.refusal, request)
+    except BaseException:
+        request.end(500)
+        raise
+    finally:
+        CURRENT.reset(token)
+    # Servers recognise these types: they compute a length, or use sendfile.
+    if type(body) in (list, tuple, environ.get("wsgi.file_wrapper")):
+        request.end(request.status)
+        return body
+    return _WsgiBody(request, body)
+
+
+def _refuse(refusal: CallRefusal, request: _WsgiRequest) -> list[bytes]:
+    answer = refusal.answer
+    assert answer is not None, "a callee's refusal always has an answer"
+    headers = [(name, value.encode().decode("latin-1")) for name, value in answer.headers]
+    request.start_response(
+        f"{answer.status} {http.client.responses.get(answer.status, 'Refused')}",
+        [*headers, ("content-length", str(len(answer.body)))],
+    )
+    return [answer.body]
+
+
+def _decoded(value: str) -> str:
+    """Undo the Latin-1 in which WSGI passes on bytes."""
+    return value if value.isascii() else header_text(value.encode("latin-1", "replace"))

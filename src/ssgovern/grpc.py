@@ -1,0 +1,95 @@
+"""gRPC channels to a service, and interceptors for the server of one.
+
+stub = OrdersStub(ssgovern.grpc.channel("orders"))
+server = grpc.aio.server(interceptors=[ssgovern.grpc.interceptor(service="orders")])
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from ssgovern.capabilities.rules.hooks.exchange import AnyRegistry
+from ssgovern.capabilities.rules.hooks.libraries import require
+
+require("grpc", needed_by="ssgovern.grpc")
+
+import grpc
+
+from ssgovern.capabilities.rules.hooks.rpc.aio_channel import GovernedAioChannel
+from ssgovern.capabilities.rules.hooks.rpc.blocking_channel import GovernedChannel
+from ssgovern.capabilities.rules.hooks.rpc.exchange import ChannelOptions, RpcChannels
+from ssgovern.capabilities.rules.hooks.rpc.interceptors import (
+    AioServerInterceptor,
+    BlockingServerInterceptor,
+)
+from ssgovern.capabilities.rules.sdk.governor import Governor, governor_of
+from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey, check_key
+
+__all__ = ["blocking_channel", "blocking_interceptor", "channel", "interceptor"]
+
+
+def channel(
+    service: str,
+    registry: AnyRegistry | None = None,
+    *,
+    credentials: grpc.ChannelCredentials | None = None,
+    options: ChannelOptions = (),
+    compression: grpc.Compression | None = None,
+    idempotent: Iterable[str] = (),
+) -> grpc.aio.Channel:
+    """Return a `grpc.aio.Channel` to a service. It needs no running loop until it is used.
+
+    Without `registry`, the process's own connection is used. `idempotent` lists the methods that
+    may be repeated after they were sent, as in `["shop.Orders/Get*"]`. A name that is no service,
+    such as `host:port`, is passed to gRPC.
+    """
+    channels = RpcChannels(grpc.aio, service, credentials, options, compression, idempotent)
+    return GovernedAioChannel(registry, channels)
+
+
+def blocking_channel(
+    service: str,
+    registry: AnyRegistry | None = None,
+    *,
+    credentials: grpc.ChannelCredentials | None = None,
+    options: ChannelOptions = (),
+    compression: grpc.Compression | None = None,
+    idempotent: Iterable[str] = (),
+) -> grpc.Channel:
+    """Return a `grpc.Channel` to a service. The arguments are as in `channel`."""
+    channels = RpcChannels(grpc, service, credentials, options, compression, idempotent)
+    return GovernedChannel(registry, channels)
+
+
+def interceptor(
+    registry: AnyRegistry | None = None,
+    *,
+    service: str,
+    group: str = DEFAULT_GROUP,
+    labels: Mapping[str, str] | None = None,
+) -> grpc.aio.ServerInterceptor:
+    """Return an interceptor that applies a service's limits and context in a `grpc.aio` server.
+
+    It does not register the server. `labels` describe this process to rules, such as its version.
+    """
+    return AioServerInterceptor(_identified(registry, service, group, labels), service, group)
+
+
+def blocking_interceptor(
+    registry: AnyRegistry | None = None,
+    *,
+    service: str,
+    group: str = DEFAULT_GROUP,
+    labels: Mapping[str, str] | None = None,
+) -> grpc.ServerInterceptor:
+    """Return `interceptor` for a blocking server."""
+    return BlockingServerInterceptor(_identified(registry, service, group, labels), service, group)
+
+
+def _identified(
+    registry: AnyRegistry | None, service: str, group: str, labels: Mapping[str, str] | None
+) -> Governor:
+    check_key(ServiceKey(DEFAULT_NAMESPACE, group, service))
+    governor = governor_of(registry)
+    governor.identify(service, labels or {}, group=group)
+    return governor

@@ -1,0 +1,46 @@
+"""Sessions of requests whose calls are governed: the host of a URL is the name of a service.
+
+http = ssgovern.requests.session()
+order = http.get("http://orders/orders/17").json()
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from ssgovern.capabilities.rules.hooks.exchange import AnyRegistry
+from ssgovern.capabilities.rules.hooks.libraries import require
+
+require("requests", needed_by="ssgovern.requests")
+
+import requests
+from requests.adapters import HTTPAdapter
+
+from ssgovern.capabilities.rules.hooks.requests_adapter import GoverningAdapter
+
+__all__ = ["adapter", "session"]
+
+
+def session(
+    registry: AnyRegistry | None = None, *, services: Mapping[str, str] | None = None
+) -> requests.Session:
+    """Return a `requests.Session`, which connects on first use.
+
+    Without `registry`, the process's own connection is used. `services` maps a host to a service
+    whose name does not fit into a URL, as in `{"orders": "SHOP@@Orders"}`.
+    """
+    made, governing = requests.Session(), adapter(registry, services=services)
+    made.mount("http://", governing)
+    made.mount("https://", governing)
+    return made
+
+
+def adapter(
+    registry: AnyRegistry | None = None,
+    *,
+    services: Mapping[str, str] | None = None,
+    **options: Any,
+) -> HTTPAdapter:
+    """Return the adapter alone, to be mounted. `HTTPAdapter`'s options apply to other hosts."""
+    return GoverningAdapter(registry, services, **options)

@@ -1,0 +1,315 @@
+"""Every governed client behaves the same: one suite over httpx, aiohttp, requests and gRPC."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import json
+import threading
+from collections import Counter
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+from callees import FACES, Callee, Face, HttpCallee, RpcCallee, publish_rules
+from processes import free_port
+from waiting import wait_until
+
+import ssgovern
+from ssgovern.capabilities.rules.sdk.governor import governor_of
+
+HTTP = [name for name in FACES if "grpc" not in name]
+ASYNCHRONOUS = ["httpx", "httpx2", "aiohttp", "grpc"]
+IN_TURN = "balance: {by: round-robin}"
+BULKHEAD = "{at: caller, concurrency: 1, answer: {status: 429, body: full}}"
+
+
+class Scene:
+    """A service, its instances and rules, and one client."""
+
+    def __init__(self, registry: ssgovern.blocking.Registry, service: str, face: Face) -> None:
+        self.registry, self.service, self.face = registry, service, face
+        self.governor = governor_of(registry)
+        self.callees: list[Any] = []
+
+    def callee(self, name: str, mode: int | str = 200, *, is_registered: bool = True) -> Callee:
+        callee = (RpcCallee if self.face.is_rpc else HttpCallee)(name, mode)
+        self.callees.append(callee)
+        if is_registered:
+            callee.registration = self.register(callee.port, name)
+        return callee
+
+    def register(self, port: int, version: str = "") -> Any:
+        return self.registry.register(self.service, host="127.0.0.1", port=port, version=version)
+
+    def rules(self, **by_kind: str) -> None:
+        for kind, rule in by_kind.items():
+            publish_rules(self.registry, f"kind: {kind}\nservice: {self.service}\nrules: [{rule}]")
+
+    def call(self, *arguments: Any, **named: Any) -> tuple[int, bytes]:
+        return self.face.call(self.service, *arguments, **named)
+
+    def in_flight(self) -> int:
+        return sum(each.in_use or 0 for each in self.governor.state().limits)
+
+
+@pytest.fixture(params=FACES)
+def scene(
+    request: pytest.FixtureRequest, registry: ssgovern.blocking.Registry, service: str
+) -> Iterator[Scene]:
+    scene = Scene(registry, service, FACES[request.param](registry))
+    yield scene
+    for callee in scene.callees:
+        callee.go.set()
+    scene.face.close()
+    for callee in scene.callees:
+        callee.stop()
+    if request.param == "grpc":
+        # The library's thread runs until its last object is collected.
+        gc.collect()
+
+
+def only(names: list[str]) -> Any:
+    return pytest.mark.parametrize("scene", names, indirect=True)
+
+
+def test_calls_are_spread_routed_and_counted(scene: Scene) -> None:
+    """Calls reach all instances, obey a route, carry the context, and are counted."""
+    old, new = scene.callee("v1"), scene.callee("v2")
+    scene.rules(call=f"{{{IN_TURN}}}", route="{match: {headers: {x-user: qa}}, to: {version: v2}}")
+    scene.governor.identify("web")
+    assert Counter(scene.call()[1] for _ in range(4)) == {b"v1": 2, b"v2": 2}
+    with ssgovern.lane("gray"):
+        for _ in range(3):
+            assert scene.call("/post", {"x-user": "qa", "ssg-caller": "x"}, b"17") == (200, b"v2")
+
+    seen = new.seen[-1]
+    assert (seen.path, seen.body, seen.headers["x-user"]) == ("/post", b"17", "qa")
+    assert (seen.headers["ssg-caller"], seen.headers["baggage"]) == ("web", "ssg.lane=gray")
+    assert len(seen.headers["traceparent"]) == 55
+    assert scene.face.is_rpc or seen.headers["host"] == scene.service
+    assert "baggage" not in old.seen[0].headers
+    counted = scene.governor.counts.drain()
+    assert {(each.caller, each.callee, each.status_class) for each in counted} == {
+        ("web", scene.service, 2)
+    }
+    assert sum(each.calls for each in counted) == 7
+
+
+def test_other_hosts_are_untouched(scene: Scene) -> None:
+    """A host that is no service gets none of our headers and no retry, but is counted."""
+    other = scene.callee("other", 503, is_registered=False)
+    with ssgovern.lane("gray"):
+        assert scene.face.call(f"127.0.0.1:{other.port}") == (503, b"other")
+    [seen] = other.seen
+    assert not {"traceparent", "baggage", "ssg-caller"} & set(seen.headers)
+    wait_until(lambda: [each.status_class for each in scene.governor.counts.drain()] == [5])
+
+
+def test_a_dead_instance_fails_no_call(scene: Scene) -> None:
+    """What could not connect has sent nothing, so even a streamed POST moves on, intact."""
+    alive = scene.callee("alive")
+    scene.register(free_port())
+    scene.rules(call=f"{{{IN_TURN}}}")
+    for body in (b"ab", b"ab", [b"a", b"b"], [b"a", b"b"]):
+        assert scene.call("/post", body=body) == (200, b"alive")
+    assert [each.body for each in alive.seen] == [b"ab"] * 4
+
+
+@pytest.mark.parametrize("mode", [503, "reset", "half", "hang"])
+def test_a_safe_call_is_repaired(scene: Scene, mode: int | str) -> None:
+    """An idempotent call survives an instance that fails, dies within its answer, or hangs."""
+    bad, good = scene.callee("bad", mode), scene.callee("good")
+    limit = ", attempt-timeout: 300ms" if mode == "hang" else ""
+    scene.rules(call=f"{{{IN_TURN}, retry: {{attempts: 4, budget: 100%}}{limit}}}")
+    while not any("ssg-attempt" in each.headers for each in good.seen):
+        assert scene.call(body=b"17") == (200, b"good")
+    wait_until(lambda: bool(bad.seen))
+    assert {each.body for each in good.seen} == {b"17"}
+
+
+def test_an_unsafe_call_is_sent_once(scene: Scene) -> None:
+    """Neither a POST nor a body that cannot be replayed is sent a second time."""
+    callees = scene.callee("a", 503), scene.callee("b", 503)
+    assert scene.call("/post", body=b"17")[0] == 503
+    assert scene.call("/get", body=[b"1", b"7"])[0] == 503
+    assert sum(len(each.seen) for each in callees) == 2
+
+
+@only(HTTP)
+def test_the_library_adds_no_attempts(scene: Scene) -> None:
+    """A reset is retried as often as the rule says, and then raises the library's error."""
+    callee = scene.callee("a")
+    scene.call()
+    callee.mode = "reset"
+    with pytest.raises(scene.face.connection_error):
+        scene.call()
+    assert len(callee.seen) == 1 + 2
+
+
+def test_errors_are_the_librarys(scene: Scene) -> None:
+    """A failure to connect and a rule's refusal raise what the library's users already catch."""
+    scene.register(free_port(), "v1")
+    scene.rules(route="{match: {path: /post}, to: {version: v9}, otherwise: fail}")
+    with pytest.raises(scene.face.connection_error):
+        scene.call()
+    with pytest.raises(scene.face.connection_error, match="otherwise: fail") as raised:
+        scene.call("/post")
+    assert isinstance(raised.value.__cause__, ssgovern.NoInstanceError)
+
+
+def test_the_shorter_timeout_ends_a_call(scene: Scene) -> None:
+    """A rule's time-out and the caller's own both raise the library's time-out error."""
+    callee = scene.callee("a", "hang")
+    scene.rules(call="{match: {path: /post}, timeout: 200ms}, {timeout: 50s}")
+    for path, timeout in (("/post", 50.0), ("/get", 0.2)):
+        with pytest.raises((scene.face.timeout_error, scene.face.connection_error)) as raised:
+            scene.call(path, timeout=timeout)
+        assert isinstance(raised.value, scene.face.timeout_error) or not callee.seen
+    for seen in callee.seen:
+        assert seen.path != "/post" or int(seen.headers["ssg-timeout"]) <= 200
+
+
+def test_switches_answer_instead(scene: Scene) -> None:
+    """A switch gives its answer, or the result of the fallback that it names."""
+    callee = scene.callee("a")
+    scene.rules(
+        switch="{name: a, on: true, match: {path: /post}, answer: {status: 403, body: closed}},"
+        "{name: b, on: true, fallback: cheapest}"
+    )
+
+    @ssgovern.fallback("cheapest")
+    def cheapest(request: Any) -> Any:
+        plan = {"user": request.header("x-user")}
+        return json.dumps(plan).encode() if request.rpc and scene.face.is_rpc else plan
+
+    assert scene.call("/post") == (403, b"closed")
+    status, body = scene.call(headers={"x-user": "7"})
+    assert (status, json.loads(body)) == (200, {"user": "7"})
+    assert not callee.seen
+
+
+def test_a_mirror_gets_a_copy(scene: Scene) -> None:
+    """A mirror receives the whole request, and its hanging does not delay the call."""
+    _, mirror = scene.callee("v1"), scene.callee("v2", "hang")
+    scene.rules(route="{to: {version: v1}, mirror: {to: {version: v2}}}")
+    assert scene.call("/post", {"x-user": "7"}, b"17") == (200, b"v1")
+    wait_until(lambda: bool(mirror.seen))
+    [seen] = mirror.seen
+    assert (seen.body, seen.headers["x-user"], seen.headers["ssg-mirror"]) == (b"17", "7", "1")
+
+
+@pytest.mark.parametrize("ending", ["read", "closed"])
+def test_a_stream_holds_its_place_until_it_ends(scene: Scene, ending: str) -> None:
+    """A streamed answer fills a bulkhead until it is read or closed, and outlives the time-out."""
+    callee = scene.callee("a")
+    scene.rules(limit=BULKHEAD, call="{match: {path: /stream}, timeout: 500ms}")
+    scene.call()
+    read, close = scene.face.stream(scene.service)
+    assert read() == b"a"
+    assert scene.call() == (429, b"full")
+    if ending == "read":
+        threading.Timer(0.6, callee.go.set).start()
+        assert (read(), read()) == (b"b", b"")
+    else:
+        close()
+    wait_until(lambda: scene.in_flight() == 0)
+    assert scene.call() == (200, b"a")
+    close()
+
+
+@only(["httpx-blocking", "requests", "grpc", "grpc-blocking"])
+def test_a_forgotten_stream_frees_its_place(scene: Scene) -> None:
+    """A response that is dropped without being closed does not fill a bulkhead for ever."""
+    scene.callee("a")
+    scene.rules(limit=BULKHEAD)
+    read, close = scene.face.stream(scene.service)
+    assert (read(), scene.in_flight()) == (b"a", 1)
+    del read, close
+    gc.collect()
+    wait_until(lambda: scene.in_flight() == 0)
+
+
+@only(ASYNCHRONOUS)
+def test_a_cancelled_call_frees_its_place(scene: Scene) -> None:
+    """Cancelling a call in flight, or one that waits for a place, leaves nothing taken."""
+    callee = scene.callee("a", "hang")
+    scene.rules(limit="{at: caller, concurrency: 1, wait: 50s}")
+    face = scene.face
+
+    def start() -> asyncio.Task[Any]:
+        return asyncio.create_task(face.request(scene.service, "/get", {}, None, None))
+
+    first = face.loop.call_sync(start)
+    wait_until(lambda: bool(callee.seen))
+    second = face.loop.call_sync(start)
+    wait_until(lambda: scene.governor.state().limits[0].waiting == 1)
+    for task in (second, first):
+        face.loop.call_sync(task.cancel)
+        wait_until(task.cancelled)
+    wait_until(lambda: scene.in_flight() == 0)
+    callee.mode = 200
+    assert scene.call() == (200, b"a")
+    assert len(callee.seen) == 2
+
+
+@only([name for name in HTTP if name != "aiohttp"])
+def test_the_pool_of_a_removed_instance_closes(scene: Scene) -> None:
+    """A removed instance finishes its stream, and then its connections are closed."""
+    old = scene.callee("old")
+    read, close = scene.face.stream(scene.service)
+    assert (read(), scene.call()) == (b"a", (200, b"old"))
+    scene.callee("new")
+    old.registration.deregister(wait=True)
+    assert scene.call() == (200, b"new")
+    old.go.set()
+    assert (read(), read()) == (b"b", b"")
+    close()
+    del read, close
+    wait_until(lambda: not old.connections)
+
+
+@only(HTTP)
+def test_a_broken_stream_raises_and_is_not_retried(scene: Scene) -> None:
+    """Once the caller has bytes of an answer, a failure is the caller's to handle."""
+    callee = scene.callee("a", "half")
+    scene.rules(limit=BULKHEAD)
+    read, close = scene.face.stream(scene.service)
+    assert read() == b"a"
+    callee.go.set()
+    with pytest.raises(scene.face.connection_error):
+        read()
+    close()
+    assert (len(callee.seen), scene.in_flight()) == (1, 0)
+
+
+@only(HTTP)
+def test_rules_see_query_and_cookies(scene: Scene) -> None:
+    """Matches read the decoded path, the query and cookies; the request is sent unchanged."""
+    callee = scene.callee("a")
+    match = "{path: /ä, query: {q: a b}, cookies: {uid: '7'}}"
+    scene.rules(switch=f"{{name: a, on: true, match: {match}, answer: {{status: 418}}}}")
+    assert scene.call("/%C3%A4?x=1&q=a+b", {"Cookie": "a=1; uid=7"})[0] == 418
+    assert scene.call("/%C3%A4?x=1&q=a+b", {"Cookie": "a=1; uid=8"})[0] == 200
+    assert callee.seen[0].path == "/%C3%A4?x=1&q=a+b"
+
+
+@pytest.mark.parametrize("name", HTTP)
+def test_services_bypass_the_proxy_and_may_have_aliases(
+    name: str, registry: ssgovern.blocking.Registry, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Calls to a service go direct even if the environment names a proxy, under any name."""
+    callee, proxy = HttpCallee("direct", 200), HttpCallee("proxy", 200)
+    monkeypatch.setenv("http_proxy", f"http://127.0.0.1:{proxy.port}")
+    for variable in ("no_proxy", "NO_PROXY"):
+        monkeypatch.delenv(variable, raising=False)
+    registry.register("Stock", group="SHOP", host="127.0.0.1", port=callee.port)
+    trusting = {"trust_env": True} if name == "aiohttp" else {}
+    face = FACES[name](registry, services={"stock": "SHOP@@Stock"}, **trusting)
+    try:
+        assert face.call("stock") == (200, b"direct")
+        assert face.call(f"127.0.0.1:{callee.port}") == (200, b"proxy")
+    finally:
+        face.close()
+        callee.stop()
+        proxy.stop()
