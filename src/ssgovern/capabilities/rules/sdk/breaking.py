@@ -23,27 +23,25 @@ NO_PERMIT = 0
 
 
 class SlidingCount:
-    """Counts calls, and the marked ones among them, over the last `within_s` seconds."""
+    """Counts calls, and the marked ones among them, over the last `within_s` seconds.
 
-    __slots__ = ("_past", "_slice_ends_s", "_slice_starts_s", "calls", "marked", "within_s")
+    To count, `advance` if `slice_ends_s` has passed, then increment. Every call does so several
+    times, so there is no method for it.
+    """
+
+    __slots__ = ("_past", "_slice_starts_s", "calls", "marked", "slice_ends_s", "within_s")
 
     def __init__(self, within_s: float) -> None:
         self.within_s = within_s
         self.calls = self.marked = 0
         """Of the present slice."""
-        self._slice_starts_s = self._slice_ends_s = -inf
+        self._slice_starts_s = self.slice_ends_s = -inf
         self._past: deque[tuple[float, int, int]] = deque(maxlen=SLICES)
-
-    def add(self, now_s: float) -> None:
-        """Count a call."""
-        if now_s >= self._slice_ends_s:
-            self._advance(now_s)
-        self.calls += 1
 
     def totals(self, now_s: float) -> tuple[int, int]:
         """Return the calls and the marked calls in the window."""
-        if now_s >= self._slice_ends_s:
-            self._advance(now_s)
+        if now_s >= self.slice_ends_s:
+            self.advance(now_s)
         calls, marked = self.calls, self.marked
         for starts_s, slice_calls, slice_marked in self._past:
             if starts_s > now_s - self.within_s:
@@ -51,10 +49,11 @@ class SlidingCount:
                 marked += slice_marked
         return calls, marked
 
-    def _advance(self, now_s: float) -> None:
+    def advance(self, now_s: float) -> None:
+        """Start the next slice."""
         self._past.append((self._slice_starts_s, self.calls, self.marked))
         self.calls = self.marked = 0
-        self._slice_starts_s, self._slice_ends_s = now_s, now_s + self.within_s / SLICES
+        self._slice_starts_s, self.slice_ends_s = now_s, now_s + self.within_s / SLICES
 
 
 class Circuit:
@@ -115,21 +114,31 @@ class Circuit:
 
     def record(self, permit: int, failed: bool, now_s: float) -> None:
         """Count the outcome of an admitted call."""
-        if permit == self.permit:
-            self.window.add(now_s)
-            if not failed:
-                self._in_a_row = 0
-                return
-            self.window.marked += 1
+        if not failed:
+            self.record_success(permit, now_s)
+        elif permit == self.permit:
+            window = self.window
+            if now_s >= window.slice_ends_s:
+                window.advance(now_s)
+            window.calls += 1
+            window.marked += 1
             self._in_a_row += 1
             if (reason := self._why_open(now_s)) and self.group.may_open():
                 if now_s - self._closed_at_s > self.group.rule.longest_s:
                     self._openings = 0
                 self._open(now_s, reason)
         elif self._probes.pop(permit, None) is not None:
-            if failed:
-                self._open(now_s, "a probe failed")
-                return
+            self._open(now_s, "a probe failed")
+
+    def record_success(self, permit: int, now_s: float) -> None:
+        """Count an admitted call that succeeded."""
+        if permit == self.permit:
+            window = self.window
+            if now_s >= window.slice_ends_s:
+                window.advance(now_s)
+            window.calls += 1
+            self._in_a_row = 0
+        elif self._probes.pop(permit, None) is not None:
             self._passed += 1
             if self._passed >= self.group.rule.probe.calls:
                 self.close(now_s, "its probes succeeded")

@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Sequence
-from math import inf
+from functools import lru_cache
+from math import floor, inf
 from typing import Literal, Protocol
 
 from ssgovern.capabilities.rules.language.matching import Predicate, always
@@ -29,9 +30,9 @@ from ssgovern.capabilities.rules.sdk.counts import (
     NO_ANSWER,
     REFUSED,
     RETRIED_SIDE,
+    STATUS_CLASSES,
     CallSpan,
     SeriesKey,
-    status_class,
     template_of,
 )
 from ssgovern.capabilities.rules.sdk.limiting import Ticket
@@ -57,6 +58,8 @@ it. After `reset` and `timeout`, the request may have been processed.
 RETRIES_MIN = 3
 """Retries that any budget above 0 allows in its window."""
 _TIMEOUT_MS_MAX = 999_999_999
+_ROUNDING_MS = 0.01
+"""Keeps floating-point error from sending 800 ms as 799."""
 
 
 class CalledService(Protocol):
@@ -76,6 +79,7 @@ class CalledService(Protocol):
     sent_labels: tuple[str, ...]
     lanes: LaneMap
     retries: SlidingCount
+    plain_statuses: frozenset[int]
 
     def select(
         self, lane: str, destination: Destination, plan: CallPlan, group: BreakerGroup, now_s: float
@@ -96,6 +100,7 @@ class GovernedCall(Passage):
         "_destination",
         "_ejection",
         "_error",
+        "_has_rare_headers",
         "_idempotent",
         "_identity",
         "_is_ended",
@@ -155,7 +160,7 @@ class GovernedCall(Passage):
         self._tried = self._permits = ()
         self._status = 0
         self._error = self._version = self._traceparent = ""
-        self._is_ended = self._is_loading = False
+        self._is_ended = self._is_loading = self._has_rare_headers = False
         self.ticket = self.refusal = self.mirror = self.timeout_s = None
         self._circuit = self._stalled = None
 
@@ -164,8 +169,10 @@ class GovernedCall(Passage):
         facts.caller = identity.name
         facts.caller_labels = identity.labels
         facts.lane = context.lane
-        with surroundings.lock:
-            self._started_s = now_s = surroundings.clock()
+        lock = surroundings.lock
+        try:
+            lock.acquire()
+            self._started_s = self._admitted_s = now_s = surroundings.clock()
             if target.entrances and not context.lane:
                 random = surroundings.rng.random if context.identity is None else None
                 facts.lane = lane_entered(target.entrances, identity.name, facts, random)
@@ -184,8 +191,10 @@ class GovernedCall(Passage):
                 if matches(facts):
                     self.refusal = refusal
                     return
-            self._limits = iter(target.limits)
+            self._limits = iter(target.limits) if target.limits else None
             self._proceed(now_s)
+        finally:
+            lock.release()
 
     def __repr__(self) -> str:
         return f"<GovernedCall {self._target.name} attempt={self.attempt} refusal={self.refusal}>"
@@ -212,7 +221,7 @@ class GovernedCall(Passage):
         route = self._stalled
         if route is None:
             # The limits are those from the start of the call, even if the rules have changed since.
-            if not self._pass_limits(now_s):
+            if self._limits is not None and not self._pass_limits(self._limits, now_s):
                 return
             if target.breaker_levels and not self._pass_breakers(now_s):
                 return
@@ -238,7 +247,10 @@ class GovernedCall(Passage):
             if route is None
             else route.only or route.side(facts, self._surroundings.rng.random)
         )
-        target.retries.add(now_s)
+        retries = target.retries
+        if now_s >= retries.slice_ends_s:
+            retries.advance(now_s)
+        retries.calls += 1
         selection = target.select(facts.lane, self._destination, self._plan, group, now_s)
         if now_s < group.next_probe_s or not self._maybe_probe(selection, now_s):
             if isinstance(selection.pool, CallRefusal):
@@ -317,7 +329,9 @@ class GovernedCall(Passage):
         self._is_loading = True
         self._version = upstream.instance.version
         self._attempt_s = now_s
-        circuit = self._ejection.circuits.get(upstream.id) or self._ejection.add(upstream.id)
+        circuit = self._ejection.circuits.get(upstream.id)
+        if circuit is None:
+            circuit = self._ejection.add(upstream.id)
         self._permit = probe_permit or circuit.permit
         # An ejected instance that is used as a last resort gives no permit.
         self._circuit = circuit if self._permit else None
@@ -334,8 +348,9 @@ class GovernedCall(Passage):
         if self._identity.name:
             headers.append(self._identity.header)
         if self.timeout_s is not None:
-            headers.append(("ssg-timeout", str(_milliseconds(self.timeout_s))))
-        headers += self._rare_headers()
+            headers.append(_timeout_header(floor(self.timeout_s * 1000.0 + _ROUNDING_MS))[0])
+        if self._has_rare_headers:
+            headers += self._rare_headers()
         return headers
 
     def raw_headers(self) -> list[tuple[bytes, bytes]]:
@@ -344,9 +359,9 @@ class GovernedCall(Passage):
         if self._identity.name:
             headers.append(self._identity.raw_header)
         if self.timeout_s is not None:
-            headers.append((b"ssg-timeout", b"%d" % _milliseconds(self.timeout_s)))
-        for name, value in self._rare_headers():
-            headers.append((name.encode(), value.encode()))
+            headers.append(_timeout_header(floor(self.timeout_s * 1000.0 + _ROUNDING_MS))[1])
+        if self._has_rare_headers:
+            headers += [(name.encode(), value.encode()) for name, value in self._rare_headers()]
         return headers
 
     def mirror_headers(self) -> list[tuple[str, str]]:
@@ -372,26 +387,39 @@ class GovernedCall(Passage):
         return headers
 
     def _start_trace(self) -> str:
-        context, rng = self._context, self._surroundings.rng
+        context, surroundings = self._context, self._surroundings
         parent = contexts.opentelemetry_parent() if "opentelemetry.trace" in sys.modules else None
         if parent is None and not context.trace_id and (own := self._facts.header("traceparent")):
             parent = contexts.explicit_parent(own)
         self._parent = parent
         if parent is not None:
-            trace_id, span_id, is_sampled = parent.trace_id, parent.span_id, parent.is_sampled
+            self._has_rare_headers = True
+            traceparent = f"00-{parent.trace_id}-{parent.span_id:016x}-0{parent.is_sampled:d}"
         elif context.trace_id:
-            trace_id, span_id, is_sampled = context.trace_id, 0, context.is_sampled
+            if context.baggage or context.tracestate or context.attempt > 1:
+                self._has_rare_headers = True
+            span_id = surroundings.rng.getrandbits(64).to_bytes(8).hex()
+            traceparent = f"00-{context.trace_id}-{span_id}-{'01' if context.is_sampled else '00'}"
         else:
-            trace_id, span_id = (rng.getrandbits(128) or 1).to_bytes(16).hex(), 0
-            is_sampled = rng.random() < self._surroundings.counts.sample_share
-        span = (span_id or rng.getrandbits(64) or 1).to_bytes(8).hex()
-        self._traceparent = f"00-{trace_id}-{span}-{'01' if is_sampled else '00'}"
-        return self._traceparent
+            rng = surroundings.rng
+            # 16 bytes for the trace, a dash, and 8 bytes for the span.
+            ids = rng.getrandbits(192).to_bytes(24).hex("-", -16)
+            traceparent = (
+                f"00-{ids}-{'01' if rng.random() < surroundings.counts.sample_share else '00'}"
+            )
+        if self._facts.lane or self._target.sent_labels:
+            self._has_rare_headers = True
+        self._traceparent = traceparent
+        return traceparent
 
     # --- after an attempt ------------------------------------------------------------------
 
     def answered(self, status: int) -> float | None:
         """Report the head of a response. Return the pause before `retry`; None if it is final."""
+        if status in self._target.plain_statuses:
+            # No breaker or retry acts on it, so `end` records it and this call needs no lock.
+            self._status = status
+            return None
         return self._on_outcome(status, "")
 
     def failed(self, error: AttemptError) -> float | None:
@@ -423,39 +451,50 @@ class GovernedCall(Passage):
     def end(self) -> None:
         """Free what the call holds and count it. Without an outcome, it was cancelled."""
         surroundings = self._surroundings
-        with surroundings.lock:
+        lock = surroundings.lock
+        try:
+            lock.acquire()
             if self._is_ended:
                 return
             self._is_ended = True
             now_s = surroundings.clock()
-            if self._is_loading:
+            if self._status and self._is_loading:
                 self._is_loading = False
                 self.upstream.in_flight -= 1
-            if self._circuit is not None:
-                self._end_cancelled(self._circuit, now_s)
-            for circuit, permit in self._permits:
-                circuit.abandon(permit)
-            if self.ticket is not None:
-                self._give_back()
-            elif self._taken:
-                self._release(now_s)
-            refusal = self.refusal
-            if refusal is None:
-                key = self._series(status_class(self._status), CALLER_SIDE)
+                if self._circuit is not None:
+                    self._circuit.record_success(self._permit, now_s)
+                for circuit, permit in self._permits:
+                    circuit.record_success(permit, now_s)
+                outcome_class = STATUS_CLASSES.get(self._status, NO_ANSWER)
             else:
-                is_error = refusal.kind in ("deadline", "empty")
-                key = self._series(NO_ANSWER if is_error else REFUSED, CALLER_SIDE)
+                outcome_class = self._end_unanswered(now_s)
+            if self._taken:
+                self._release(now_s)
+            key = self._series(outcome_class, CALLER_SIDE)
             surroundings.counts.add(key, now_s - self._started_s)
+        finally:
+            lock.release()
         if surroundings.counts.span_sink is not None:
             self._maybe_send_span(key, now_s - self._started_s)
 
-    def _end_cancelled(self, circuit: Circuit, now_s: float) -> None:
-        """A cancellation says nothing about the callee, unless the call was already too slow."""
-        self._circuit = None
-        if now_s - self._attempt_s > circuit.group.slow_s:
-            circuit.record(self._permit, failed=True, now_s=now_s)
-        circuit.abandon(self._permit)
-        self._settle_breakers(0, "cancelled", now_s)
+    def _end_unanswered(self, now_s: float) -> int:
+        """End a call that was refused, failed or was cancelled; return its status class."""
+        if self.ticket is not None:
+            self._give_back()
+        if self._is_loading:
+            self._is_loading = False
+            self.upstream.in_flight -= 1
+        if (circuit := self._circuit) is not None:
+            # A cancellation says nothing about the callee, unless the call was already too slow.
+            if now_s - self._attempt_s > circuit.group.slow_s:
+                circuit.record(self._permit, failed=True, now_s=now_s)
+            circuit.abandon(self._permit)
+            self._settle_breakers(0, "cancelled", now_s)
+        for circuit, permit in self._permits:
+            circuit.abandon(permit)
+        if self.refusal is None or self.refusal.kind in ("deadline", "empty"):
+            return NO_ANSWER
+        return REFUSED
 
     def _on_outcome(self, status: int, error: str) -> float | None:
         with self._surroundings.lock:
@@ -475,8 +514,7 @@ class GovernedCall(Passage):
                 pause_s = self._maybe_plan_retry(now_s)
                 if pause_s is not None:
                     return pause_s
-            if self._permits:
-                self._settle_breakers(status, error, now_s)
+            self._settle_breakers(status, error, now_s)
             return None
 
     def _settle_breakers(self, status: int, error: str, now_s: float) -> None:
@@ -522,9 +560,10 @@ class GovernedCall(Passage):
                 return None
             self._target.retries.marked += 1
 
-        key = self._series(status_class(self._status), RETRIED_SIDE)
+        key = self._series(STATUS_CLASSES.get(self._status, NO_ANSWER), RETRIED_SIDE)
         self._surroundings.counts.add(key, now_s - self._attempt_s)
         self._tried += (self.upstream.id,)
+        self._has_rare_headers = True
         self._is_loading = False
         self.upstream.in_flight -= 1
         return pause_s
@@ -597,5 +636,7 @@ class GovernedCall(Passage):
         counts.span_sink(span)
 
 
-def _milliseconds(seconds: float) -> int:
-    return int(seconds * 1000.0) or 1 if seconds < _TIMEOUT_MS_MAX / 1000.0 else _TIMEOUT_MS_MAX
+@lru_cache(maxsize=2048)
+def _timeout_header(left_ms: int) -> tuple[tuple[str, str], tuple[bytes, bytes]]:
+    value = str(max(1, min(left_ms, _TIMEOUT_MS_MAX)))
+    return ("ssg-timeout", value), (b"ssg-timeout", value.encode())

@@ -48,9 +48,11 @@ _LANE_MEMBER = "ssg.lane"
 _is_lane = re.compile(r"[A-Za-z0-9._-]{1,64}").fullmatch
 # W3C Trace Context, section 3.2: later versions may append fields, and version ff is invalid.
 _traceparent = re.compile(
-    r"(?:00(?=.{53}\Z)|(?!00|ff)[0-9a-f]{2})-(?!0{32})([0-9a-f]{32})-(?!0{16})([0-9a-f]{16})"
-    r"-([0-9a-f]{2})(?:-|\Z)"
+    r"(?:00(?=.{53}\Z)|(?!00|ff)[0-9a-f]{2})-([0-9a-f]{32})-([0-9a-f]{16})-[0-9a-f]{2}(?:-|\Z)",
+    re.DOTALL,
 ).match
+_INVALID_TRACE_ID, _INVALID_SPAN_ID = "0" * 32, "0" * 16
+_SAMPLED_AT = 54
 _ODD_DIGITS = "13579bdf"
 
 
@@ -108,10 +110,12 @@ class CallContext:
     def read(self, carried: Mapping[str, str], now_s: float) -> None:
         """Fill a new context from the `CARRIED` headers of a request."""
         if "traceparent" in carried and (found := _traceparent(carried["traceparent"])):
-            self.trace_id, self.parent_id, flags = found.groups()
-            self.is_sampled = flags[1] in _ODD_DIGITS
-            if "tracestate" in carried:
-                self.tracestate = _passable(carried["tracestate"], limits.TRACESTATE_CHARS_MAX)
+            trace_id, parent_id = found.groups()
+            if trace_id != _INVALID_TRACE_ID and parent_id != _INVALID_SPAN_ID:
+                self.trace_id, self.parent_id = trace_id, parent_id
+                self.is_sampled = carried["traceparent"][_SAMPLED_AT] in _ODD_DIGITS
+                if "tracestate" in carried:
+                    self.tracestate = _passable(carried["tracestate"], limits.TRACESTATE_CHARS_MAX)
         if "baggage" in carried:
             self.lane, self.baggage = split_baggage(carried["baggage"])
         if "service-lane" in carried and not self.lane:
@@ -244,7 +248,12 @@ def read_caller(header: str) -> str:
     """Return the service that an `ssg-caller` header names; "" if it is unusable."""
     if len(header) > limits.CALLER_HEADER_CHARS_MAX:
         return ""
-    name = unquote(header) if "%" in header else header
+    return _decoded_caller(header)
+
+
+@functools.lru_cache(maxsize=256)
+def _decoded_caller(header: str) -> str:
+    name = unquote(header)
     return name if len(name) <= limits.NAME_CHARS_MAX and name.isprintable() else ""
 
 

@@ -25,6 +25,7 @@ RETRIED_SIDE = 3
 NO_ANSWER = 0
 REFUSED = 6
 """Status classes besides 1 to 5: an error or a cancellation; a rule answered instead."""
+STATUS_CLASSES = {status: status // 100 for status in range(100, 600)}
 
 OTHER = "{other}"
 CELLS_PER_DOUBLING = 16
@@ -35,6 +36,7 @@ SLOW_CALLS_MIN = 100
 """With fewer calls there is no p99, and `SLOW_DEFAULT_S` applies."""
 SLOW_DEFAULT_S = 1.0
 
+_METHOD_CHARS_MAX = 16
 _TEMPLATES_MAX = 4096
 # A segment with a digit is an id, unless it is a word with a short number such as `v2` or `oauth2`.
 _without_ids = re.compile(r"/(?![A-Za-z]+[0-9]{1,2}(?:/|\Z))[^/0-9]*+[0-9][^/]*").sub
@@ -139,7 +141,12 @@ class CallCounts:
         self._series, self._per_callee = {}, {}
 
     def _new_series(self, key: SeriesKey) -> dict[int, int]:
-        callee = key[1]
+        caller, callee, route, method = key[:4]
+        if len(route) > limits.ROUTE_CHARS_MAX or len(method) > _METHOD_CHARS_MAX:
+            route, method = route[: limits.ROUTE_CHARS_MAX], method[:_METHOD_CHARS_MAX]
+            key = (caller, callee, route, method, *key[4:])
+            if key in self._series:
+                return self._series[key]
         known = self._per_callee.get(callee, 0)
         if len(self._series) >= limits.CALL_SERIES_MAX:
             key = (OTHER, callee if known else OTHER, OTHER, OTHER, key[4], "", "", key[7])
@@ -158,11 +165,6 @@ def quantile_s(cells: dict[int, int], share: float) -> float:
         if left <= 0:
             return float(2.0 ** ((cell + 0.5) / CELLS_PER_DOUBLING))
     return inf
-
-
-def status_class(status: int) -> int:
-    """Return the class of an HTTP status, or `NO_ANSWER`."""
-    return status // 100 if 100 <= status < 600 else NO_ANSWER
 
 
 def template_of(path: str) -> str:

@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from math import inf
 
-from ssgovern import limits
 from ssgovern.capabilities.rules.language.model import NO_RULES, CannedAnswer, RuleSet
 from ssgovern.capabilities.rules.sdk.context import (
     NO_LABELS,
@@ -20,11 +19,12 @@ from ssgovern.capabilities.rules.sdk.context import (
 )
 from ssgovern.capabilities.rules.sdk.counts import (
     CALLEE_SIDE,
+    NO_ANSWER,
     OTHER,
     REFUSED,
+    STATUS_CLASSES,
     CallSpan,
     SeriesKey,
-    status_class,
     template_of,
 )
 from ssgovern.capabilities.rules.sdk.limiting import RateLimiter
@@ -41,7 +41,6 @@ from ssgovern.capabilities.rules.sdk.refusal import CallRefusal
 from ssgovern.capabilities.rules.sdk.surroundings import Surroundings
 
 _TOO_LATE = CannedAnswer(status=504)
-_METHOD_CHARS_MAX = 16
 
 
 class ServiceGuard:
@@ -112,9 +111,13 @@ class Admission(Passage):
 
         if guard.limits:
             self._deadline_s = context.deadline[0] if context.deadline else inf
-            with surroundings.lock:
+            lock = surroundings.lock
+            try:
+                lock.acquire()
                 self._limits = iter(guard.limits)
-                self._pass_limits(now_s)
+                self._pass_limits(self._limits, now_s)
+            finally:
+                lock.release()
 
     def __repr__(self) -> str:
         return f"<Admission {self._guard.name} refusal={self.refusal} ticket={self.ticket}>"
@@ -137,15 +140,17 @@ class Admission(Passage):
         key = (
             facts.caller,
             guard.name,
-            route[: limits.ROUTE_CHARS_MAX],
-            facts.method[:_METHOD_CHARS_MAX],
-            status_class(status) if self.refusal is None else REFUSED,
+            route,
+            facts.method,
+            STATUS_CLASSES.get(status, NO_ANSWER) if self.refusal is None else REFUSED,
             facts.lane,
             guard.version,
             CALLEE_SIDE,
         )
         counts = surroundings.counts
-        with surroundings.lock:
+        lock = surroundings.lock
+        try:
+            lock.acquire()
             if self._is_ended:
                 return
             self._is_ended = True
@@ -154,6 +159,8 @@ class Admission(Passage):
             elif self._taken:
                 self._release(now_s)
             counts.add(key, now_s - self._started_s)
+        finally:
+            lock.release()
         if self.context.deadline:
             self.context.deadline.clear()
         if counts.span_sink is not None:
@@ -162,8 +169,8 @@ class Admission(Passage):
     def _proceed(self, now_s: float) -> None:
         if now_s >= self._deadline_s:
             self._refuse(CallRefusal("deadline", self._guard.name, answer=_TOO_LATE))
-        else:
-            self._pass_limits(now_s)
+        elif self._limits is not None:
+            self._pass_limits(self._limits, now_s)
 
     def _maybe_send_span(self, key: SeriesKey, status: int, duration_s: float) -> None:
         counts, context, refusal = self._surroundings.counts, self.context, self.refusal

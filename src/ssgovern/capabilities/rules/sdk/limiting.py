@@ -83,20 +83,23 @@ class RateLimiter:
         """Admit a call, delay it by at most the rule's `wait`, or reject it."""
         self._last_s = now_s
         full_at = self._full_at
-        due_s = full_at.get(key, now_s)
-        due_s = (due_s if due_s > now_s else now_s) + self._interval_s
-        early_s = due_s - now_s - self._room_s
-        is_rejected = early_s > self._rule.wait_s
-        if not is_rejected:
-            full_at[key] = due_s
-        if key and key in full_at:
+        due_s = full_at.get(key)
+        if due_s is None:
+            if len(full_at) >= limits.LIMIT_KEYS_MAX:
+                full_at.popitem(last=False)
+        elif key:
             # A rejected call counts as a use, or a flood of other keys would reset its counter.
             full_at.move_to_end(key)
-            if len(full_at) > limits.LIMIT_KEYS_MAX:
-                full_at.popitem(last=False)
+        if due_s is None or due_s < now_s:
+            due_s = now_s
+        early_s = due_s - now_s - self._room_s
         if early_s <= 0.0:
+            full_at[key] = due_s + self._interval_s
             return None
-        return early_s if is_rejected else Ticket(early_s, granted=True)
+        if early_s > self._rule.wait_s:
+            return early_s
+        full_at[key] = due_s + self._interval_s
+        return Ticket(early_s, granted=True)
 
     def give_back(self, key: str) -> None:
         """Return the token of a call that was not made."""
@@ -118,7 +121,7 @@ class RateLimiter:
             if due_s > last_s and calls
         )
         self._interval_s, self._burst = interval_s, burst
-        self._room_s = (burst + _ROUNDING_CALLS) * interval_s if calls else 0.0
+        self._room_s = (burst - 1 + _ROUNDING_CALLS) * interval_s
 
     def close(self) -> None:
         """Do nothing: delayed calls go on when their time has come."""

@@ -11,6 +11,7 @@ from dataclasses import replace
 from math import ceil, inf
 from typing import Protocol
 
+from ssgovern.capabilities.rules.language.matching import always
 from ssgovern.capabilities.rules.language.request import RequestFacts
 from ssgovern.capabilities.rules.sdk.limiting import Ticket
 from ssgovern.capabilities.rules.sdk.plans import LimitPlan
@@ -49,7 +50,7 @@ class Passage:
     _facts: GovernedFacts
     _deadline_s: float
     _admitted_s: float
-    _limits: Iterator[LimitPlan]
+    _limits: Iterator[LimitPlan] | None
     """The limits that are still ahead."""
     _taken: list[tuple[LimitPlan, str]]
     _awaited: tuple[LimitPlan, str] | None
@@ -70,11 +71,11 @@ class Passage:
         """Continue after a wait that was granted."""
         raise NotImplementedError
 
-    def _pass_limits(self, now_s: float) -> bool:
+    def _pass_limits(self, ahead: Iterator[LimitPlan], now_s: float) -> bool:
         """Return True once all limits admitted the request; else set `ticket` or `refusal`."""
         facts = self._facts
-        for limit in self._limits:
-            if limit.matches(facts):
+        for limit in ahead:
+            if limit.matches is always or limit.matches(facts):
                 key = "" if limit.key_of is None else limit.key_of(facts)
                 verdict = limit.limiter.take(key, now_s)
                 if verdict is None:

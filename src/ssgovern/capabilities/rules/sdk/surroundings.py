@@ -30,6 +30,9 @@ class Surroundings:
     lock: RLock = field(default_factory=RLock)
     """Guards all state of the core. It is re-entrant because the garbage collector can end an
     abandoned call in a thread that already holds it.
+
+    The path of every call avoids `with`, which costs three times as much. It acquires inside its
+    `try`, so that an exception from a signal handler cannot leave the lock held.
     """
     identity: CallerIdentity = ANONYMOUS
     """The caller of calls that are made outside any request."""

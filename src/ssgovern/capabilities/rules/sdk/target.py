@@ -19,7 +19,7 @@ from ssgovern.capabilities.rules.sdk.balancing import Upstream, ZonedPool
 from ssgovern.capabilities.rules.sdk.breaking import BreakerGroup, Circuit, SlidingCount
 from ssgovern.capabilities.rules.sdk.call import GovernedCall
 from ssgovern.capabilities.rules.sdk.context import CURRENT
-from ssgovern.capabilities.rules.sdk.counts import CALLER_SIDE, status_class
+from ssgovern.capabilities.rules.sdk.counts import CALLER_SIDE, NO_ANSWER, STATUS_CLASSES
 from ssgovern.capabilities.rules.sdk.limiting import RateLimiter
 from ssgovern.capabilities.rules.sdk.passage import GovernedFacts
 from ssgovern.capabilities.rules.sdk.plans import CallPlan, Destination
@@ -30,6 +30,7 @@ from ssgovern.model import Instance
 
 RETRY_WINDOW_S = 10.0
 _SELECTIONS_MAX = 1024
+_BELOW_500 = frozenset(range(100, 500))
 
 
 class CallTarget:
@@ -79,7 +80,16 @@ class CallTarget:
         """Count a call to an external host; status 0 means that it got no answer."""
         surroundings, context = self.surroundings, CURRENT.get()
         caller = (context.identity or surroundings.identity).name
-        key = (caller, self.name, "", method, status_class(status), context.lane, "", CALLER_SIDE)
+        key = (
+            caller,
+            self.name,
+            "",
+            method,
+            STATUS_CLASSES.get(status, NO_ANSWER),
+            context.lane,
+            "",
+            CALLER_SIDE,
+        )
         with surroundings.lock:
             surroundings.counts.add(key, duration_s)
 
@@ -146,8 +156,19 @@ class CallTarget:
         for group in (*self.ejections, self.default_ejection):
             group.keep_only(available, self.surroundings.clock())
         self.selections.clear()
+        self._find_plain_statuses()
+
+    def _find_plain_statuses(self) -> None:
+        """Find the statuses that are successes for every rule, if no call may be a probe or slow."""
+        groups = self.breakers.values()
+        if any(group.opened or group.slow_s < inf for group in groups):
+            self.plain_statuses: frozenset[int] = frozenset()
+            return
+        retried = [plan.retry_statuses for plan in (*self.calls, self.default_call)]
+        self.plain_statuses = _BELOW_500.difference(*retried, *(each.statuses for each in groups))
 
     def _on_transition(self, circuit: Circuit, reason: str) -> None:
+        self._find_plain_statuses()
         rule = circuit.group.rule
         if rule.level == "instance":
             self.selections.clear()
@@ -171,7 +192,7 @@ class CallTarget:
     ) -> Selection:
         """Return the instances for one kind of call, from the cache if possible."""
         # Lanes come from headers, so those that mean nothing here must share one entry.
-        key = (lane if lane in self.lanes.members else "", destination, plan, group)
+        key = (lane if lane and lane in self.lanes.members else "", destination, plan, group)
         selection = self.selections.get(key)
         if selection is None or now_s >= selection.fresh_until_s:
             if len(self.selections) >= _SELECTIONS_MAX:
