@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+import inspect
+import sys
+import textwrap
 from collections import Counter
 from collections.abc import Iterable
 from functools import cache
 from random import Random
 from typing import Any
+
+import pytest
 
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.language.model import RuleDocument, RuleSet
@@ -106,3 +111,16 @@ class Ruled:
         """Make many calls, and return the share of each result."""
         results = Counter(self.call(**request) for _ in range(calls))
         return {result: count / calls for result, count in results.items()}
+
+
+def plant(monkeypatch: pytest.MonkeyPatch, owner: type, name: str, old: str, new: str) -> None:
+    """Plant a bug: replace a piece of the source of one method."""
+    method = vars(owner)[name]
+    source = textwrap.dedent(
+        inspect.getsource(method.fget if isinstance(method, property) else method)
+    )
+    assert old in source, f"{owner.__name__}.{name} has changed: plant the bug again"
+    defined: dict[str, Any] = {}
+    code = f"from __future__ import annotations\n{source.replace(old, new, 1)}"
+    exec(code, vars(sys.modules[owner.__module__]).copy(), defined)
+    monkeypatch.setattr(owner, name, defined[name])

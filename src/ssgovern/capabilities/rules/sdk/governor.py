@@ -278,7 +278,8 @@ def _may_be_service(group: str, name: str) -> bool:
     try:
         ip_address(name.strip("[]"))
     except ValueError:
-        return name.lower() != "localhost"
+        _, colon, port = name.rpartition(":")
+        return name.lower() != "localhost" and not (colon and port.isdecimal())
     return False
 
 

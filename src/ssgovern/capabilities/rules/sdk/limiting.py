@@ -111,7 +111,7 @@ class RateLimiter:
         assert rule.rate is not None, "only rules with a rate get a RateLimiter"
         self._rule = rule
         calls, per_s = rule.rate
-        interval_s, burst = (per_s / calls, rule.burst or calls) if calls else (inf, 0)
+        interval_s, burst = (per_s / calls, rule.burst or max(1, calls)) if calls else (inf, 0)
         if (interval_s, burst) == (self._interval_s, self._burst):
             return
         last_s = self._last_s

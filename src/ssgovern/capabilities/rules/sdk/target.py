@@ -159,7 +159,7 @@ class CallTarget:
         self._find_plain_statuses()
 
     def _find_plain_statuses(self) -> None:
-        """Find the statuses that are successes for every rule, if no call may be a probe or slow."""
+        """Find the statuses that every rule accepts, unless calls may probe or be slow."""
         groups = self.breakers.values()
         if any(group.opened or group.slow_s < inf for group in groups):
             self.plain_statuses: frozenset[int] = frozenset()

@@ -1,0 +1,228 @@
+"""One call: switches, time-outs, retries, and what it counts."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
+
+import pytest
+from ruled import Ruled, instance
+
+from ssgovern import limits
+from ssgovern.capabilities.rules.sdk import counts
+from ssgovern.capabilities.rules.sdk.context import CURRENT
+from ssgovern.capabilities.rules.sdk.counts import CallSpan
+from ssgovern.errors import DeadlineExceededError, NoInstanceError, SwitchedOffError
+
+NO_EJECTION = "{never-more-than: 0%}"
+
+
+@contextmanager
+def serving(ruled: Ruled, **carried: str) -> Iterator[None]:
+    admission = ruled.admit(**carried)
+    token = CURRENT.set(admission.context)
+    yield
+    CURRENT.reset(token)
+    admission.end(200)
+
+
+def test_a_switch_answers_before_anything_is_used() -> None:
+    """It needs no instance and takes no token; a fallback without an answer ends in an error."""
+    switches = (
+        "{name: idle, answer: {status: 400}},"
+        "{name: rush, on: true, match: {caller: web, path: /x}, answer: {status: 200, json: []}},"
+        "{name: plan, on: true, match: {path: /y}, fallback: cheap}"
+    )
+    ruled = Ruled("", switch=switches, limit="{at: caller, rate: 1/h}")
+    rush, plan, empty = (ruled.begin(path=path).refusal for path in ("/x", "/y", "/z"))
+    assert rush is not None
+    assert rush.answer is not None
+    assert (rush.status, rush.answer.body, rush.rule) == (200, b"[]", "orders.switch#rush")
+    assert plan is not None
+    assert (plan.fallback, plan.answer, type(plan.error())) == ("cheap", None, SwitchedOffError)
+    assert empty is not None
+    assert isinstance(empty.error(), NoInstanceError)
+
+
+def test_time_outs_shrink_along_the_chain() -> None:
+    """The least of the rule, the application and the caller applies, and is passed on."""
+    ruled = Ruled(call="{match: {path: /slow}}, {timeout: 800ms}")
+    assert ruled.begin(path="/slow").timeout_s is None
+    assert dict(ruled.begin().headers())["ssg-timeout"] == "800"
+    assert ruled.begin(timeout_s=0.5).timeout_s == pytest.approx(0.5)
+    with serving(ruled, ssg_timeout="600"):
+        ruled.now_s += 0.25
+        assert dict(ruled.begin(path="/slow").raw_headers())[b"ssg-timeout"] == b"350"
+        ruled.now_s += 0.35
+        refusal = ruled.begin().refusal
+    assert refusal is not None
+    assert isinstance(refusal.error(), DeadlineExceededError)
+
+
+def test_attempts_share_the_time_of_the_call() -> None:
+    """Each attempt gets its own time-out or what is left, and none starts after the deadline."""
+    rule = "{timeout: 800ms, attempt-timeout: 300ms, retry: {attempts: 9, backoff: 0ms}}"
+    ruled = Ruled(call=rule)
+    call, granted_s = ruled.begin(), []
+    while True:
+        assert call.timeout_s is not None
+        granted_s.append(call.timeout_s)
+        ruled.now_s += call.timeout_s
+        if call.failed("timeout") is None:
+            break
+        call.retry()
+    assert granted_s == pytest.approx([0.3, 0.3, 0.2])
+    assert dict(call.headers())["ssg-attempt"] == "3"
+
+
+def test_an_impatient_caller_opens_no_breaker() -> None:
+    """A time-out that came from up the chain is not held against the service."""
+    ruled = Ruled(breaker="{level: service, open-when: {in-a-row: 1}}")
+    with serving(ruled, ssg_timeout="1"):
+        ruled.call({"*": "timeout"})
+    assert ruled.call({"*": "timeout"}) in ("a", "b")
+    assert ruled.call() == "!breaker"
+
+
+@pytest.mark.parametrize(
+    ("outcome", "options", "attempts"),
+    [
+        (503, {}, 2),
+        (500, {}, 1),
+        ("reset", {}, 2),
+        ("timeout", {}, 1),
+        (503, {"method": "POST"}, 1),
+        ("reset", {"method": "POST"}, 1),
+        ("refused", {"method": "POST"}, 2),
+        ("connect", {"method": "POST", "replayable": False}, 2),
+        (503, {"method": "POST", "idempotent": True}, 2),
+        (503, {"idempotent": False}, 1),
+        (503, {"replayable": False}, 1),
+        ("refused", {"replayable": False}, 1),
+    ],
+)
+def test_only_safe_calls_are_retried(outcome: Any, options: dict[str, Any], attempts: int) -> None:
+    """A retry needs a listed cause, and a request that was not processed or may be repeated."""
+    tried = Ruled().call({"*": outcome}, **options)
+    assert len(tried) == len(set(tried)) == attempts
+
+
+def test_a_broken_body_is_not_retried() -> None:
+    """After a response was handed on, a failure only changes the count."""
+    for status in (200, 500):
+        ruled = Ruled()
+        call = ruled.begin()
+        assert (call.answered(status), call.failed("reset")) == (None, None)
+        call.end()
+        assert [each.status_class for each in ruled.counts.drain()] == [counts.NO_ANSWER]
+
+
+def test_the_budget_bounds_retries() -> None:
+    """They add at most a fifth, three are always allowed, and the budget returns with time."""
+    ruled = Ruled(call="{retry: {backoff: 0ms}}", breaker=NO_EJECTION)
+    attempts = [len(ruled.call({"*": 503})) for _ in range(500)]
+    assert attempts[:5] == [2, 2, 2, 1, 1]
+    assert sum(attempts) == 600
+    ruled.now_s += 11
+    assert len(ruled.call({"*": 503})) == 2
+    assert len(Ruled(call="{retry: {budget: 0%}}").call({"*": 503})) == 1
+
+
+def test_a_dead_instance_fails_no_call() -> None:
+    """Retries after connect errors need no budget, and leave a route whose instances are dead."""
+    ruled = Ruled(breaker=NO_EJECTION)
+    assert set(ruled.shares(200, outcomes={"a": "connect"})) == {"ab", "b"}
+    versions = [instance("a", version="v2"), instance("b")]
+    assert Ruled(versions, route="{to: {version: v2}}").call({"a": "connect"}) == "ab"
+    assert Ruled(versions, route="{to: {version: v2}}").call({"a": 503}) == "aa"
+    strict = Ruled(versions, route="{to: {version: v2}, otherwise: fail}")
+    assert strict.call({"a": "connect"}) == "aa"
+
+
+def test_a_retry_does_not_retry() -> None:
+    """The mark passes down the chain, so that retries do not multiply."""
+    ruled = Ruled()
+    with serving(ruled, ssg_attempt="2"):
+        assert len(ruled.call({"*": 503})) == 1
+        assert dict(ruled.begin().headers())["ssg-attempt"] == "2"
+
+
+def test_the_callee_limits_by_the_labels_of_its_caller() -> None:
+    """A caller sends the labels that the callee's limits name, and no others."""
+    ruled = Ruled(limit="{match: {not: {caller-labels: {team: 'a b'}}}, rate: 1/h}")
+    headers = dict(ruled.begin().headers())
+    assert headers["ssg-labels"] == "team=a%20b"
+    assert all(ruled.admit(ssg_labels=headers["ssg-labels"]).refusal is None for _ in range(3))
+    assert [ruled.admit().refusal is None for _ in range(2)] == [True, False]
+
+
+def test_calls_attempts_and_requests_are_counted() -> None:
+    """Each is counted once, in the cell of its duration, under its route's template."""
+    ruled = Ruled([instance("a", version="v1")], call="{retry: {backoff: 0ms}}")
+    call = ruled.begin(path="/v2/orders/17/items/3f2a9c")
+    ruled.now_s += 0.25
+    call.answered(503)
+    call.retry()
+    ruled.now_s += 0.25
+    call.answered(200)
+    call.end()
+    call.end()
+    ruled.admit(ssg_caller="web", baggage="ssg.lane=gray").end(201, "/orders")
+    ruled.admit(path="/wp-admin").end(404)
+    ruled.target.count_external("GET", 0, 1.0)
+    route = "/v2/orders/{id}/items/{id}"
+    assert ruled.counts.drain() == [
+        ("web", "orders", route, "GET", 5, "", "v1", counts.RETRIED_SIDE, {-32: 1}),
+        ("web", "orders", route, "GET", 2, "", "v1", counts.CALLER_SIDE, {-16: 1}),
+        ("web", "orders", "/orders", "GET", 2, "gray", "v1", counts.CALLEE_SIDE, {-319: 1}),
+        ("", "orders", counts.OTHER, "GET", 4, "", "v1", counts.CALLEE_SIDE, {-319: 1}),
+        ("web", "orders", "", "GET", 0, "", "", counts.CALLER_SIDE, {0: 1}),
+    ]
+    assert ruled.counts.drain() == []
+
+
+def test_series_are_bounded_and_lose_no_call(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Invented callers, lanes and routes end up in one series."""
+    monkeypatch.setattr(limits, "CALL_SERIES_PER_CALLEE_MAX", 10)
+    ruled = Ruled()
+    for number in range(300):
+        ruled.admit(ssg_caller=f"c{number}", service_lane=f"l{number}").end(200, "/x" * 999)
+    series = ruled.counts.drain()
+    assert (len(series), sum(each.calls for each in series)) == (11, 300)
+    assert max(len(each.route) for each in series) == limits.ROUTE_CHARS_MAX
+
+
+def test_sampled_failed_and_slow_calls_reach_the_sink() -> None:
+    """Spans link up through the headers; slow means five times the p99 of the last interval."""
+    ruled, spans = Ruled(), list[CallSpan]()
+    ruled.counts.span_sink, ruled.counts.sample_share = spans.append, 0.0
+
+    def call(takes_s: float, status: int = 200) -> None:
+        one = ruled.begin()
+        ruled.now_s += takes_s
+        one.answered(status)
+        one.end()
+
+    for _ in range(100):
+        call(0.01)
+    ruled.counts.drain()
+    call(0.04)
+    call(0.06)
+    call(0.01, 500)
+    assert [span.kept for span in spans] == ["slow", "error"]
+
+    spans.clear()
+    ruled.counts.sample_share = 1.0
+    with serving(ruled):
+        outgoing = ruled.begin()
+        ruled.admit(traceparent=dict(outgoing.headers())["traceparent"]).end(200)
+        outgoing.end()
+    callee, caller, root = spans
+    assert callee.trace_id == caller.trace_id == root.trace_id
+    assert (callee.parent_id, caller.parent_id, root.parent_id) == (
+        caller.span_id,
+        root.span_id,
+        "",
+    )
+    assert (caller.error, caller.address) == ("cancelled", outgoing.upstream.address)
