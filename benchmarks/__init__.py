@@ -6,3 +6,8 @@ servers equally.
 
 The harness does not depend on `ssgovern`; `benchmarks.plugins` plugs our own node in.
 """
+
+import os
+
+# A collector would start on the core of every measured node.
+os.environ.setdefault("SS_GOVERN_TELEMETRY_START", "never")

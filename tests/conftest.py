@@ -18,6 +18,9 @@ from hypothesis import HealthCheck, settings
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 sys.dont_write_bytecode = False
 
+# Hundreds of nodes are started; only the tests of telemetry want a collector with theirs.
+os.environ["SS_GOVERN_TELEMETRY_START"] = "never"
+
 # The same examples in every run, and no deadlines, which a busy machine would miss.
 settings.register_profile(
     "steady",

@@ -31,6 +31,7 @@ _BUILT_IN = tuple(
         "consul",
         "dns",
         "migrate",
+        "telemetry",
         "rules",
     )
 )
@@ -75,6 +76,10 @@ class Capability:
     duty: str = ""
     """A coroutine function that every node runs in the background. It receives the service and an
     `api.gateway.Gateway` to other nodes.
+    """
+    companion: str = ""
+    """An asynchronous context manager that is open while a real process serves, but never in the
+    simulator, so it may start processes. It receives the `node.node.Node` and its configuration.
     """
     operations: str = ""
     """The capability's native protocol operations by name

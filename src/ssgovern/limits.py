@@ -788,3 +788,48 @@ BAGGAGE_CHARS_MAX = 8_192
 TRACESTATE_CHARS_MAX = 512
 CALLER_HEADER_CHARS_MAX = 2_048
 """Longer headers are ignored. The last applies to `ssg-caller` and to `ssg-labels`."""
+
+# --- telemetry ---------------------------------------------------------------------------------
+
+TELEMETRY_BODY_BYTES_MAX = 16 << 20
+"""One request to a collector, before and after decompression."""
+TELEMETRY_QUEUE_BYTES_MAX = 64 << 20
+"""Requests that are arriving or waiting to be stored. OTLP may fill three quarters of it."""
+TELEMETRY_REQUESTS_MAX = 4_096
+TELEMETRY_ITEMS_MAX = 200_000
+"""Spans, log lines, samples or histogram cells in one request."""
+TELEMETRY_COMMIT_MS = 20
+"""The least time between two commits, so that small requests share one."""
+TELEMETRY_NAME_CHARS_MAX = 256
+"""Longer span names, routes and labels are cut."""
+TELEMETRY_VALUE_CHARS_MAX = 8 << 10
+"""Longer attribute values and log lines are cut."""
+TELEMETRY_RECORD_BYTES_MAX = 32 << 10
+"""One stored span, resource or set of attributes. Attributes and events beyond it are left out."""
+TELEMETRY_PAST_S = 86_400
+TELEMETRY_FUTURE_S = 300
+"""A time further in the past or future is replaced by the time of arrival."""
+TELEMETRY_SKEW_MS = 30_000
+"""A reporter's clock is corrected if it is off by more."""
+TELEMETRY_SERVICE_NAMES_MAX = 5_000
+"""Kinds of calls of one service in a day. Further routes, and then peers, become `(other)`."""
+TELEMETRY_NAMES_MAX = 200_000
+"""Applies separately to the kinds of calls and to the sampled series of one day."""
+TELEMETRY_RECEIPTS_MAX = 200_000
+"""Applies separately to the reporters and to the OTLP requests whose repeats are recognised."""
+TELEMETRY_JOINED_SPANS_MAX = 100_000
+"""Recent spans that are remembered to find out which service is behind an address."""
+TELEMETRY_QUERY_MS = 10_000
+TELEMETRY_QUERIES_MAX = 32
+"""Queries that run or wait, in one collector or one node."""
+TELEMETRY_ROWS_MAX = 100_000
+"""Rows that one query may read from a store."""
+TELEMETRY_TRACE_SPANS_MAX = 2_000
+TELEMETRY_ANSWER_BYTES_MAX = 32 << 20
+TELEMETRY_COLLECTORS_MAX = 64
+TELEMETRY_CONNECT_MS = 2_000
+TELEMETRY_RIGHTS_MS = 5_000
+"""How often a collector renews its admission, and how long it caches the rights of a token."""
+TELEMETRY_STALE_RIGHTS_MS = 600_000
+"""How long cached rights stay valid while no node answers."""
+TELEMETRY_TOKENS_MAX = 10_000

@@ -28,6 +28,7 @@ class Guarded:
 
     def run(self, *arguments: str, **variables: str) -> subprocess.CompletedProcess[str]:
         kept = {k: v for k, v in os.environ.items() if not k.startswith("SS_GOVERN_")}
+        kept["SS_GOVERN_TELEMETRY_START"] = "never"
         return subprocess.run(
             [*COMMAND, *arguments],
             capture_output=True,

@@ -25,6 +25,7 @@ PROGRAM = (sys.executable, "-m", "ssgovern.cli.main")
 
 def environment() -> dict[str, str]:
     kept = {k: v for k, v in os.environ.items() if not k.startswith("SS_GOVERN_")}
+    kept["SS_GOVERN_TELEMETRY_START"] = "never"
     return {**kept, "PYTHONUNBUFFERED": "1"}
 
 

@@ -12,10 +12,9 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping
-from contextlib import AbstractAsyncContextManager, nullcontext, suppress
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, nullcontext, suppress
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
-from ssgovern.compiled import HOT_PATH
 from ssgovern.api.gateway import Gateway
 from ssgovern.api.native import audit as auditing
 from ssgovern.api.native.connection import NativeConnection
@@ -24,6 +23,7 @@ from ssgovern.api.native.server import NativeServer
 from ssgovern.capability import with_piece
 from ssgovern.client.connecting.credentials import ChallengeResponder
 from ssgovern.client.registry import Registry, connect
+from ssgovern.compiled import HOT_PATH
 from ssgovern.controller.access import AccessState
 from ssgovern.errors import (
     ConfigError,
@@ -176,6 +176,7 @@ class Node:
         descriptors_max: int = 0,
         open_http: OpenHttp | None = None,
         serve_protocols: ServeProtocols | None = None,
+        has_companions: bool = False,
     ) -> None:
         """Create a node without starting it.
 
@@ -183,10 +184,12 @@ class Node:
         within an iteration. `descriptors_max` is the process's file descriptor limit, or 0 if it is
         unknown. Pass `node.http.open_http` as `open_http` if the configuration has an HTTP port,
         and `node.protocols.serving` as `serve_protocols` if it has ports for other protocols.
+        `has_companions` runs each `Capability.companion`, which only a real process may do.
         """
         assert open_http or not config.http.port, "an HTTP port needs `open_http`"
         self._open_http = open_http if config.http.port else None
         self._serve_protocols = serve_protocols
+        self._has_companions = has_companions
         self.protocol_responses: dict[str, Mapping[str, int]] = {}
         """For each protocol of another registry, the number of responses by outcome."""
         self._clock = clock or asyncio.get_running_loop().time
@@ -525,7 +528,9 @@ class Node:
             address = Address(*await self._listen())
             self.membership.start(address)
             if await self._wait_until_joined():
-                async with self._protocols():
+                async with self._protocols(), AsyncExitStack() as companions:
+                    for _, companion in with_piece("companion") if self._has_companions else ():
+                        await companions.enter_async_context(companion(self, self._config))
                     self._report_ready(*address, entries_found)
                     await self._stop.wait()
 

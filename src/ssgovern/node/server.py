@@ -40,8 +40,8 @@ def run(
 
     Raises SsGovernError if the node cannot start or its disk failed. The caller sets up logging.
     """
-    descriptors = _allow_connections()
-    with asyncio.Runner(loop_factory=_loop_factory()) as runner:
+    descriptors = allow_connections()
+    with asyncio.Runner(loop_factory=loop_factory()) as runner:
         return runner.run(
             _run_node(config, failpoints, on_progress, on_ready, descriptors, lifeline)
         )
@@ -75,6 +75,7 @@ async def _run_node(
         descriptors_max=descriptors_max,
         open_http=open_http,
         serve_protocols=serve_protocols,
+        has_companions=True,
     )
     loop = asyncio.get_running_loop()
     signals = 0
@@ -119,7 +120,7 @@ def serve_protocols(
     return protocols.serving(node, config, runtime)
 
 
-def _allow_connections() -> int:
+def allow_connections() -> int:
     """Raise the file descriptor limit, reserve some descriptors for storage; return the limit.
 
     The usual default of 1,024 is too low for client connections.
@@ -138,7 +139,8 @@ def _first(failures: BaseExceptionGroup[BaseException]) -> BaseException:
     return _first(first) if isinstance(first, BaseExceptionGroup) else first
 
 
-def _loop_factory() -> Callable[[], asyncio.AbstractEventLoop]:
+def loop_factory() -> Callable[[], asyncio.AbstractEventLoop]:
+    """Return the fastest event loop that is installed."""
     try:
         import uvloop
     except ImportError:

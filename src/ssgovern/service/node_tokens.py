@@ -46,7 +46,7 @@ class NodeTokens:
         There are several keys during a rotation. A token is valid if it matches any of them.
         """
         self.node_id = node_id
-        self._keys = keys
+        self.keys = keys
         self._random_bytes = random_bytes
         self.accepts_older: Callable[[], bool] = lambda: False
 
@@ -57,14 +57,18 @@ class NodeTokens:
     def answer(self, session_id: bytes, nonce: bytes, node_id: int) -> str:
         """Return the token that answers another node's challenge."""
         covered = _covered(self.node_id, node_id, nonce, session_id)
-        proofs = [hmac.digest(key, covered, "sha256").hex() for key in self._keys()]
+        proofs = [hmac.digest(key, covered, "sha256").hex() for key in self.keys()]
         return BEGIN + "_".join([str(self.node_id), *proofs])
+
+    def sign(self, text: bytes) -> list[str]:
+        """Return one signature per key. Begin `text` with a purpose that nothing else uses."""
+        return [hmac.digest(key, text, "sha256").hex() for key in self.keys()]
 
     def older(self, session_id: bytes) -> str:
         """Return a legacy token, which answers no challenge, or "" if those are not accepted."""
         if not self.accepts_older():
             return ""
-        return BEGIN + hmac.digest(self._keys()[0], _OLDER_PURPOSE + session_id, "sha256").hex()
+        return BEGIN + hmac.digest(self.keys()[0], _OLDER_PURPOSE + session_id, "sha256").hex()
 
     def check(self, token: str, session_id: bytes, nonce: bytes) -> VerifiedNode | None:
         """Verify a token against the connection's challenge; return its node, or None."""
@@ -78,7 +82,7 @@ class NodeTokens:
             return None
         covered = _covered(int(number), self.node_id, nonce, session_id)
         proofs = rest.encode().split(b"_")
-        for key in reversed(self._keys()):
+        for key in reversed(self.keys()):
             expected = hmac.digest(key, covered, "sha256").hex().encode()
             if any(hmac.compare_digest(expected, proof) for proof in proofs):
                 return VerifiedNode(int(number), key)
@@ -86,7 +90,7 @@ class NodeTokens:
 
     def _check_older(self, text: str, session_id: bytes) -> VerifiedNode | None:
         if self.accepts_older():
-            for key in self._keys():
+            for key in self.keys():
                 expected = hmac.digest(key, _OLDER_PURPOSE + session_id, "sha256").hex()
                 if hmac.compare_digest(expected.encode(), text.encode()):
                     return VerifiedNode(0, key)
@@ -94,7 +98,7 @@ class NodeTokens:
 
     def holds(self, verified: VerifiedNode) -> bool:
         """Whether a previously verified token is still acceptable."""
-        return verified.key in self._keys() and (verified.node_id != 0 or self.accepts_older())
+        return verified.key in self.keys() and (verified.node_id != 0 or self.accepts_older())
 
 
 def _covered(source: int, target: int, nonce: bytes, session_id: bytes) -> bytes:

@@ -51,7 +51,7 @@ class NativeOperation(Generic[R]):
     answer: Callable[[NativeRequest[R]], None]
     """The handler. It calls the request's `reply` or `propose`, or raises."""
     action: str
-    """The right that a caller needs for this operation."""
+    """The right that a caller needs for this operation; empty if any client may call it."""
     about: Callable[[R], model_pb2.ServiceKey | None] | None = None
     """Returns the key to check the right on.
 
@@ -108,6 +108,10 @@ class NativeRequest(Generic[R]):
     ) -> Reach | None:
         """Return the readable part of a group, narrowed to `requested`; None means all of it."""
         return self._connection.reach(requested, like=f"{self.capability}@@{group}", under=under)
+
+    def reach_of(self, action: str) -> Reach | None:
+        """Return the services for which the caller has a right; None means all."""
+        return self._connection.host.access.reach(self._connection.principal, action)
 
     def check(self, action: str, key: ServiceKey) -> None:
         """Raise unless the caller also has the right `action` on `key`."""
@@ -282,7 +286,7 @@ def answer(
         connection, request_id, body, names, decode(operation.request, envelope.body)
     )
     try:
-        if connection.host.access.enforced:
+        if operation.action and connection.host.access.enforced:
             _check(connection, operation, call.request)
     except (PermissionDeniedError, UnauthenticatedError) as error:
         call.note("", error=error)

@@ -1,0 +1,292 @@
+"""The answers to queries. Fields may be added and are never renamed."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from pydantic import BaseModel, ConfigDict, Field
+
+
+class TelemetryBody(BaseModel):
+    """Part of an answer. Unknown fields are ignored, because a collector may be newer."""
+
+    model_config = ConfigDict(frozen=True, defer_build=True)
+
+
+class MissingCollector(TelemetryBody):
+    """A collector whose data is not in the answer."""
+
+    id: str
+    reason: str
+
+
+class TelemetryAnswer(TelemetryBody):
+    """What every answer has."""
+
+    since_ms: int = Field(description="start of the range, widened to whole intervals")
+    until_ms: int
+    missing: list[MissingCollector] = Field(description="if not empty, the answer is incomplete")
+    more: bool = Field(default=False, description="whether results were left out by a limit")
+
+
+# --- calls ---------------------------------------------------------------------------------
+
+
+class CallFigures(TelemetryBody):
+    """A number of calls and their durations. Percentiles are within 2.2 %; 0 without calls."""
+
+    calls: int
+    errors: int = Field(description="calls with status 5xx or without an answer")
+    rate: float = Field(description="calls per second")
+    mean_ms: float
+    p50_ms: float
+    p90_ms: float
+    p95_ms: float
+    p99_ms: float
+    max_ms: float
+    cells: dict[int, int] | None = Field(
+        default=None, description="calls by floor(16 * log2(seconds)), if asked for"
+    )
+
+
+class ServiceCalls(CallFigures):
+    """The calls that a service received."""
+
+    service: str
+    reports: bool = Field(description="false: only its callers or callees know of it")
+
+
+class ServiceCallsList(TelemetryAnswer):
+    """Services, the busiest first."""
+
+    services: list[ServiceCalls]
+
+
+class EdgeLayer(CallFigures):
+    """The calls of an edge in one lane to one version."""
+
+    lane: str
+    version: str
+
+
+class CallEdge(CallFigures):
+    """The calls from one service to another."""
+
+    caller: str = Field(description="empty: unknown callers")
+    callee: str
+    side: Literal["caller", "callee"] = Field(description="who measured")
+    from_spans: bool = Field(description="counted from spans, so unsampled calls are missing")
+    layers: list[EdgeLayer]
+
+
+class CallGraph(TelemetryAnswer):
+    """Edges, the nearest and busiest first, and the services at their ends."""
+
+    edges: list[CallEdge]
+    services: list[ServiceCalls]
+
+
+class CallPoint(CallFigures):
+    """The calls of one step."""
+
+    time_ms: int = Field(description="start of the step")
+
+
+class CallSeries(TelemetryBody):
+    """Calls over time. Steps without calls have no point."""
+
+    name: str = Field(description="the value of `by`")
+    total: CallFigures
+    points: list[CallPoint]
+
+
+class CallSeriesList(TelemetryAnswer):
+    """Series, the busiest first."""
+
+    step_ms: int
+    series: list[CallSeries]
+
+
+class NamedCalls(CallFigures):
+    """The calls with one value of `by`."""
+
+    name: str
+
+
+class CallBreakdown(TelemetryAnswer):
+    """Groups of calls, the busiest first."""
+
+    groups: list[NamedCalls]
+
+
+# --- spans and logs ------------------------------------------------------------------------
+
+
+class SpanSummary(TelemetryBody):
+    """A span without its attributes."""
+
+    trace_id: str
+    span_id: str
+    parent_id: str = Field(description="empty for a root; the parent may not be stored")
+    service: str
+    instance: str
+    version: str
+    machine: str
+    name: str
+    kind: Literal["internal", "server", "client", "producer", "consumer"]
+    start_us: int
+    duration_us: int
+    failed: bool
+    peer: str
+    route: str
+    lane: str
+
+
+class TraceList(TelemetryAnswer):
+    """For each trace, its newest or slowest span that meets the conditions."""
+
+    traces: list[SpanSummary]
+
+
+class SpanEvent(TelemetryBody):
+    """Something that happened during a span, such as an exception."""
+
+    time_us: int
+    name: str
+    attributes: dict[str, str]
+
+
+class TraceSpan(SpanSummary):
+    """A whole span."""
+
+    message: str = Field(description="why it failed")
+    attributes: dict[str, str]
+    events: list[SpanEvent]
+    resource: str = Field(description="a key of the trace's `resources`")
+
+
+class LogLine(TelemetryBody):
+    """A log record."""
+
+    id: str
+    time_us: int
+    service: str
+    instance: str
+    level: Literal["debug", "info", "warning", "error", "fatal"]
+    body: str
+    trace_id: str
+    span_id: str
+    lane: str
+    attributes: dict[str, str]
+
+
+class WholeTrace(TelemetryAnswer):
+    """A trace's spans and logs, both oldest first."""
+
+    trace_id: str
+    spans: list[TraceSpan]
+    logs: list[LogLine]
+    resources: dict[str, dict[str, str]] = Field(description="attributes of the sending processes")
+
+
+class LogLineList(TelemetryAnswer):
+    """Log lines, newest first."""
+
+    logs: list[LogLine]
+
+
+# --- samples -------------------------------------------------------------------------------
+
+
+class LatestSample(TelemetryBody):
+    """The latest value of a series. A running total is given as its growth per second."""
+
+    name: str
+    labels: str = Field(description="key=value pairs, sorted and joined by commas")
+    time_ms: int
+    value: float
+
+
+class SampledMachine(TelemetryBody):
+    """A machine or container."""
+
+    machine: str
+    services: list[str]
+    samples: list[LatestSample]
+
+
+class MachineList(TelemetryAnswer):
+    """Machines by name."""
+
+    machines: list[SampledMachine]
+
+
+class SampledRuntime(TelemetryBody):
+    """The process of an instance."""
+
+    service: str
+    instance: str
+    machine: str
+    samples: list[LatestSample]
+
+
+class RuntimeList(TelemetryAnswer):
+    """Instances by service and id."""
+
+    runtimes: list[SampledRuntime]
+
+
+class SampleSeries(TelemetryBody):
+    """Samples over time. `service` and `instance` are empty for a machine's."""
+
+    machine: str
+    service: str
+    instance: str
+    name: str
+    labels: str
+    points: list[tuple[int, float, float]] = Field(description="time_ms, mean and maximum")
+
+
+class SampleSeriesList(TelemetryAnswer):
+    """Series of samples."""
+
+    step_ms: int
+    series: list[SampleSeries]
+
+
+# --- collectors ----------------------------------------------------------------------------
+
+
+class TelemetryLoss(TelemetryBody):
+    """Items that were dropped, refused or altered, for one reason."""
+
+    service: str = Field(description="empty if it is not known")
+    what: str = Field(description="calls, spans, logs, samples or requests")
+    why: str = Field(
+        description="dropped: sender, storage, invalid, denied, cardinality, ignored; "
+        "refused, so the sender may retry: overload, unstored; kept but altered: cut, clock"
+    )
+    count: int
+
+
+class CollectorState(TelemetryBody):
+    """One collector."""
+
+    id: str
+    version: str
+    http_address: str
+    grpc_address: str
+    started_ms: int
+    problem: str = Field(description="why it cannot store everything now; empty if it can")
+    queued_bytes: int
+    disk_bytes: int
+    resident_bytes: int
+    oldest_record_ms: int = Field(description="0 if there are no spans or logs")
+    stored: dict[str, int] = Field(description="items of all namespaces since it started")
+    losses: list[TelemetryLoss]
+
+
+class CollectorList(TelemetryAnswer):
+    """The collectors that answered."""
+
+    collectors: list[CollectorState]

@@ -1,0 +1,124 @@
+"""Runs a collector as the child of a node, and starts it again when it ends.
+
+The child reads its instructions from standard input and stops at the end of that input, so it ends
+with the node even after `kill -9`. Invariant: nothing that happens to the child stops the node.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+import subprocess
+import sys
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager, suppress
+from importlib.util import find_spec
+
+from ssgovern.capabilities.telemetry.service import TelemetryService
+from ssgovern.node.config.keys import ServerConfig
+from ssgovern.node.node import Node
+from ssgovern.runtime.tasks import cancelled
+
+log = logging.getLogger("ssgovern.telemetry")
+
+NOT_INSTALLED = "the collector needs more packages: pip install 'ss-govern[telemetry]'"
+
+_PROGRAM = (
+    "import os, sys; os.nice(5); sys.path[:] = sys.argv[1:]; "
+    "from ssgovern.capabilities.telemetry.collector.as_child import main; main()"
+)
+"""The lower priority lets the registry go first when both want the same core."""
+_POLL_S = 0.25
+_STOP_S = 5.0
+_PAUSE_S_MIN, _PAUSE_S_MAX = 0.5, 60.0
+
+
+def is_installed() -> bool:
+    """Whether the packages of the extra `telemetry` are there. Imports none of them."""
+    try:
+        return all(map(find_spec, ("duckdb", "opentelemetry.proto")))
+    except ModuleNotFoundError:
+        return False
+
+
+@asynccontextmanager
+async def running(node: Node, config: ServerConfig) -> AsyncIterator[None]:
+    """Keep a collector running during the block, if the settings call for one."""
+    service: TelemetryService = node.server.services["telemetry"]
+    service.tls = node.tls
+    start = config.section("telemetry").start
+    is_wanted = start == "always" or (start == "auto" and not config.is_clustered)
+    service.has_child = is_wanted and is_installed()
+    if not service.has_child:
+        if start == "always":
+            log.error(NOT_INSTALLED)
+        yield
+        return
+    task = asyncio.get_running_loop().create_task(_supervise(node, config), name="collector")
+    try:
+        yield
+    finally:
+        await cancelled(task)
+
+
+async def _supervise(node: Node, config: ServerConfig) -> None:
+    loop = asyncio.get_running_loop()
+    pause_s = _PAUSE_S_MIN
+    while True:
+        started_s = loop.time()
+        try:
+            why = await _run_once(node, config)
+        except OSError as error:
+            why = f"could not be started: {error}"
+        if loop.time() - started_s > _PAUSE_S_MAX:
+            pause_s = _PAUSE_S_MIN
+        log.warning("the collector %s; starting it again in %g s", why, pause_s)
+        await asyncio.sleep(pause_s)
+        pause_s = min(2 * pause_s, _PAUSE_S_MAX)
+
+
+async def _run_once(node: Node, config: ServerConfig) -> str:
+    """Run the child until it ends; return why it did."""
+    nodes = node.access.nodes
+    assert nodes is not None, "`open_access` gives them to every node"
+    keys = nodes.keys()
+    # Popen does not copy the node's memory, unlike the event loop's own way to start a process.
+    # In a session of its own, Ctrl-C reaches the child only through the node.
+    child = subprocess.Popen(
+        [sys.executable, "-P", "-c", _PROGRAM, *sys.path],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.DEVNULL,
+        bufsize=0,
+        start_new_session=True,
+    )
+    assert child.stdin is not None, "it was started with a pipe"
+    try:
+        child.stdin.write(_instructions(config, node.server.address, keys))
+        while child.poll() is None:
+            if nodes.keys() != keys:
+                return "needs the new cluster secret"
+            await asyncio.sleep(_POLL_S)
+        return f"ended with status {child.returncode}"
+    finally:
+        child.stdin.close()
+        try:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_STOP_S):
+                    while child.poll() is None:
+                        await asyncio.sleep(_POLL_S / 10)
+        finally:
+            child.kill()
+            child.poll()
+
+
+def _instructions(config: ServerConfig, address: tuple[str, int], keys: Sequence[bytes]) -> bytes:
+    sections = {"node", "listen", "tls", "log", "data_dir", "telemetry"}
+    instructions = {
+        "config": config.model_dump(include=sections),
+        "address": address,
+        "advertised": config.advertised(address[1]),
+        "is_clustered": config.is_clustered,
+        "keys": [key.hex() for key in keys],
+    }
+    return json.dumps(instructions).encode() + b"\n"

@@ -1,0 +1,1 @@
+"""The collector process: its ports, its queue, and its answers to queries."""

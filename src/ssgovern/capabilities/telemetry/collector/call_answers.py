@@ -1,0 +1,185 @@
+"""Builds the answers about calls from the histograms of all collectors. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from typing import Any, NamedTuple
+
+from ssgovern.capabilities.telemetry import answers, queries
+from ssgovern.capabilities.telemetry.collector.histograms import (
+    CALLEES_FIRST,
+    CALLERS_FIRST,
+    NEARLY_ALL,
+    calls_in,
+    figures_of,
+    grouped,
+    one_view,
+)
+from ssgovern.capabilities.telemetry.ingest.batch import CallView
+from ssgovern.capabilities.telemetry.store.count_reads import CallTally
+
+Pair = tuple[str, str]
+
+
+class MergedCalls(NamedTuple):
+    """The histograms of a range, which ends at the present at the latest."""
+
+    tallies: Sequence[CallTally]
+    since_s: float
+    until_s: float
+    step_s: int
+    cells: bool
+
+    def figures(self, tallies: Sequence[CallTally], seconds: float = 0.0) -> dict[str, Any]:
+        """Return the figures of some tallies, by default over the whole range."""
+        seconds = max(seconds or self.until_s - self.since_s, 1.0)
+        return figures_of(tallies, seconds, cells=self.cells)
+
+
+def service_fields(calls: MergedCalls, query: queries.ServiceCallsQuery) -> dict[str, Any]:
+    """Return the fields of a `ServiceCallsList`."""
+    names = {name for each in calls.tallies for name in (each.caller, each.callee)}
+    found = _services(calls, names)
+    return {"services": found[: query.top], "more": len(found) > query.top}
+
+
+def _services(calls: MergedCalls, names: Collection[str]) -> list[answers.ServiceCalls]:
+    received = grouped(calls.tallies, lambda each: each.callee)
+    reporting = {
+        each.caller if CallView(each.view).is_callers else each.callee for each in calls.tallies
+    }
+    found = [
+        answers.ServiceCalls(
+            service=name,
+            reports=name in reporting,
+            **calls.figures(one_view(received.get(name, ()), CALLEES_FIRST)),
+        )
+        for name in names
+        if name
+    ]
+    return sorted(found, key=lambda each: (-each.calls, each.service))
+
+
+# --- topology ------------------------------------------------------------------------------
+
+
+def graph_fields(calls: MergedCalls, query: queries.TopologyQuery) -> dict[str, Any]:
+    """Return the fields of a `CallGraph`."""
+    pairs = grouped(calls.tallies, lambda each: (each.caller, each.callee))
+    edges = {pair: one_view(some, CALLERS_FIRST) for pair, some in pairs.items()}
+    for pair in _explained(pairs, edges):
+        del edges[pair]
+    hops = _hops(edges, query.around, query.depth) if query.around else dict.fromkeys(edges, 0)
+    order = sorted(hops, key=lambda pair: (hops[pair], -calls_in(edges[pair]), pair))
+    shown = order[: query.top]
+    return {
+        "edges": [_edge(calls, pair, edges[pair], layers=query.layers) for pair in shown],
+        "services": _services(calls, {name for pair in shown for name in pair}),
+        "more": len(order) > len(shown),
+    }
+
+
+def _explained(
+    pairs: dict[Pair, list[CallTally]], edges: dict[Pair, list[CallTally]]
+) -> list[Pair]:
+    """Return the edges from unknown callers whose calls other edges already show.
+
+    A callee does not learn the name of a caller that has only OpenTelemetry, but the caller's own
+    spans name both.
+    """
+    only_callers: dict[str, int] = {}
+    for pair, tallies in pairs.items():
+        if pair[0] and all(CallView(each.view).is_callers for each in tallies):
+            only_callers[pair[1]] = only_callers.get(pair[1], 0) + calls_in(edges[pair])
+    return [
+        ("", callee)
+        for callee, named in only_callers.items()
+        if ("", callee) in edges and named >= NEARLY_ALL * calls_in(edges["", callee])
+    ]
+
+
+def _hops(pairs: Collection[Pair], start: str, depth: int) -> dict[Pair, int]:
+    """Return the edges within `depth` hops of a service, in either direction, with their hop."""
+    reached, hops = {start}, dict[Pair, int]()
+    for hop in range(depth):
+        near = [pair for pair in pairs if pair not in hops and not reached.isdisjoint(pair)]
+        hops |= dict.fromkeys(near, hop)
+        # Unknown callers are not one service, so no path leads through them.
+        reached.update(name for pair in near for name in pair if name)
+    return hops
+
+
+def _edge(
+    calls: MergedCalls, pair: Pair, tallies: list[CallTally], *, layers: bool
+) -> answers.CallEdge:
+    view = CallView(tallies[0].view)
+    split = grouped(tallies, lambda each: (each.group, each.version)) if layers else {}
+    return answers.CallEdge(
+        caller=pair[0],
+        callee=pair[1],
+        side="caller" if view.is_callers else "callee",
+        from_spans=view >= CallView.CALLER_SPANS,
+        layers=[
+            answers.EdgeLayer(lane=lane, version=version, **calls.figures(split[lane, version]))
+            for lane, version in sorted(split)
+        ],
+        **calls.figures(tallies),
+    )
+
+
+# --- series and breakdowns -----------------------------------------------------------------
+
+
+def _groups(calls: MergedCalls, query: queries.EdgeQuery[Any]) -> list[tuple[str, list[CallTally]]]:
+    """Return one view of each callee and step, by group, the busiest group first."""
+    order = CALLERS_FIRST if query.caller else CALLEES_FIRST
+    steps = grouped(calls.tallies, lambda each: (each.callee, each.time_s // calls.step_s))
+    chosen = _chosen_by_step(steps, calls.tallies, order)
+    groups = grouped(chosen, lambda each: each.group)
+    return sorted(groups.items(), key=lambda item: (-calls_in(item[1]), item[0]))
+
+
+def _chosen_by_step(
+    steps: dict[tuple[str, int], list[CallTally]],
+    tallies: Sequence[CallTally],
+    order: Sequence[CallView],
+) -> list[CallTally]:
+    """Use one view for a callee's whole range, and another only in the steps that it lacks.
+
+    Choosing freely in each step would count calls twice, because two views put a call near the end
+    of a step into different steps. A callee that is down has no view of its own in those steps.
+    """
+    whole = {
+        callee: one_view(some, order)[0].view
+        for callee, some in grouped(tallies, lambda each: each.callee).items()
+    }
+    chosen: list[CallTally] = []
+    for (callee, _), some in steps.items():
+        own = [each for each in some if each.view == whole[callee]]
+        chosen += own or [each for each in one_view(some, order) if each.errors]
+    return chosen
+
+
+def series_fields(calls: MergedCalls, query: queries.CallSeriesQuery) -> dict[str, Any]:
+    """Return the fields of a `CallSeriesList`."""
+    groups, step_s = _groups(calls, query), calls.step_s
+    series = []
+    for name, tallies in groups[: query.top]:
+        steps = grouped(tallies, lambda each: each.time_s // step_s * step_s)
+        points = [
+            answers.CallPoint(
+                time_ms=time_s * 1000,
+                **calls.figures(steps[time_s], min(step_s, max(calls.until_s - time_s, 1.0))),
+            )
+            for time_s in sorted(steps)
+        ]
+        total = answers.CallFigures(**calls.figures(tallies))
+        series.append(answers.CallSeries(name=name, total=total, points=points))
+    return {"step_ms": step_s * 1000, "series": series, "more": len(groups) > query.top}
+
+
+def breakdown_fields(calls: MergedCalls, query: queries.BreakdownQuery) -> dict[str, Any]:
+    """Return the fields of a `CallBreakdown`."""
+    groups = _groups(calls, query)
+    shown = [answers.NamedCalls(name=n, **calls.figures(some)) for n, some in groups[: query.top]]
+    return {"groups": shown, "more": len(groups) > query.top}

@@ -1,0 +1,150 @@
+"""Answers a query for all collectors: reads the own part, fetches the others, and merges them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from concurrent.futures import Executor
+from typing import Any, TypeVar, TypeVarTuple
+
+from pydantic import ValidationError
+
+from ssgovern import limits
+from ssgovern.capabilities.telemetry.answers import (
+    CollectorState,
+    MissingCollector,
+    TelemetryAnswer,
+)
+from ssgovern.capabilities.telemetry.collector.membership import CollectorMembership
+from ssgovern.capabilities.telemetry.collector.merging import merged
+from ssgovern.capabilities.telemetry.collector.parts import AnswerPart, read_part
+from ssgovern.capabilities.telemetry.collector.writer import TelemetryWriter
+from ssgovern.capabilities.telemetry.exchange import PART_PATH, post
+from ssgovern.capabilities.telemetry.queries import QUERIES, Question, TelemetryQuery
+from ssgovern.capabilities.telemetry.store.database import QueryScope
+from ssgovern.errors import (
+    InvalidArgumentError,
+    LimitExceededError,
+    OverloadedError,
+    SsGovernError,
+    UnavailableError,
+    UnsupportedTypeError,
+)
+from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.transport.tls import TlsDialler
+from ssgovern.wire.pb.telemetry_pb2 import CollectorAddress
+
+A = TypeVar("A", bound=TelemetryAnswer)
+T = TypeVar("T")
+Ts = TypeVarTuple("Ts")
+
+
+class Federation:
+    """Used from the collector's loop only. Reading and merging run in `threads`."""
+
+    def __init__(
+        self,
+        writer: TelemetryWriter,
+        membership: CollectorMembership,
+        threads: Executor,
+        state: Callable[[], CollectorState],
+        tls: TlsDialler | None,
+        wall_ms: Callable[[], int],
+    ) -> None:
+        self._writer = writer
+        self._membership = membership
+        self._threads = threads
+        self._state = state
+        self._tls = tls
+        self._wall_ms = wall_ms
+        self._waiting = 0
+
+    async def ask(self, query: TelemetryQuery[A]) -> A:
+        """Answer a query of this process, which may see everything. Raises SsGovernError."""
+        return await self._answer(query, query.question(self._wall_ms(), None))
+
+    async def answer_json(self, body: bytes) -> bytes:
+        """Answer a node's question."""
+        answer = await self._answer(*_parsed(body))
+        return await self._in_thread(_json_of, answer)
+
+    async def part_json(self, body: bytes) -> bytes:
+        """Answer another collector's question from the own stores."""
+        return await self._in_thread(_json_of, await self._own_part(*_parsed(body)))
+
+    async def _answer(self, query: TelemetryQuery[A], question: Question) -> A:
+        outcomes: dict[str, AnswerPart | SsGovernError] = {}
+
+        async def fetch(peer: CollectorAddress | None) -> None:
+            id_ = (peer or self._membership.own).id
+            try:
+                part = (
+                    self._own_part(query, question)
+                    if peer is None
+                    else self._part_of(peer, question)
+                )
+                outcomes[id_] = await part
+            except SsGovernError as error:
+                outcomes[id_] = error
+
+        async with TaskGroup() as tasks:
+            tasks.create_task(fetch(None))
+            for peer in await self._membership.peers():
+                tasks.create_task(fetch(peer))
+        parts = [each for each in outcomes.values() if isinstance(each, AnswerPart)]
+        if not parts:
+            own = outcomes[self._membership.own.id]
+            assert isinstance(own, SsGovernError), "there is no part"
+            raise own
+        missing = [
+            MissingCollector(id=id_, reason=each.message)
+            for id_ in sorted(outcomes)
+            if isinstance(each := outcomes[id_], SsGovernError)
+        ]
+        return await self._in_thread(merged, query, parts, missing, self._wall_ms())
+
+    async def _own_part(self, query: TelemetryQuery[Any], question: Question) -> AnswerPart:
+        scope = QueryScope(query.namespace, question.since_ms, question.until_ms, question.visible)
+        stores = self._writer.counts.database, self._writer.records
+        return await self._in_thread(read_part, *stores, self._state(), scope, query)
+
+    async def _part_of(self, peer: CollectorAddress, question: Question) -> AnswerPart:
+        if not peer.is_available:
+            raise UnavailableError("it is down or disabled")
+        trust = None if self._tls is None else self._tls.trust(peer.host, peer.port)
+        key, body = self._membership.query_key, question.model_dump_json().encode()
+        timeout_ms = limits.TELEMETRY_QUERY_MS + limits.TELEMETRY_CONNECT_MS
+        encoded = await post(peer, trust, PART_PATH, key, body, timeout_ms)
+        try:
+            return await self._in_thread(AnswerPart.model_validate_json, encoded)
+        except ValidationError:
+            raise UnavailableError("its answer is not understood: is it another release?") from None
+
+    async def _in_thread(self, function: Callable[[*Ts], T], *args: *Ts) -> T:
+        if self._waiting >= limits.TELEMETRY_QUERIES_MAX + limits.TELEMETRY_COLLECTORS_MAX:
+            raise OverloadedError("too many queries are waiting in the collector: try again")
+        self._waiting += 1
+        try:
+            return await asyncio.get_running_loop().run_in_executor(self._threads, function, *args)
+        finally:
+            self._waiting -= 1
+
+
+def _parsed(body: bytes) -> tuple[TelemetryQuery[Any], Question]:
+    try:
+        question = Question.model_validate_json(body)
+        if question.kind not in QUERIES:
+            raise UnsupportedTypeError(f"this collector has no query {question.kind!r}: upgrade it")
+        return QUERIES[question.kind].model_validate(question.query), question
+    except ValidationError as error:
+        name = ".".join(map(str, error.errors()[0]["loc"]))[:100] or "body"
+        raise InvalidArgumentError(
+            f"this collector does not understand {name}", field=name
+        ) from None
+
+
+def _json_of(answer: TelemetryAnswer | AnswerPart) -> bytes:
+    encoded = answer.model_dump_json().encode()
+    if len(encoded) > (most := limits.TELEMETRY_ANSWER_BYTES_MAX):
+        raise LimitExceededError(f"the answer exceeds {most} bytes: ask for less", limit=most)
+    return encoded

@@ -1,0 +1,126 @@
+"""A collector's port for OTLP over gRPC."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import AsyncIterator, Sequence
+from functools import partial
+from pathlib import Path
+
+import grpc
+
+from ssgovern import limits
+from ssgovern.capabilities.telemetry.collector.intake import Intake
+from ssgovern.capabilities.telemetry.collector.membership import CollectorMembership
+from ssgovern.capabilities.telemetry.collector.responses import (
+    NAMESPACE_HEADER,
+    response_of,
+    statuses_of,
+    token_in,
+)
+from ssgovern.capabilities.telemetry.ingest.deliveries import Signal, TelemetryDelivery
+from ssgovern.errors import InvalidArgumentError, SsGovernError
+from ssgovern.model import DEFAULT_NAMESPACE, instance_id
+from ssgovern.node.config.keys import TlsConfig
+from ssgovern.transport.tls_context import marks_of
+
+log = logging.getLogger("ssgovern.telemetry")
+
+_SERVICES: dict[Signal, str] = {
+    "traces": "opentelemetry.proto.collector.trace.v1.TraceService",
+    "logs": "opentelemetry.proto.collector.logs.v1.LogsService",
+    "metrics": "opentelemetry.proto.collector.metrics.v1.MetricsService",
+}
+_CODES = {each.value[0]: each for each in grpc.StatusCode}
+_OPTIONS = (
+    # By default, gRPC would share a port that another collector already listens on.
+    ("grpc.so_reuseport", 0),
+    ("grpc.max_receive_message_length", limits.TELEMETRY_BODY_BYTES_MAX),
+    # A fixed window bounds what gRPC buffers for calls that have not been admitted.
+    ("grpc.http2.bdp_probe", 0),
+    ("grpc.http2.lookahead_bytes", 256 << 10),
+    ("grpc.max_concurrent_streams", 64),
+)
+
+
+class GrpcPort:
+    """Call `start` until it succeeds, and then `stop`, on the collector's loop."""
+
+    def __init__(self, intake: Intake, membership: CollectorMembership) -> None:
+        self._intake = intake
+        self._membership = membership
+        self._server: grpc.aio.Server | None = None
+
+    async def start(self, hosts: Sequence[str], port: int, tls: TlsConfig) -> int:
+        """Listen, and return the port. Raises OSError."""
+        # As streams, the handlers run before the message is read, so they can refuse it unread.
+        handlers = [
+            grpc.method_handlers_generic_handler(
+                name,
+                {"Export": grpc.stream_unary_rpc_method_handler(partial(self._export, signal))},
+            )
+            for signal, name in _SERVICES.items()
+        ]
+        server = grpc.aio.server(handlers=handlers, options=_OPTIONS)
+        credentials = _credentials(tls) if tls.cert else None
+        try:
+            for host in ("::",) if "::" in hosts else hosts:
+                if credentials is None:
+                    port = server.add_insecure_port(instance_id(host, port))
+                else:
+                    port = server.add_secure_port(instance_id(host, port), credentials)
+        except RuntimeError as error:
+            raise OSError("the address is in use, or not one of this machine") from error
+        await server.start()
+        self._server = server
+        return port
+
+    async def stop(self) -> None:
+        """Give calls some time to finish, then close all connections."""
+        if self._server is not None:
+            await self._server.stop(limits.HTTP_STOP_MS / 1000.0)
+
+    async def _export(
+        self,
+        signal: Signal,
+        _messages: AsyncIterator[bytes],
+        context: grpc.aio.ServicerContext[bytes, bytes],
+    ) -> bytes:
+        headers = {key: str(value) for key, value in context.invocation_metadata() or ()}
+        try:
+            writable = await self._membership.writable(token_in(headers.get("authorization", "")))
+            with self._intake.room(signal) as reserve:
+                body: object = await context.read()
+                if not isinstance(body, bytes):
+                    raise InvalidArgumentError("the call has no message")
+                reserve(len(body))
+                namespace = headers.get(NAMESPACE_HEADER) or DEFAULT_NAMESPACE
+                delivery = TelemetryDelivery(signal, body, namespace, writable)
+                return response_of(signal, await self._intake.store(delivery)).SerializeToString()
+        except SsGovernError as error:
+            await context.abort(_CODES[statuses_of(error)[1]], error.message)
+
+
+def _credentials(tls: TlsConfig) -> grpc.ServerCredentials:
+    """Return credentials that load changed files at the next connection."""
+    paths = [path for path in (tls.cert, tls.key, tls.ca) if path]
+    marks = marks_of(paths)
+
+    def load() -> grpc.ServerCertificateConfiguration:
+        pair = Path(tls.key).read_bytes(), Path(tls.cert).read_bytes()
+        ca = Path(tls.ca).read_bytes() if tls.ca else None
+        return grpc.ssl_server_certificate_configuration([pair], ca)
+
+    def changed() -> grpc.ServerCertificateConfiguration | None:
+        nonlocal marks
+        if (found := marks_of(paths)) == marks:
+            return None
+        marks = found
+        try:
+            return load()
+        except OSError as error:
+            log.warning("the gRPC port keeps its certificate: %s", error)
+            return None
+
+    is_mutual = tls.client_auth == "required"
+    return grpc.dynamic_ssl_server_credentials(load(), changed, is_mutual)  # type: ignore[arg-type]

@@ -1,0 +1,77 @@
+"""Adds histograms, reads their percentiles, and chooses between views of the same calls. Pure."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import defaultdict
+from collections.abc import Callable, Hashable, Iterable, Sequence
+from itertools import accumulate
+from typing import Any, TypeVar
+
+from ssgovern.capabilities.telemetry.ingest.batch import CELLS_PER_DOUBLING, CallView
+from ssgovern.capabilities.telemetry.store.count_reads import CallTally
+
+T = TypeVar("T")
+K = TypeVar("K", bound=Hashable)
+
+CALLERS_FIRST = (CallView.CALLER, CallView.CALLEE, CallView.CALLER_SPANS, CallView.CALLEE_SPANS)
+CALLEES_FIRST = (CallView.CALLEE, CallView.CALLER, CallView.CALLEE_SPANS, CallView.CALLER_SPANS)
+NEARLY_ALL = 0.9
+"""Two complete views differ a little, because callers and callees report at different times."""
+
+
+def grouped(items: Iterable[T], key: Callable[[T], K]) -> dict[K, list[T]]:
+    """Return items by their keys."""
+    groups: dict[K, list[T]] = defaultdict(list)
+    for each in items:
+        groups[key(each)].append(each)
+    return dict(groups)
+
+
+def calls_in(tallies: Iterable[CallTally]) -> int:
+    """Return the number of calls."""
+    return sum(sum(each.counts) for each in tallies)
+
+
+def one_view(tallies: Sequence[CallTally], order: Sequence[CallView]) -> list[CallTally]:
+    """Return the tallies of the first view in `order` that saw nearly as many calls as any."""
+    views = grouped(tallies, lambda each: each.view)
+    calls = {view: calls_in(some) for view, some in views.items()}
+    enough = NEARLY_ALL * max(calls.values(), default=0)
+    return next((views[view] for view in order if calls.get(view, -1) >= enough), [])
+
+
+def figures_of(tallies: Iterable[CallTally], seconds: float, *, cells: bool) -> dict[str, Any]:
+    """Return the fields of `CallFigures` for the sum of histograms."""
+    merged: dict[int, int] = {}
+    errors = 0
+    for tally in tallies:
+        errors += tally.errors
+        for cell, count in zip(tally.cells, tally.counts, strict=True):
+            merged[cell] = merged.get(cell, 0) + count
+    order = sorted(merged)
+    running = list(accumulate(merged[cell] for cell in order))
+    calls = running[-1] if running else 0
+
+    def percentile_ms(percent: int) -> float:
+        rank = -(-calls * percent // 100)
+        return _rounded(_middle_ms(order[bisect_left(running, rank)])) if calls else 0.0
+
+    return {
+        "calls": calls,
+        "errors": errors,
+        "rate": _rounded(calls / seconds),
+        "mean_ms": _rounded(sum(_middle_ms(cell) * merged[cell] for cell in order) / (calls or 1)),
+        **{f"p{percent}_ms": percentile_ms(percent) for percent in (50, 90, 95, 99)},
+        "max_ms": percentile_ms(100),
+        "cells": {cell: merged[cell] for cell in order} if cells else None,
+    }
+
+
+def _middle_ms(cell: int) -> float:
+    """Return the geometric middle of a cell, which is within 2.2 % of every value in it."""
+    return float(1000.0 * 2.0 ** ((cell + 0.5) / CELLS_PER_DOUBLING))
+
+
+def _rounded(value: float) -> float:
+    return float(f"{value:.5g}")

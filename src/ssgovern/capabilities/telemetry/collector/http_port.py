@@ -1,0 +1,163 @@
+"""A collector's HTTP port: OTLP, the SDK's reports, and queries from nodes and collectors.
+
+Invariants: a sender is authenticated before its body is read; web pages cannot use the port; a bug
+fails one request, not the collector.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Mapping
+
+from google.protobuf.json_format import MessageToJson
+from starlette.types import Receive, Scope, Send
+
+from ssgovern import limits
+from ssgovern.api.foreign.http import JSON, Response, json_bytes, text_response
+from ssgovern.api.http.listening import ListenerLeft
+from ssgovern.api.http.port.proxies import is_of_browser
+from ssgovern.api.http.problems import PROBLEM_MEDIA_TYPE, problem_of
+from ssgovern.api.http.request import headers_of
+from ssgovern.capabilities.telemetry.collector.federation import Federation
+from ssgovern.capabilities.telemetry.collector.intake import Intake
+from ssgovern.capabilities.telemetry.collector.membership import CollectorMembership
+from ssgovern.capabilities.telemetry.collector.responses import (
+    NAMESPACE_HEADER,
+    response_of,
+    statuses_of,
+    token_in,
+)
+from ssgovern.capabilities.telemetry.exchange import PART_PATH, QUERY_PATH
+from ssgovern.capabilities.telemetry.ingest.deliveries import Signal, TelemetryDelivery
+from ssgovern.capabilities.telemetry.sdk.collectors import PROTOBUF, REPORT_PATH
+from ssgovern.errors import (
+    NotFoundError,
+    PermissionDeniedError,
+    SsGovernError,
+    UnsupportedTypeError,
+)
+from ssgovern.model import DEFAULT_NAMESPACE
+from ssgovern.wire.pb.otlp_views_pb2 import RpcStatusView
+
+log = logging.getLogger("ssgovern.telemetry")
+
+_SIGNALS: dict[str, Signal] = {
+    "/v1/traces": "traces",
+    "/v1/logs": "logs",
+    "/v1/metrics": "metrics",
+    REPORT_PATH: "report",
+}
+_PATHS = (
+    "this is a telemetry collector: POST OTLP to /v1/traces, /v1/logs or /v1/metrics. "
+    "Queries and the console are on a node's HTTP port"
+)
+_QUESTION_BYTES_MAX = 1 << 20
+
+
+def body_bytes_max(_method: str, path: str) -> int:
+    """Return the size limit of a request's body."""
+    return (
+        _QUESTION_BYTES_MAX if path in (QUERY_PATH, PART_PATH) else limits.TELEMETRY_BODY_BYTES_MAX
+    )
+
+
+class CollectorApp:
+    """The ASGI application."""
+
+    def __init__(
+        self, intake: Intake, membership: CollectorMembership, federation: Federation
+    ) -> None:
+        self._intake = intake
+        self._membership = membership
+        self._queries = {QUERY_PATH: federation.answer_json, PART_PATH: federation.part_json}
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Answer one request."""
+        headers = headers_of(scope["headers"])
+        # An endpoint that ends in a slash is a common mistake.
+        path = "/" + "/".join(filter(None, scope["path"].split("/")))
+        try:
+            response = await self._answer(scope["method"], path, headers, receive)
+        except ListenerLeft:
+            return
+        except SsGovernError as error:
+            response = _problem(error) if path in self._queries else _status(error, headers)
+        except Exception:
+            log.exception("%s %.200s failed", scope["method"], path)
+            response = text_response("internal error; see the collector's log", 500)
+        named = {
+            "content-type": response.media_type,
+            "content-length": str(len(response.body)),
+            **({"retry-after": "1"} if response.status == 503 else {}),
+        }
+        pairs = [(name.encode(), value.encode()) for name, value in named.items()]
+        await send({"type": "http.response.start", "status": response.status, "headers": pairs})
+        await send({"type": "http.response.body", "body": response.body})
+
+    async def _answer(
+        self, method: str, path: str, headers: Mapping[str, str], receive: Receive
+    ) -> Response:
+        if method != "POST" or not (path in _SIGNALS or path in self._queries):
+            raise NotFoundError(_PATHS)
+        if is_of_browser(headers):
+            raise PermissionDeniedError("this port is for programs, not for web pages")
+        token = token_in(headers.get("authorization", ""))
+        if path in self._queries:
+            self._membership.check_query_key(token)
+            return Response(200, await self._queries[path](await _body(receive)), JSON)
+        signal, is_json = _SIGNALS[path], _is_json(headers)
+        encoding = headers.get("content-encoding", "identity").strip().lower()
+        if encoding not in ("", "identity", "gzip", "deflate"):
+            raise UnsupportedTypeError(f"the encoding {encoding[:40]!r} is not supported: use gzip")
+        if (is_json and signal == "report") or not (is_json or "protobuf" in _type(headers)):
+            raise UnsupportedTypeError(f"send the content type {PROTOBUF}, or {JSON} for OTLP")
+        writable = await self._membership.writable(token)
+        with self._intake.room(signal) as reserve:
+            delivery = TelemetryDelivery(
+                signal,
+                await _body(receive, reserve),
+                headers.get(NAMESPACE_HEADER) or DEFAULT_NAMESPACE,
+                writable,
+                is_json=is_json,
+                is_compressed=encoding in ("gzip", "deflate"),
+            )
+            response = response_of(signal, await self._intake.store(delivery))
+        if is_json:
+            return Response(200, MessageToJson(response, indent=None).encode(), JSON)
+        return Response(200, response.SerializeToString(), PROTOBUF)
+
+
+def _type(headers: Mapping[str, str]) -> str:
+    return headers.get("content-type", "").partition(";")[0].strip().lower()
+
+
+def _is_json(headers: Mapping[str, str]) -> bool:
+    return _type(headers) == JSON
+
+
+async def _body(receive: Receive, reserve: Callable[[int], None] | None = None) -> bytes:
+    """Read the body. The server has limited its size."""
+    pieces = []
+    while True:
+        message = await receive()
+        if message["type"] == "http.disconnect":
+            raise ListenerLeft
+        pieces.append(message.get("body", b""))
+        if reserve is not None:
+            reserve(len(pieces[-1]))
+        if not message.get("more_body"):
+            return b"".join(pieces)
+
+
+def _problem(error: SsGovernError) -> Response:
+    problem = problem_of(error)
+    return Response(problem.status, problem.model_dump_json().encode(), PROBLEM_MEDIA_TYPE)
+
+
+def _status(error: SsGovernError, headers: Mapping[str, str]) -> Response:
+    """Return an error as OTLP wants it: a `google.rpc.Status` in the request's encoding."""
+    status, code = statuses_of(error)
+    if "protobuf" in _type(headers):
+        encoded = RpcStatusView(code=code, message=error.message).SerializeToString()
+        return Response(status, encoded, PROTOBUF)
+    return Response(status, json_bytes({"code": code, "message": error.message}), JSON)

@@ -1,0 +1,118 @@
+"""The bounded queue between a collector's ports and its writer thread.
+
+A full queue refuses requests with a retryable error. OTLP is refused first, so that there is still
+room for the SDK's exact counts.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Iterator
+from concurrent.futures import Executor
+from contextlib import contextmanager, suppress
+
+from ssgovern import limits
+from ssgovern.capabilities.telemetry.collector.writer import Stored, TelemetryWriter
+from ssgovern.capabilities.telemetry.ingest.deliveries import Signal, TelemetryDelivery
+from ssgovern.errors import OverloadedError, SsGovernError
+
+_MAINTAIN_S = 2.0
+
+
+class Intake:
+    """Used from the collector's loop only. `thread` is the writer's one thread."""
+
+    def __init__(
+        self, writer: TelemetryWriter, thread: Executor, wall_ms: Callable[[], int]
+    ) -> None:
+        self._writer = writer
+        self._thread = thread
+        self._wall_ms = wall_ms
+        self._queue: deque[tuple[TelemetryDelivery, asyncio.Future[Stored | SsGovernError]]] = (
+            deque()
+        )
+        self._arrived = asyncio.Event()
+        self._requests = 0
+        self._refused = 0
+        self.queued_bytes = 0
+
+    @contextmanager
+    def room(self, signal: Signal) -> Iterator[Callable[[int], None]]:
+        """Hold a place for one request; yield a function that reserves bytes for its body.
+
+        Both raise OverloadedError.
+        """
+        share = 1.0 if signal == "report" else 0.75
+        reserved_bytes = 0
+
+        def reserve(size_bytes: int) -> None:
+            nonlocal reserved_bytes
+            if (
+                self._requests > share * limits.TELEMETRY_REQUESTS_MAX
+                or self.queued_bytes + size_bytes > share * limits.TELEMETRY_QUEUE_BYTES_MAX
+            ):
+                self._refused += 1
+                raise OverloadedError("the collector's queue is full: retry later")
+            self.queued_bytes += size_bytes
+            reserved_bytes += size_bytes
+
+        self._requests += 1
+        try:
+            reserve(0)
+            yield reserve
+        finally:
+            self._requests -= 1
+            self.queued_bytes -= reserved_bytes
+
+    async def store(self, delivery: TelemetryDelivery) -> Stored:
+        """Return once a request that holds a `room` is stored. Raises the reason why it is not."""
+        future: asyncio.Future[Stored | SsGovernError] = asyncio.get_running_loop().create_future()
+        entry = delivery, future
+        self._queue.append(entry)
+        self._arrived.set()
+        try:
+            outcome = await future
+        except asyncio.CancelledError:
+            # Its room is given up, so its body must not stay.
+            with suppress(ValueError):
+                self._queue.remove(entry)
+            raise
+        if isinstance(outcome, SsGovernError):
+            raise outcome
+        return outcome
+
+    async def run(self) -> None:
+        """Hand requests to the writer until cancelled."""
+        loop = asyncio.get_running_loop()
+        maintain_at_s = 0.0
+        while True:
+            began_s = loop.time()
+            if began_s >= maintain_at_s:
+                refused, self._refused = self._refused, 0
+                await loop.run_in_executor(self._thread, self._maintain, refused)
+                maintain_at_s = loop.time() + _MAINTAIN_S
+            if self._queue:
+                await self._write_group()
+                await asyncio.sleep(began_s + limits.TELEMETRY_COMMIT_MS / 1000.0 - loop.time())
+            else:
+                self._arrived.clear()
+                with suppress(TimeoutError):
+                    async with asyncio.timeout_at(maintain_at_s):
+                        await self._arrived.wait()
+
+    def _maintain(self, refused: int) -> None:
+        self._writer.note_refused("overload", refused)
+        self._writer.maintain(self._wall_ms() // 1000)
+
+    async def _write_group(self) -> None:
+        taken = list(self._queue)
+        self._queue.clear()
+        outcomes = await asyncio.get_running_loop().run_in_executor(
+            self._thread, self._writer.write, [each for each, _ in taken], self._wall_ms()
+        )
+        for (_, future), outcome in zip(taken, outcomes, strict=False):
+            if not future.done():
+                future.set_result(outcome)
+        left = [each for each in taken[len(outcomes) :] if not each[1].done()]
+        self._queue.extendleft(reversed(left))

@@ -1,0 +1,159 @@
+"""Merges the parts of all collectors into one answer. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Any, TypeVar, cast
+
+from ssgovern.capabilities.telemetry import answers, queries
+from ssgovern.capabilities.telemetry.collector import call_answers
+from ssgovern.capabilities.telemetry.collector.histograms import grouped
+from ssgovern.capabilities.telemetry.collector.parts import AnswerPart
+from ssgovern.capabilities.telemetry.store.count_reads import SampleTally
+from ssgovern.errors import NotFoundError
+
+A = TypeVar("A", bound=answers.TelemetryAnswer)
+
+
+def merged(
+    query: queries.TelemetryQuery[A],
+    parts: Sequence[AnswerPart],
+    missing: Sequence[answers.MissingCollector],
+    now_ms: int,
+) -> A:
+    """Return the answer of at least one part. Raises NotFoundError for an unknown trace."""
+    since_ms, until_ms = min(p.since_ms for p in parts), max(p.until_ms for p in parts)
+    step_s = max(part.step_s for part in parts)
+    if isinstance(query, queries.CallsQuery):
+        tallies = [each for part in parts for each in part.calls]
+        range_s = since_ms / 1000, min(until_ms, now_ms) / 1000
+        fields = _of_calls(query, call_answers.MergedCalls(tallies, *range_s, step_s, query.cells))
+    elif isinstance(query, queries.SamplesQuery):
+        fields = _of_samples(query, [each for part in parts for each in part.samples], step_s)
+    elif isinstance(query, queries.TracesQuery):
+        fields = _traces(query, parts)
+    elif isinstance(query, queries.TraceQuery):
+        fields = _trace(query, parts, is_complete=not missing)
+    elif isinstance(query, queries.LogsQuery):
+        logs = _logs(parts)[::-1]
+        fields = {"logs": logs[: query.limit], "more": len(logs) > query.limit}
+    else:
+        states = (each for part in parts for each in part.collectors)
+        fields = {"collectors": sorted(states, key=lambda each: each.id)}
+    fields["more"] = fields.get("more", False) or any(part.more for part in parts)
+    answer = query.answer(since_ms=since_ms, until_ms=until_ms, missing=list(missing), **fields)
+    return cast("A", answer)
+
+
+def _of_calls(query: queries.CallsQuery[Any], calls: call_answers.MergedCalls) -> dict[str, Any]:
+    if isinstance(query, queries.TopologyQuery):
+        return call_answers.graph_fields(calls, query)
+    if isinstance(query, queries.CallSeriesQuery):
+        return call_answers.series_fields(calls, query)
+    if isinstance(query, queries.BreakdownQuery):
+        return call_answers.breakdown_fields(calls, query)
+    assert isinstance(query, queries.ServiceCallsQuery), "there is no other query about calls"
+    return call_answers.service_fields(calls, query)
+
+
+# --- spans and logs ------------------------------------------------------------------------
+
+
+def _traces(query: queries.TracesQuery, parts: Sequence[AnswerPart]) -> dict[str, Any]:
+    hits = sorted(
+        (each for part in parts for each in part.hits),
+        key=lambda each: -(each.start_us if query.order == "newest" else each.duration_us),
+    )
+    traces = [
+        # The longest matching span says most about a trace: it is the root, if that matches.
+        max(some, key=lambda each: each.duration_us)
+        for some in grouped(hits, lambda each: each.trace_id).values()
+    ]
+    return {"traces": traces[: query.limit], "more": len(traces) > query.limit}
+
+
+def _trace(
+    query: queries.TraceQuery, parts: Sequence[AnswerPart], *, is_complete: bool
+) -> dict[str, Any]:
+    # Zipkin's instrumentation gives the client and the server span of a call the same id.
+    spans = {(each.span_id, each.kind): each for part in parts for each in part.spans}
+    logs = _logs(parts)
+    if is_complete and not spans and not logs:
+        raise NotFoundError(
+            f"there is no trace {query.trace_id} in the namespace {query.namespace}: it was not "
+            "sampled, has not arrived yet, or has expired"
+        )
+    return {
+        "trace_id": query.trace_id.lower().zfill(32),
+        "spans": sorted(spans.values(), key=lambda each: (each.start_us, -each.duration_us)),
+        "logs": logs,
+        "resources": {key: each for part in parts for key, each in part.resources.items()},
+    }
+
+
+def _logs(parts: Sequence[AnswerPart]) -> list[answers.LogLine]:
+    """Return the distinct lines, oldest first."""
+    lines = {(each.time_us, each.id): each for part in parts for each in part.logs}
+    return [lines[key] for key in sorted(lines)]
+
+
+# --- samples -------------------------------------------------------------------------------
+
+
+def _of_samples(
+    query: queries.SamplesQuery[Any], tallies: Sequence[SampleTally], step_s: int
+) -> dict[str, Any]:
+    found: Sequence[answers.TelemetryBody]
+    if isinstance(query, queries.MachinesQuery):
+        name, found = "machines", _machines(query, tallies)
+    elif isinstance(query, queries.RuntimesQuery):
+        instances = grouped(tallies, lambda each: (each.service, each.instance, each.machine))
+        name = "runtimes"
+        found = [
+            answers.SampledRuntime(
+                service=key[0], instance=key[1], machine=key[2], samples=_latest(instances[key])
+            )
+            for key in sorted(instances)
+        ]
+    else:
+        series = grouped(tallies, lambda each: each[:5])
+        name, found = "series", [_series(series[key], step_s) for key in sorted(series)]
+    return {name: found[: query.top], "more": len(found) > query.top, "step_ms": step_s * 1000}
+
+
+def _machines(
+    query: queries.MachinesQuery, tallies: Sequence[SampleTally]
+) -> list[answers.SampledMachine]:
+    def is_wanted(each: SampleTally) -> bool:
+        return query.service in ("", each.service) and query.instance in ("", each.instance)
+
+    return [
+        answers.SampledMachine(
+            machine=machine,
+            services=sorted({each.service for each in some if each.service}),
+            samples=_latest(each for each in some if not each.service),
+        )
+        for machine, some in sorted(grouped(tallies, lambda each: each.machine).items())
+        if any(map(is_wanted, some))
+    ]
+
+
+def _latest(tallies: Iterable[SampleTally]) -> list[answers.LatestSample]:
+    latest = []
+    for (name, labels), some in sorted(grouped(tallies, lambda t: (t.name, t.labels)).items()):
+        time_s, count, total, _ = max(point for each in some for point in each.points)
+        latest.append(
+            answers.LatestSample(
+                name=name, labels=labels, time_ms=time_s * 1000, value=total / count
+            )
+        )
+    return latest
+
+
+def _series(tallies: Sequence[SampleTally], step_s: int) -> answers.SampleSeries:
+    steps = grouped((p for each in tallies for p in each.points), lambda p: p[0] // step_s * step_s)
+    points = [
+        (time_s * 1000, sum(p[2] for p in some) / sum(p[1] for p in some), max(p[3] for p in some))
+        for time_s, some in sorted(steps.items())
+    ]
+    return answers.SampleSeries(**{**tallies[0]._asdict(), "points": points})

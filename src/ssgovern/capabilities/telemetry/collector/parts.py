@@ -1,0 +1,106 @@
+"""One collector's part of an answer, read from its own stores. Parts can be merged exactly."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from pydantic import BaseModel
+
+from ssgovern import limits
+from ssgovern.capabilities.telemetry import queries
+from ssgovern.capabilities.telemetry.answers import CollectorState, LogLine, SpanSummary, TraceSpan
+from ssgovern.capabilities.telemetry.store import records
+from ssgovern.capabilities.telemetry.store.count_reads import (
+    CallTally,
+    SampleTally,
+    read_calls,
+    read_losses,
+    read_samples,
+)
+from ssgovern.capabilities.telemetry.store.database import Database, QueryScope
+from ssgovern.capabilities.telemetry.store.levels import ReadPlan
+
+_SPANS_PER_TRACE = 4
+"""A search reads this many spans for each trace that it should return."""
+_TRACE_LOGS_MAX = 500
+_TEXT_BYTES_MAX = 8 << 20
+
+
+class AnswerPart(BaseModel):
+    """The rows of one collector. Only the fields of the query's kind are filled."""
+
+    since_ms: int
+    until_ms: int
+    step_s: int = 0
+    more: bool = False
+    calls: list[CallTally] = []
+    samples: list[SampleTally] = []
+    hits: list[SpanSummary] = []
+    spans: list[TraceSpan] = []
+    resources: dict[str, dict[str, str]] = {}
+    logs: list[LogLine] = []
+    collectors: list[CollectorState] = []
+
+
+def read_part(
+    counts: Database,
+    store: records.RecordStore,
+    state: CollectorState,
+    scope: QueryScope,
+    query: queries.TelemetryQuery[Any],
+) -> AnswerPart:
+    """Read this collector's part. Blocks, and raises the stores' errors."""
+    part = AnswerPart(since_ms=scope.since_ms, until_ms=scope.until_ms)
+    match query:
+        case queries.CallsQuery():
+            plan, part.calls = read_calls(counts, scope, query)
+            _widen(part, plan)
+        case queries.SamplesQuery():
+            plan, part.samples = read_samples(counts, scope, query)
+            _widen(part, plan)
+        case queries.TracesQuery():
+            most = _SPANS_PER_TRACE * query.limit + 1
+            hits = store.search_spans(scope, query, most)
+            part.hits, part.more = list(map(records.summary_of, hits)), len(hits) == most
+        case queries.LogsQuery():
+            _add_logs(part, store.search_logs(scope, query, query.limit + 1))
+        case queries.TraceQuery():
+            _add_trace(part, store, scope, query.trace_id)
+        case _:
+            part.collectors = [state.model_copy(update={"losses": read_losses(counts, scope)})]
+    return part
+
+
+def _widen(part: AnswerPart, plan: ReadPlan) -> None:
+    part.since_ms, part.until_ms = plan.since_s * 1000, plan.until_s * 1000
+    part.step_s = plan.step_s
+
+
+def _add_trace(
+    part: AnswerPart, store: records.RecordStore, scope: QueryScope, trace_id: str
+) -> None:
+    # A sender whose clock is slightly ahead must not lose the end of a fresh trace.
+    scope = scope._replace(until_ms=scope.until_ms + limits.TELEMETRY_FUTURE_S * 1000)
+    found = store.trace(scope, trace_id, limits.TELEMETRY_TRACE_SPANS_MAX + 1)
+    kept = found[
+        : _fitting([len(each.row[-1]) for each in found[: limits.TELEMETRY_TRACE_SPANS_MAX]])
+    ]
+    part.spans, part.resources = list(map(records.whole_span, kept)), records.resources_of(kept)
+    logs = store.search_logs(scope, queries.LogsQuery(trace_id=trace_id), _TRACE_LOGS_MAX + 1)
+    part.more = len(kept) < len(found) or len(logs) > _TRACE_LOGS_MAX
+    _add_logs(part, logs[:_TRACE_LOGS_MAX])
+
+
+def _add_logs(part: AnswerPart, logs: list[records.StoredLog]) -> None:
+    kept = _fitting([len((each.row[-2] + each.row[-1]).encode()) for each in logs])
+    part.logs = list(map(records.line_of, logs[:kept]))
+    part.more |= kept < len(logs)
+
+
+def _fitting(sizes: list[int]) -> int:
+    """Return how many of the first records fit into an answer."""
+    room = _TEXT_BYTES_MAX
+    for index, size in enumerate(sizes):
+        if (room := room - size) < 0:
+            return index
+    return len(sizes)

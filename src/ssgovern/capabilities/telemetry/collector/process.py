@@ -1,0 +1,225 @@
+"""Assembles a collector and runs it until it is told to stop."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import logging
+from collections.abc import Awaitable, Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AsyncExitStack
+from dataclasses import dataclass
+from pathlib import Path
+
+from ssgovern import limits
+from ssgovern.api.http.port.server import Bounds, HttpServer
+from ssgovern.capabilities.telemetry.answers import CollectorState
+from ssgovern.capabilities.telemetry.collector.federation import Federation
+from ssgovern.capabilities.telemetry.collector.grpc_port import GrpcPort
+from ssgovern.capabilities.telemetry.collector.http_port import CollectorApp, body_bytes_max
+from ssgovern.capabilities.telemetry.collector.intake import Intake
+from ssgovern.capabilities.telemetry.collector.membership import CollectorMembership
+from ssgovern.capabilities.telemetry.collector.writer import TelemetryWriter
+from ssgovern.capabilities.telemetry.service import child_id
+from ssgovern.capabilities.telemetry.settings import TelemetrySettings
+from ssgovern.capabilities.telemetry.store.counts import FILE, CountStore
+from ssgovern.capabilities.telemetry.store.directory import CollectorDirectory
+from ssgovern.capabilities.telemetry.store.segments import DuckRecords
+from ssgovern.client.registry import Registry
+from ssgovern.errors import (
+    ConfigError,
+    DeadlineExceededError,
+    StorageFailedError,
+    UnavailableError,
+)
+from ssgovern.model import instance_id
+from ssgovern.model.hosts import is_any, is_loopback
+from ssgovern.node.config.keys import TlsConfig
+from ssgovern.node.server import resident_bytes
+from ssgovern.node.tls.ports import NodeTls
+from ssgovern.runtime import Runtime
+from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.transport.tls import TlsDialler
+from ssgovern.version import __version__
+from ssgovern.wire.pb.telemetry_pb2 import CollectorAddress
+
+log = logging.getLogger("ssgovern.telemetry")
+
+_LOCK_TRIES, _LOCK_PAUSE_S = 100, 0.1
+"""The child of a killed node may need a moment to release the directory."""
+_QUERY_THREADS = 2
+
+
+@dataclass(frozen=True, slots=True)
+class CollectorPlan:
+    """How a collector runs. `settings` names its host and its directory."""
+
+    settings: TelemetrySettings
+    tls: TlsConfig
+    insecure: bool = False
+    """Whether other machines may reach it without access control."""
+    node_id: int = 0
+    """The node whose child it is, or 0. A child takes any free port if its own is in use."""
+    ephemeral: bool = False
+
+
+class Collector:
+    """One collector. `registry` is an unopened client; `dialler` verifies other collectors."""
+
+    def __init__(
+        self,
+        plan: CollectorPlan,
+        registry: Registry,
+        runtime: Runtime,
+        own_tls: NodeTls | None,
+        dialler: TlsDialler | None,
+    ) -> None:
+        self._plan = plan
+        self._runtime = runtime
+        self._own_tls = own_tls
+        self._dialler = dialler
+        self._hosts = plan.settings.host.split(",")
+        self._started_ms = runtime.wall_ms()
+        self._grpc_port = 0
+        self.membership = CollectorMembership(registry)
+        self.writer: TelemetryWriter
+        self.intake: Intake
+        self.federation: Federation
+
+    async def run(self, on_ready: Callable[[CollectorState], None]) -> None:
+        """Serve until cancelled. Raises SsGovernError if the collector cannot start."""
+        try:
+            async with AsyncExitStack() as stores:
+                directory = await self._open_stores(stores)
+                async with TaskGroup() as tasks, AsyncExitStack() as ports:
+                    # Shielded from the cancellation, so that the ports can finish their requests.
+                    writing = asyncio.get_running_loop().create_task(self.intake.run())
+                    ports.callback(writing.cancel)
+                    tasks.create_task(_failure_of(writing), name="writer")
+                    http_port = await self._open_ports(ports)
+                    await ports.enter_async_context(self.membership.registry)
+                    await self._join(directory.id, http_port)
+                    gc.freeze()
+                    gc.set_threshold(50_000, 20, 100)
+                    on_ready(self.state())
+                    await self.membership.run()
+        except BaseExceptionGroup as failures:
+            raise failures.exceptions[0] from None
+
+    async def _open_stores(self, stack: AsyncExitStack) -> CollectorDirectory:
+        settings, loop = self._plan.settings, asyncio.get_running_loop()
+        directory = await self._lock()
+        stack.callback(directory.close)
+        counts = CountStore(directory.path, settings.memory_bytes // 2)
+        records = DuckRecords(directory.path / "records", settings.memory_bytes // 2)
+        self.writer = TelemetryWriter(counts, records, settings, lambda: directory.free_bytes)
+        readers = ThreadPoolExecutor(_QUERY_THREADS, "query")
+        stack.callback(readers.shutdown, cancel_futures=True)
+        thread = stack.enter_context(ThreadPoolExecutor(1, "writer"))
+        stack.callback(thread.submit, self.writer.close)
+        try:
+            await loop.run_in_executor(thread, counts.open)
+        except StorageFailedError as error:
+            raise ConfigError(
+                f"cannot open {directory.path / FILE}: {error.message}. If the disk is not full, "
+                "move the file and its .wal away to start without the counts"
+            ) from error
+        wall_ms = self._runtime.wall_ms
+        await loop.run_in_executor(thread, self.writer.maintain, wall_ms() // 1000)
+        self.intake = Intake(self.writer, thread, wall_ms)
+        self.federation = Federation(
+            self.writer, self.membership, readers, self.state, self._dialler, wall_ms
+        )
+        return directory
+
+    async def _lock(self) -> CollectorDirectory:
+        path = Path(self._plan.settings.dir)
+        for _ in range(_LOCK_TRIES if self._plan.node_id else 1):
+            try:
+                return CollectorDirectory(path, self._runtime.random_bytes)
+            except BlockingIOError:
+                await asyncio.sleep(_LOCK_PAUSE_S)
+        raise ConfigError(f"another collector uses {path}: stop it, or name another directory")
+
+    async def _open_ports(self, stack: AsyncExitStack) -> int:
+        settings, tls = self._plan.settings, self._own_tls
+        if tls is not None:
+            tls.start()
+            stack.callback(tls.stop)
+        app = CollectorApp(self.intake, self.membership, self.federation)
+        bounds = Bounds(connections_max=4 * limits.TELEMETRY_REQUESTS_MAX)
+        http = HttpServer(app, self._runtime.wall_ms, bounds, body_bytes_max=body_bytes_max)
+        grpc = GrpcPort(self.intake, self.membership)
+        stack.push_async_callback(http.stop)
+        stack.push_async_callback(grpc.stop)
+
+        async def start_http(port: int) -> int:
+            return (await http.start(settings.host, port, None if tls is None else tls.listener))[1]
+
+        async def start_grpc(port: int) -> int:
+            return await grpc.start(self._hosts, port, self._plan.tls)
+
+        http_port = await self._listen("http", settings.http_port, start_http)
+        self._grpc_port = await self._listen("grpc", settings.grpc_port, start_grpc)
+        return http_port
+
+    async def _listen(self, name: str, port: int, start: Callable[[int], Awaitable[int]]) -> int:
+        try:
+            return await start(port)
+        except OSError as error:
+            why = f"cannot listen on {self._plan.settings.host}:{port}: {error.strerror or error}"
+            if not (self._plan.node_id and port):
+                raise ConfigError(f"{why}; name another port with --{name}-port") from error
+        log.warning("%s; taking a free port. Set telemetry.%s_port to choose one", why, name)
+        return await self._listen(name, 0, start)
+
+    async def _join(self, own_id: str, port: int) -> None:
+        """Wait for a node, be admitted and register."""
+        while True:
+            try:
+                return await self._try_to_join(own_id, port)
+            except (UnavailableError, DeadlineExceededError) as error:
+                log.warning("waiting for a node: %s", error)
+                await asyncio.sleep(1.0)
+
+    async def _try_to_join(self, own_id: str, port: int) -> None:
+        plan, membership = self._plan, self.membership
+        host = plan.settings.advertise or next((h for h in self._hosts if not is_any(h)), "")
+        if not host:
+            deadline = membership.registry._deadline(None)
+            host = (await membership.registry._session.connected(deadline)).local_host
+        reached = next((each for each in self._hosts if not is_loopback(each)), "")
+        id_ = child_id(plan.node_id) if plan.node_id else own_id
+        await membership.admit(
+            CollectorAddress(id=id_, host=host, port=port),
+            needs_access_control="" if plan.insecure else reached,
+        )
+        metadata = {"grpc_port": str(self._grpc_port)}
+        if plan.node_id:
+            metadata["node"] = str(plan.node_id)
+        if is_loopback(host) and any(map(is_any, self._hosts)):
+            metadata["at_node"] = "true"
+        await membership.register(metadata, ephemeral=plan.ephemeral)
+
+    def state(self) -> CollectorState:
+        """Describe the collector as it is now, without its losses."""
+        own = self.membership.own
+        return CollectorState(
+            id=own.id,
+            version=__version__,
+            http_address=instance_id(own.host, own.port),
+            grpc_address=instance_id(own.host, self._grpc_port),
+            started_ms=self._started_ms,
+            problem=self.writer.problem,
+            queued_bytes=self.intake.queued_bytes,
+            disk_bytes=self.writer.disk_bytes,
+            resident_bytes=resident_bytes(),
+            oldest_record_ms=self.writer.records.oldest_ms,
+            stored=dict(self.writer.stored),
+            losses=[],
+        )
+
+
+async def _failure_of(task: asyncio.Task[None]) -> None:
+    """Raise the task's error, without passing a cancellation on to it."""
+    await asyncio.shield(task)

@@ -1,0 +1,184 @@
+"""Stores requests in groups: spans and logs first, then the counts with the receipts.
+
+Invariants: a request succeeds only once its counts are durable; a repeat changes nothing; spans and
+logs that cannot be stored are counted as lost instead of failing the request, so that counts go on.
+All methods block and run in one thread.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter
+from collections.abc import Callable, Mapping, Sequence
+from typing import NamedTuple
+
+from ssgovern import limits
+from ssgovern.capabilities.telemetry.ingest.addresses import AddressBook
+from ssgovern.capabilities.telemetry.ingest.batch import LossName, TelemetryBatch
+from ssgovern.capabilities.telemetry.ingest.deliveries import (
+    TelemetryDelivery,
+    batch_of,
+    plain_body,
+)
+from ssgovern.capabilities.telemetry.settings import TelemetrySettings
+from ssgovern.capabilities.telemetry.store.counts import CountStore
+from ssgovern.capabilities.telemetry.store.levels import DAY_S, HOUR_S
+from ssgovern.capabilities.telemetry.store.records import RecordStore
+from ssgovern.errors import DiskFullError, PermissionDeniedError, SsGovernError, UnavailableError
+
+log = logging.getLogger("ssgovern.telemetry")
+
+_GROUP_ROWS_MAX = 50_000
+
+
+class Stored(NamedTuple):
+    """The outcome of a request that needs no retry."""
+
+    is_repeat: bool
+    dropped: Mapping[str, int]
+    """The number of items that were not kept, by reason."""
+
+
+_REPEAT = Stored(is_repeat=True, dropped={})
+
+
+class TelemetryWriter:
+    """The only writer of a collector's stores."""
+
+    def __init__(
+        self,
+        counts: CountStore,
+        records: RecordStore,
+        settings: TelemetrySettings,
+        free_bytes: Callable[[], int],
+    ) -> None:
+        self.counts, self.records = counts, records
+        self._settings = settings
+        self._free_bytes = free_bytes
+        self._book = AddressBook()
+        self._unwritten: Counter[LossName] = Counter()
+        """Refused requests that the store does not know of yet."""
+        self._problems = {"counts": "", "spans and logs": ""}
+        self.stored = dict.fromkeys(("calls", "spans", "logs", "samples"), 0)
+        self.disk_bytes = 0
+
+    @property
+    def problem(self) -> str:
+        """Why not everything can be stored; empty if it can."""
+        return "; ".join(f"{what}: {why}" for what, why in self._problems.items() if why)
+
+    def note_refused(self, why: str, count: int = 1) -> None:
+        """Count requests that were refused."""
+        if count:
+            self._unwritten[LossName("", "", "requests", why)] += count
+
+    def write(
+        self, deliveries: Sequence[TelemetryDelivery], now_ms: int
+    ) -> list[Stored | SsGovernError]:
+        """Store as many of the first requests as fit into one commit; return their outcomes."""
+        decoded: list[TelemetryBatch | SsGovernError] = []
+        size_bytes = rows = 0
+        for delivery in deliveries:
+            if size_bytes >= limits.TELEMETRY_BODY_BYTES_MAX or rows >= _GROUP_ROWS_MAX:
+                break
+            try:
+                body = plain_body(delivery)
+                size_bytes += len(body)
+                decoded.append(batch := batch_of(delivery, body, self._book, now_ms))
+                rows += len(batch)
+            except SsGovernError as error:
+                is_denied = isinstance(error, PermissionDeniedError)
+                self.note_refused("denied" if is_denied else "invalid")
+                decoded.append(error.with_traceback(None))
+        batches = [each for each in decoded if isinstance(each, TelemetryBatch)]
+        try:
+            new = self._commit(batches, now_ms // 1000)
+        except SsGovernError as error:
+            self._note("counts", error.message)
+            self.note_refused("unstored", len(batches))
+            refusal = UnavailableError(f"the collector cannot store now: {error.message}")
+            return [each if isinstance(each, SsGovernError) else refusal for each in decoded]
+        outcomes = {id(each): Stored(is_repeat=False, dropped=each.dropped) for each in new}
+        return [
+            each if isinstance(each, SsGovernError) else outcomes.get(id(each), _REPEAT)
+            for each in decoded
+        ]
+
+    def _commit(self, batches: Sequence[TelemetryBatch], now_s: int) -> list[TelemetryBatch]:
+        """Store the batches that are no repeats, and return them."""
+        new: list[TelemetryBatch] = []
+        receipts = set[tuple[bytes, int]]()
+        for batch in batches:
+            if batch.receipt is not None:
+                if batch.receipt in receipts or self.counts.has_stored(batch.receipt):
+                    continue
+                receipts.add(batch.receipt)
+            new.append(batch)
+        if not new:
+            return new
+        # Counts are small and matter most, so they may use half of the reserve.
+        self._check_space(self._settings.free_bytes // 2)
+        self._write_records(new, now_s)
+        self._write_counts(new, now_s)
+        for batch in new:
+            self.stored["calls"] += sum(batch.calls.values())
+            self.stored["spans"] += len(batch.spans)
+            self.stored["logs"] += len(batch.logs)
+            self.stored["samples"] += len(batch.samples)
+        return new
+
+    def _write_counts(self, batches: Sequence[TelemetryBatch], now_s: int) -> None:
+        self.counts.write(batches, self._unwritten, self._book.learned, now_s)
+        self._unwritten.clear()
+        self._book.learned.clear()
+        self._note("counts", "")
+
+    def _write_records(self, batches: Sequence[TelemetryBatch], now_s: int) -> None:
+        if not any(batch.spans or batch.logs for batch in batches):
+            return
+        try:
+            self._check_space(self._settings.free_bytes)
+            self.records.write(batches, now_s)
+        except SsGovernError as error:
+            self._note("spans and logs", error.message)
+            for batch in batches:
+                batch.drop_records("storage")
+        else:
+            self._note("spans and logs", "")
+
+    def _check_space(self, reserve_bytes: int) -> None:
+        if self._free_bytes() < reserve_bytes:
+            raise DiskFullError(
+                f"less than {reserve_bytes >> 20} MiB of the disk are free: free some, or lower "
+                "telemetry.disk_bytes or telemetry.free_bytes"
+            )
+
+    def _note(self, what: str, problem: str) -> None:
+        if problem and not self._problems[what]:
+            log.error("%s are not stored: %s", what, problem)
+        elif self._problems[what] and not problem:
+            log.info("%s are stored again", what)
+        self._problems[what] = problem
+
+    def maintain(self, now_s: int) -> None:
+        """Open what is closed, apply retention, roll up, and store the number of refusals."""
+        settings = self._settings
+        counts_bytes = self.counts.disk_bytes
+        records_bytes_max = settings.disk_bytes - min(counts_bytes, settings.disk_bytes // 2)
+        try:
+            self.records.maintain(now_s, settings.records_hours * HOUR_S, records_bytes_max)
+        except SsGovernError as error:
+            self._note("spans and logs", error.message)
+        try:
+            self.counts.maintain(now_s, settings.counts_days * DAY_S, settings.disk_bytes // 3)
+            if self._unwritten:
+                self._check_space(settings.free_bytes // 2)
+                self._write_counts((), now_s)
+        except SsGovernError as error:
+            self._note("counts", error.message)
+        self.disk_bytes = counts_bytes + self.records.disk_bytes
+
+    def close(self) -> None:
+        """Close both stores."""
+        self.counts.database.close()
+        self.records.close()

@@ -1,0 +1,157 @@
+"""`telemetry`: run a collector, or query the collectors."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Callable
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from ssgovern.capabilities.telemetry.commands.queries import COMMANDS
+from ssgovern.capabilities.telemetry.sdk.collectors import COLLECTORS
+from ssgovern.cli.exits import EXIT_OK
+from ssgovern.cli.options import DEFAULT_SERVER
+from ssgovern.cli.output import print_facts
+from ssgovern.errors import ConfigError
+
+if TYPE_CHECKING:
+    from ssgovern.capabilities.telemetry.answers import CollectorState
+    from ssgovern.node.config.keys import ServerConfig
+
+_HELP = """\b
+Examples:
+  ss-govern telemetry -s 10.0.0.1:7420 --dir /var/lib/ss-govern-telemetry
+  ss-govern telemetry topology --since 1h
+  ss-govern telemetry logs --service orders --level error
+\b
+A single node runs a collector by itself. Run this command for a cluster, or to add collectors:
+they answer as one. It reads [telemetry], [tls] and [log] from the file and from variables as a
+node does. With access control, its token needs the role telemetry-collector.
+"""
+_KEYS = {
+    "telemetry.host": "Address to listen on.  [default: 127.0.0.1]",
+    "telemetry.advertise": "Host at which others reach the collector, if not where it listens.",
+    "telemetry.http_port": "Port for OTLP/HTTP and the SDK.  [default: 4318]",
+    "telemetry.grpc_port": "Port for OTLP/gRPC.  [default: 4317]",
+    "telemetry.dir": "Directory for its data.  [default: ss-govern-telemetry]",
+    "telemetry.records_hours": "How long spans and logs are kept.  [default: 72]",
+    "telemetry.counts_days": "How long counts and samples are kept.  [default: 90]",
+    "telemetry.disk_bytes": "Size above which the oldest data is deleted.  [default: 4 GiB]",
+    "telemetry.free_bytes": "Free disk space to leave alone.  [default: 256 MiB]",
+    "telemetry.memory_bytes": "Memory for its databases.  [default: 1 GiB]",
+    "tls.cert": "Its certificate; turns TLS on, for its ports and towards the nodes.",
+    "tls.key": "The key of the certificate.",
+    "tls.ca": "CA of the nodes and of other collectors.  [default: the system's]",
+}
+
+
+def _variable(key: str) -> str:
+    return key.removeprefix("telemetry.").replace(".", "_")
+
+
+def _with_key_options(command: Callable[..., int]) -> Callable[..., int]:
+    for key, text in reversed(_KEYS.items()):
+        flag = "--" + _variable(key).replace("_", "-")
+        is_path = key.startswith("tls.") or key.endswith("dir")
+        metavar = "PATH" if is_path else "N" if "_" in key else "HOST"
+        command = click.option(flag, metavar=metavar, help=text)(command)
+    return command
+
+
+@click.group(invoke_without_command=True, commands=COMMANDS, epilog=_HELP)
+@click.option(
+    "-s",
+    "--server",
+    envvar="SS_GOVERN_SERVER",
+    default=DEFAULT_SERVER,
+    show_default=True,
+    metavar="HOST:PORT",
+    help="Node addresses, separated by commas.  [env: SS_GOVERN_SERVER]",
+)
+@click.option("-c", "--config", "file", type=click.Path(path_type=Path), help="TOML file.")
+@click.option(
+    "--token-file", metavar="PATH", help="File with the token.  [env: SS_GOVERN_TOKEN_FILE]"
+)
+@_with_key_options
+@click.option("--insecure", is_flag=True, help="Serve other machines without access control.")
+@click.option("--debug", is_flag=True, help="Show a traceback on errors.")
+@click.pass_context
+def telemetry(
+    context: click.Context,
+    /,
+    server: str,
+    file: Path | None,
+    token_file: str | None,
+    insecure: bool,
+    **given: Any,
+) -> int:
+    """Run a collector until SIGTERM or Ctrl-C, or query the collectors."""
+    if (command := context.invoked_subcommand) is not None:
+        typed = click.core.ParameterSource.COMMANDLINE
+        if any(context.get_parameter_source(name) is typed for name in context.params):
+            raise click.UsageError(f"put the options after `{command}`")
+        return EXIT_OK
+    from ssgovern.capabilities.telemetry.child import NOT_INSTALLED, is_installed
+    from ssgovern.node.config.load import load_config
+    from ssgovern.node.logs import set_up_logs
+    from ssgovern.node.server import allow_connections, loop_factory
+
+    if not is_installed():
+        raise ConfigError(NOT_INSTALLED)
+    config = load_config(file, os.environ, {key: given[_variable(key)] for key in _KEYS})
+    logs = set_up_logs(config.log)
+    allow_connections()
+    try:
+        with asyncio.Runner(loop_factory=loop_factory()) as runner:
+            return runner.run(_collect(config, server, token_file, insecure=insecure))
+    finally:
+        logs.close()
+
+
+async def _collect(
+    config: ServerConfig, server: str, token_file: str | None, *, insecure: bool
+) -> int:
+    from ssgovern.capabilities.telemetry.collector.process import Collector, CollectorPlan
+    from ssgovern.cli.interrupt import stop_requested
+    from ssgovern.client.connecting.credentials import read_token
+    from ssgovern.client.registry import connect
+    from ssgovern.node.tls.ports import NodeTls
+    from ssgovern.runtime.real import RealRuntime
+    from ssgovern.runtime.tasks import cancelled
+
+    runtime, settings = RealRuntime(), config.section("telemetry")
+    settings = settings.model_copy(
+        update={"host": settings.host or "127.0.0.1", "dir": settings.dir or "ss-govern-telemetry"}
+    )
+    if config.tls.ca and not config.tls.cert:
+        raise ConfigError("nodes with TLS expect it of collectors: give --tls-cert and --tls-key")
+    tls = NodeTls(config.tls, runtime.wall_ms) if config.tls.cert else None
+    registry = connect(
+        server,
+        namespace=COLLECTORS.namespace,
+        client_name="ss-govern telemetry",
+        tls=tls or False,
+        token=read_token(token_file) if token_file else None,
+    )
+
+    def on_ready(state: CollectorState) -> None:
+        scheme = "https" if tls else "http"
+        facts = {
+            "collector": f"{state.id}, ready",
+            "OTLP/HTTP": f"{scheme}://{state.http_address}",
+            "OTLP/gRPC": state.grpc_address,
+            "data": str(Path(settings.dir).resolve()),
+        }
+        print_facts(facts)
+        print(end="", flush=True)
+
+    plan = CollectorPlan(settings, config.tls, insecure or config.listen.insecure)
+    running = asyncio.create_task(Collector(plan, registry, runtime, tls, tls).run(on_ready))
+    async with stop_requested() as stop:
+        running.add_done_callback(lambda _: stop.set())
+        await stop.wait()
+    await cancelled(running)
+    return EXIT_OK

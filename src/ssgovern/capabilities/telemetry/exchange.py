@@ -1,0 +1,85 @@
+"""Sends one question to one collector over HTTP. Used by nodes and by other collectors."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import re
+
+from ssgovern import limits
+from ssgovern.errors import (
+    DeadlineExceededError,
+    SsGovernError,
+    UnavailableError,
+    error_from_wire,
+)
+from ssgovern.model import instance_id
+from ssgovern.transport.tls import Trust
+from ssgovern.wire.pb.telemetry_pb2 import CollectorAddress
+
+QUERY_PATH = "/ssg/v1/query"
+"""Answered for all collectors."""
+PART_PATH = "/ssg/v1/part"
+"""Answered from one collector's own store."""
+
+_HEAD = re.compile(rb"HTTP/1\.1 ([0-9]{3}) .*?\r\ncontent-length: ([0-9]{1,10})\r\n", re.S | re.I)
+
+
+async def post(
+    collector: CollectorAddress,
+    trust: Trust | None,
+    path: str,
+    key: str,
+    body: bytes,
+    timeout_ms: int,
+) -> bytes:
+    """Return the body of the response.
+
+    Raises the collector's error, UnavailableError or DeadlineExceededError.
+    """
+    address = instance_id(collector.host, collector.port)
+    head = (
+        f"POST {path} HTTP/1.1\r\nhost: collector\r\nauthorization: Bearer {key}\r\n"
+        f"content-type: application/json\r\ncontent-length: {len(body)}\r\n\r\n"
+    )
+    reader, writer = await _connect(collector, trust)
+    try:
+        async with asyncio.timeout(timeout_ms / 1000.0):
+            writer.write(head.encode() + body)
+            found = _HEAD.match(await reader.readuntil(b"\r\n\r\n"))
+            if found is None or int(found[2]) > limits.TELEMETRY_ANSWER_BYTES_MAX:
+                raise UnavailableError(f"{address} does not answer like a collector")
+            answer = await reader.readexactly(int(found[2]))
+    except TimeoutError:
+        raise DeadlineExceededError(f"the collector at {address} did not answer in time") from None
+    except (OSError, asyncio.IncompleteReadError, asyncio.LimitOverrunError):
+        raise UnavailableError(f"the collector at {address} closed the connection") from None
+    finally:
+        writer.transport.abort()
+    if found[1] != b"200":
+        raise _error_of(answer, address)
+    return answer
+
+
+async def _connect(
+    collector: CollectorAddress, trust: Trust | None
+) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    context, name = trust or (None, None)
+    try:
+        async with asyncio.timeout(limits.TELEMETRY_CONNECT_MS / 1000.0):
+            return await asyncio.open_connection(
+                collector.host, collector.port, ssl=context, server_hostname=name
+            )
+    except (OSError, ValueError) as error:
+        address = instance_id(collector.host, collector.port)
+        why = str(error) or "no answer in time"
+        raise UnavailableError(f"cannot connect to the collector at {address}: {why}") from None
+
+
+def _error_of(problem: bytes, address: str) -> SsGovernError:
+    try:
+        found = json.loads(problem[: limits.HTTP_BODY_BYTES_MAX])
+        fields = {str(name): str(value) for name, value in found["fields"].items()}
+        return error_from_wire(int(found["code"]), 0, str(found["detail"]), fields)
+    except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
+        return UnavailableError(f"{address} does not answer like a collector")

@@ -1,0 +1,1 @@
+"""Turns the bodies of requests into rows. Pure: the time is handed in."""

@@ -1,0 +1,76 @@
+"""Learns which service is behind an address.
+
+OpenTelemetry's client spans usually name only an address. The server span of the same call names
+the service, and has the client span as its parent. Either may arrive first.
+"""
+
+from __future__ import annotations
+
+from typing import Generic, TypeVar
+
+from ssgovern import limits
+
+K = TypeVar("K")
+V = TypeVar("V")
+
+_FRESH_MS = 60_000
+"""How long an address is not checked again. Another service may take it over."""
+
+
+class RecentTable(Generic[K, V]):
+    """A table that keeps at least the `most // 2` keys that were put last, and at most `most`."""
+
+    def __init__(self, most: int) -> None:
+        self._half = most // 2
+        self._new: dict[K, V] = {}
+        self._old: dict[K, V] = {}
+
+    def get(self, key: K) -> V | None:
+        """Return a key's value, or None."""
+        found = self._new.get(key)
+        return self._old.get(key) if found is None else found
+
+    def put(self, key: K, value: V) -> None:
+        """Set a key's value."""
+        if len(self._new) >= self._half:
+            self._old, self._new = self._new, {}
+        self._new[key] = value
+
+
+class AddressBook:
+    """The services behind the addresses that client spans name."""
+
+    def __init__(self) -> None:
+        most = limits.TELEMETRY_JOINED_SPANS_MAX
+        self._services: RecentTable[tuple[str, str], tuple[str, int]] = RecentTable(most)
+        self._clients: RecentTable[int, tuple[str, str]] = RecentTable(most)
+        self._servers: RecentTable[int, tuple[str, str]] = RecentTable(most)
+        self.learned: dict[tuple[str, str], str] = {}
+        """Services by namespace and address, until the store has renamed the earlier calls."""
+
+    def on_client_span(self, span: int, namespace: str, address: str, now_ms: int) -> str:
+        """Return the service at an address, or the address while the service is unknown."""
+        place = namespace, address
+        known = self._services.get(place)
+        if known is not None and now_ms < known[1]:
+            return known[0]
+        server = self._servers.get(span)
+        if server is not None and server[0] == namespace:
+            self._learn(place, server[1], now_ms)
+            return server[1]
+        self._clients.put(span, place)
+        return address if known is None else known[0]
+
+    def on_server_span(self, parent: int, server: tuple[str, str], now_ms: int) -> None:
+        """Note that `server`, a namespace and a service, answered the span `parent`."""
+        place = self._clients.get(parent)
+        if place is None:
+            self._servers.put(parent, server)
+        elif place[0] == server[0]:
+            self._learn(place, server[1], now_ms)
+
+    def _learn(self, place: tuple[str, str], service: str, now_ms: int) -> None:
+        is_new = self._services.get(place) is None
+        if is_new and len(self.learned) < limits.TELEMETRY_JOINED_SPANS_MAX:
+            self.learned[place] = service
+        self._services.put(place, (service, now_ms + _FRESH_MS))

@@ -1,0 +1,126 @@
+"""Reads OTLP's attributes as text, and cuts what is too long."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Mapping, MutableSequence
+
+from opentelemetry.proto.common.v1.common_pb2 import AnyValue, KeyValue
+from opentelemetry.proto.resource.v1.resource_pb2 import Resource
+from opentelemetry.proto.trace.v1.trace_pb2 import Span
+
+from ssgovern import limits
+from ssgovern.capabilities.telemetry.ingest.batch import Emitter, service_name, short
+
+_CUT = "…"
+
+
+def text_of(value: AnyValue) -> str:
+    """Return a string as it is, bytes in hexadecimal, and any other value as JSON."""
+    plain = _plain(value)
+    if plain is None:
+        return ""
+    return plain if isinstance(plain, str) else json.dumps(plain, ensure_ascii=False)
+
+
+def _plain(value: AnyValue) -> object:
+    match value.WhichOneof("value"):
+        case "array_value":
+            return [_plain(each) for each in value.array_value.values]
+        case "kvlist_value":
+            return {each.key: _plain(each.value) for each in value.kvlist_value.values}
+        case "bytes_value":
+            return value.bytes_value.hex()
+        case None:
+            return None
+        case name:
+            return getattr(value, name)
+
+
+def texts_of(attributes: Iterable[KeyValue]) -> dict[str, str]:
+    """Return attributes as text."""
+    return {each.key: text_of(each.value) for each in attributes}
+
+
+def attributes_of(texts: Mapping[str, str]) -> list[KeyValue]:
+    """Return the attributes whose values are not empty."""
+    return [KeyValue(key=key, value=AnyValue(string_value=v)) for key, v in texts.items() if v]
+
+
+def cut(text: str) -> str:
+    """Cut a value to its limit, and mark the cut."""
+    most = limits.TELEMETRY_VALUE_CHARS_MAX
+    return text if len(text) <= most else text[: most - 1] + _CUT
+
+
+def cut_texts(texts: Mapping[str, str]) -> dict[str, str]:
+    """Return the attributes that fit into a record."""
+    kept, room = {}, limits.TELEMETRY_RECORD_BYTES_MAX
+    for key, value in texts.items():
+        key, value = short(key), cut(value)
+        if (size := len(key) + len(value) + 6) <= room:
+            kept[key] = value
+            room -= size
+    return kept
+
+
+def _cut_attributes(attributes: MutableSequence[KeyValue], room_bytes: int) -> int:
+    """Cut long values and remove the attributes that do not fit; return the remaining room."""
+    kept = []
+    for each in attributes:
+        if room_bytes < 16:
+            break
+        if each.ByteSize() > limits.TELEMETRY_VALUE_CHARS_MAX:
+            each = KeyValue(
+                key=short(each.key), value=AnyValue(string_value=cut(text_of(each.value)))
+            )
+        if (size := each.ByteSize() + 4) <= room_bytes:
+            kept.append(each.SerializeToString())
+            room_bytes -= size
+    del attributes[:]
+    attributes.extend(map(KeyValue.FromString, kept))
+    return room_bytes
+
+
+def cut_span(encoded: bytes) -> bytes:
+    """Return a span that fits into a record."""
+    span = Span.FromString(encoded)
+    span.DiscardUnknownFields()
+    span.name, span.trace_state = short(span.name), short(span.trace_state)
+    span.parent_span_id = span.parent_span_id[:8]
+    span.status.message = short(span.status.message)
+    del span.links[:]
+    room_bytes = _cut_attributes(span.attributes, limits.TELEMETRY_RECORD_BYTES_MAX - 4096)
+    for index, event in enumerate(span.events):
+        event.name = short(event.name)
+        room_bytes -= len(event.name.encode()) + 24
+        if room_bytes <= 0:
+            del span.events[index:]
+            break
+        room_bytes = _cut_attributes(event.attributes, room_bytes)
+    return span.SerializeToString()
+
+
+def emitter_of(resource: Resource, namespace: str) -> tuple[Emitter, str]:
+    """Return the process that a resource describes, and its lane.
+
+    `namespace` applies unless the resource names one.
+    """
+    texts = texts_of(resource.attributes)
+
+    def first(*keys: str) -> str:
+        return next((texts[key] for key in keys if texts.get(key)), "")
+
+    if resource.ByteSize() > limits.TELEMETRY_RECORD_BYTES_MAX:
+        resource = Resource(attributes=attributes_of(cut_texts(texts)))
+    machine = first("host.name", "k8s.pod.name", "host.id", "container.id")
+    process = ":".join(filter(None, (machine, first("process.pid"))))
+    emitter = Emitter(
+        first("ssg.namespace") or namespace,
+        service_name(first("service.name")) or "unknown_service",
+        short(first("service.instance.id") or process),
+        short(first("service.version")),
+        short(machine),
+        resource.SerializeToString(),
+    )
+    return emitter, short(first("ssg.lane"))

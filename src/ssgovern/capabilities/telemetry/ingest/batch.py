@@ -1,0 +1,205 @@
+"""The rows of one request, and the rules that apply to the rows of every sender."""
+
+from __future__ import annotations
+
+import hashlib
+import struct
+from collections import Counter
+from dataclasses import dataclass, field
+from enum import IntEnum
+from typing import NamedTuple
+
+from ssgovern import limits
+from ssgovern.errors import LimitExceededError, SsGovernError
+from ssgovern.model import DEFAULT_GROUP, Reach, ServiceKey, check_name
+
+INTERVAL_S = 10
+CELLS_PER_DOUBLING = 16
+CELL_MIN, CELL_MAX = -320, 272
+"""About a microsecond, and a day and a half."""
+DURATION_US_MAX = 86_400_000_000
+OTHER = "(other)"
+
+TRACE_ID = struct.Struct(">qq")
+SPAN_ID = struct.Struct(">q")
+"""Ids are stored as signed integers, which DuckDB appends and scans fastest."""
+
+
+class CallView(IntEnum):
+    """Who measured a call. One call may be counted in all four views, so they are never added."""
+
+    CALLER = 1
+    CALLEE = 2
+    CALLER_SPANS = 3
+    CALLEE_SPANS = 4
+
+    @property
+    def is_callers(self) -> bool:
+        """Whether the caller measured."""
+        return self in (CallView.CALLER, CallView.CALLER_SPANS)
+
+
+class Emitter(NamedTuple):
+    """The process that spans and logs come from."""
+
+    namespace: str
+    service: str
+    instance: str
+    version: str
+    machine: str
+    resource: bytes
+    """An encoded OTLP `Resource`."""
+
+    @property
+    def id(self) -> int:
+        """A hash of all fields."""
+        return hashed(repr(self).encode())
+
+
+class CallName(NamedTuple):
+    """What the calls of one histogram have in common."""
+
+    namespace: str
+    caller: str
+    callee: str
+    route: str
+    method: str
+    status_class: int
+    lane: str
+    version: str
+    view: int
+
+
+class SampleName(NamedTuple):
+    """A series of samples. `service` and `instance` are empty for a machine's."""
+
+    namespace: str
+    machine: str
+    service: str
+    instance: str
+    name: str
+    labels: str
+
+
+class LossName(NamedTuple):
+    """What was lost and why; see `answers.TelemetryLoss`."""
+
+    namespace: str
+    service: str
+    what: str
+    why: str
+
+
+SpanRow = tuple[int, int, int, int, int, int, str, int, int, bool, str, str, str, bytes]
+"""start_us, trace_hi, trace_lo, span, parent, emitter, name, kind, duration_us, failed, peer,
+route, lane, and the encoded OTLP `Span`. Rows are plain tuples, because named ones cost more."""
+LogRow = tuple[int, int, int, int, int, int, int, str, str, str]
+"""time_us, trace_hi, trace_lo, span, id, emitter, severity, lane, body, attributes as JSON."""
+CallKey = tuple[str, str, str, str, str, int, str, str, int]
+"""The fields of a `CallName`."""
+
+_KEPT = ("cut", "clock", "sender", "ignored")
+
+
+@dataclass(slots=True)
+class TelemetryBatch:
+    """The rows of one request. `writable` holds the sender's services; None means all."""
+
+    now_ms: int
+    writable: Reach | None = None
+    receipt: tuple[bytes, int] | None = None
+    """The reporter and its sequence number, or the request's digest and 0."""
+    emitters: dict[int, Emitter] = field(default_factory=dict)
+    spans: list[SpanRow] = field(default_factory=list)
+    logs: list[LogRow] = field(default_factory=list)
+    calls: dict[tuple[CallKey, int, int], int] = field(default_factory=dict)
+    """Counts by name, the interval's start in seconds, and cell."""
+    samples: list[tuple[SampleName, int, float, bool]] = field(default_factory=list)
+    """Name, time in milliseconds, value, and whether the value is a running total."""
+    losses: Counter[LossName] = field(default_factory=Counter)
+    denied: str = ""
+    """A service that the sender has no right to, if there was one."""
+    _items: int = 0
+
+    def __len__(self) -> int:
+        return len(self.spans) + len(self.logs) + len(self.calls) + len(self.samples)
+
+    @property
+    def dropped(self) -> Counter[str]:
+        """The number of items that the collector did not keep, by reason."""
+        found: Counter[str] = Counter()
+        for name, count in self.losses.items():
+            if name.why not in _KEPT:
+                found[name.why] += count
+        return found
+
+    def admits(self, emitter: Emitter, what: str, count: int) -> bool:
+        """Whether items of an emitter may be stored. If not, they are counted as lost.
+
+        Raises LimitExceededError if the request has too many items.
+        """
+        self._items += count
+        if self._items > (most := limits.TELEMETRY_ITEMS_MAX):
+            raise LimitExceededError(f"more than {most} items: send smaller batches", limit=most)
+        try:
+            check_name("namespace", emitter.namespace)
+        except SsGovernError:
+            self.losses[LossName("", "", what, "invalid")] += count
+            return False
+        key = ServiceKey(emitter.namespace, DEFAULT_GROUP, emitter.service)
+        if self.writable is None or self.writable.matches(key):
+            return True
+        # Counted without the names, which this sender has no right to write.
+        self.losses[LossName("", "", what, "denied")] += count
+        self.denied = f"{emitter.namespace}/{emitter.service}"
+        return False
+
+    def note_emitter(self, emitter: Emitter) -> int:
+        """Return the id by which rows refer to an emitter."""
+        id_ = emitter.id
+        self.emitters[id_] = emitter
+        return id_
+
+    def lose(self, emitter: Emitter, what: str, why: str, count: int = 1) -> None:
+        """Count items as dropped or altered."""
+        if count:
+            self.losses[LossName(emitter.namespace, emitter.service, what, why)] += count
+
+    def drop_records(self, why: str) -> None:
+        """Remove all spans and logs, and count them as lost."""
+        for what, ids in (
+            ("spans", Counter(row[5] for row in self.spans)),
+            ("logs", Counter(row[5] for row in self.logs)),
+        ):
+            for id_, count in ids.items():
+                self.lose(self.emitters[id_], what, why, count)
+        self.spans, self.logs = [], []
+
+    @property
+    def plausible_us(self) -> range:
+        """The times that are stored as they are."""
+        now_us = self.now_ms * 1000
+        past_us, future_us = limits.TELEMETRY_PAST_S * 10**6, limits.TELEMETRY_FUTURE_S * 10**6
+        return range(now_us - past_us, now_us + future_us)
+
+    def time_us(self, emitter: Emitter, what: str, claimed_us: int, count: int = 1) -> int:
+        """Return a claimed time if it is plausible, and otherwise the time of arrival."""
+        if claimed_us in self.plausible_us:
+            return claimed_us
+        self.lose(emitter, what, "clock", count)
+        return self.now_ms * 1000
+
+
+def hashed(content: bytes) -> int:
+    """Return a hash of 62 bits, which leaves room to add an index."""
+    return int.from_bytes(hashlib.sha256(content).digest()[:8]) >> 2
+
+
+def short(text: str) -> str:
+    """Cut a name to its limit."""
+    return text[: limits.TELEMETRY_NAME_CHARS_MAX]
+
+
+def service_name(text: str) -> str:
+    """Cut the name of a service to the registry's limit."""
+    return text[: limits.NAME_CHARS_MAX]

@@ -1,0 +1,114 @@
+"""Reads what a span says about its call, in old and new semantic conventions of OpenTelemetry."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from functools import lru_cache
+from typing import NamedTuple
+from urllib.parse import urlsplit
+
+from opentelemetry.proto.common.v1.common_pb2 import KeyValue
+
+from ssgovern.capabilities.telemetry.ingest.attributes import text_of
+from ssgovern.capabilities.telemetry.ingest.batch import service_name, short
+from ssgovern.model import instance_id
+
+SERVER, CLIENT, PRODUCER, CONSUMER = 2, 3, 4, 5
+
+_PEER = ("service.peer.name", "peer.service", "upstream_cluster.name", "upstream_cluster")
+_SYSTEM = ("db.system.name", "db.system", "messaging.system")
+_HOST = ("server.address", "net.peer.name", "network.peer.address", "net.peer.ip")
+_PORT = ("server.port", "net.peer.port", "network.peer.port")
+_METHOD = ("http.request.method", "http.method", "db.operation.name", "db.operation")
+_ROUTE = ("http.route", "url.template", "messaging.destination.name", "messaging.destination")
+_STATUS = ("http.response.status_code", "http.status_code")
+_RPC_STATUS = ("rpc.grpc.status_code", "rpc.response.status_code")
+_URL = ("url.full", "http.url")
+_ALWAYS = (*_METHOD, *_ROUTE, *_STATUS, *_RPC_STATUS, "rpc.service", "rpc.method", "ssg.lane")
+
+
+def _heads(*keys: str) -> frozenset[bytes]:
+    """Return how the encoded attributes with these keys begin."""
+    return frozenset(KeyValue(key=key).SerializeToString() for key in keys)
+
+
+INCOMING_HEADS = _heads(*_ALWAYS)
+OUTGOING_HEADS = _heads(*_ALWAYS, *_PEER, *_SYSTEM, *_HOST, *_PORT)
+"""The attributes that `call_of` reads. They have few distinct values, so its result is cached."""
+_URL_HEADS = tuple(_heads(*_URL))
+
+_RPC_CLIENT_FAULTS = (
+    *("1", "CANCELLED", "3", "INVALID_ARGUMENT", "5", "NOT_FOUND", "6", "ALREADY_EXISTS"),
+    *("7", "PERMISSION_DENIED", "8", "RESOURCE_EXHAUSTED", "9", "FAILED_PRECONDITION"),
+    *("10", "ABORTED", "11", "OUT_OF_RANGE", "16", "UNAUTHENTICATED"),
+)
+_CACHED_BYTES_MAX = 1024
+
+
+class SpanCall(NamedTuple):
+    """A span's call. Empty fields are unknown."""
+
+    peer: str
+    address: str
+    route: str
+    method: str
+    status_class: int
+    """0 if the attributes name no status."""
+    lane: str
+
+
+def call_of(attributes: tuple[bytes, ...]) -> SpanCall:
+    """Describe a call, given the span's encoded attributes."""
+    is_small = sum(map(len, attributes)) <= _CACHED_BYTES_MAX
+    return _cached_call_of(attributes) if is_small else _call_of(attributes)
+
+
+def _call_of(attributes: tuple[bytes, ...]) -> SpanCall:
+    texts = {each.key: text_of(each.value) for each in map(KeyValue.FromString, attributes)}
+
+    def first(keys: tuple[str, ...]) -> str:
+        return short(next((texts[key] for key in keys if texts.get(key)), ""))
+
+    host, port, system = first(_HOST), first(_PORT), first(_SYSTEM)
+    address = _address(host, int(port) if port.isdecimal() else None)
+    peer = first(_PEER) or (system and "@".join(filter(None, (system, address))))
+    rpc = "/".join(filter(None, (first(("rpc.service",)), first(("rpc.method",)))))
+    return SpanCall(
+        service_name(peer),
+        address,
+        short(f"/{rpc}") if rpc else first(_ROUTE),
+        "" if rpc else first(_METHOD),
+        _status_class(first(_STATUS), first(_RPC_STATUS)),
+        first(("ssg.lane",)),
+    )
+
+
+_cached_call_of = lru_cache(maxsize=16_384)(_call_of)
+
+
+def _status_class(http: str, rpc: str) -> int:
+    if rpc:
+        return 2 if rpc in ("0", "OK") else 4 if rpc in _RPC_CLIENT_FAULTS else 5
+    return int(http[0]) if len(http) == 3 and http[0] in "12345" else 0
+
+
+def _address(host: str, port: int | None) -> str:
+    return host if not host or port in (None, 80, 443) else instance_id(host, port or 0)
+
+
+def address_in_url(attributes: Iterable[bytes]) -> str:
+    """Return the address in a span's URL, which is all that old HTTP clients record of it."""
+    for each in attributes:
+        if each.startswith(_URL_HEADS):
+            url = short(KeyValue.FromString(each).value.string_value)
+            return _address_of_origin("/".join(url.split("/", 3)[:3]))
+    return ""
+
+
+@lru_cache(maxsize=4096)
+def _address_of_origin(origin: str) -> str:
+    try:
+        parts = urlsplit(origin)
+        return _address(parts.hostname or "", parts.port)
+    except ValueError:
+        return ""

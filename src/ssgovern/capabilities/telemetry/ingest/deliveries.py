@@ -1,0 +1,100 @@
+"""Decodes a request of any kind that a collector accepts."""
+
+from __future__ import annotations
+
+import zlib
+from typing import Literal, NamedTuple
+
+from google.protobuf.message import Message
+from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import ExportLogsServiceRequest
+from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import (
+    ExportMetricsServiceRequest,
+)
+from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
+
+from ssgovern import limits
+from ssgovern.capabilities.telemetry.ingest.addresses import AddressBook
+from ssgovern.capabilities.telemetry.ingest.batch import TelemetryBatch
+from ssgovern.capabilities.telemetry.ingest.logs import read_logs
+from ssgovern.capabilities.telemetry.ingest.otlp_json import protobuf_of
+from ssgovern.capabilities.telemetry.ingest.otlp_spans import read_spans
+from ssgovern.capabilities.telemetry.ingest.reports import read_report
+from ssgovern.capabilities.telemetry.ingest.samples import read_metrics
+from ssgovern.errors import InvalidArgumentError, LimitExceededError, PermissionDeniedError
+from ssgovern.model import DEFAULT_NAMESPACE, Reach, check_name
+
+Signal = Literal["traces", "logs", "metrics", "report"]
+
+_REQUESTS: dict[Signal, type[Message]] = {
+    "traces": ExportTraceServiceRequest,
+    "logs": ExportLogsServiceRequest,
+    "metrics": ExportMetricsServiceRequest,
+}
+_ANY_HEADER = 32 + zlib.MAX_WBITS
+"""Accepts gzip and zlib."""
+_MEMBERS_MAX = 64
+
+
+class TelemetryDelivery(NamedTuple):
+    """A request as it arrived."""
+
+    signal: Signal
+    body: bytes
+    namespace: str = DEFAULT_NAMESPACE
+    """For OTLP resources that name none."""
+    writable: Reach | None = None
+    """The services that the sender may write; None means all."""
+    is_json: bool = False
+    is_compressed: bool = False
+
+
+def plain_body(delivery: TelemetryDelivery) -> bytes:
+    """Return a request's protobuf. Raises InvalidArgumentError, LimitExceededError."""
+    body = _inflated(delivery.body) if delivery.is_compressed else delivery.body
+    return protobuf_of(_REQUESTS[delivery.signal], body) if delivery.is_json else body
+
+
+def batch_of(
+    delivery: TelemetryDelivery, body: bytes, book: AddressBook, now_ms: int
+) -> TelemetryBatch:
+    """Return the rows of a request, given its `plain_body`.
+
+    Raises InvalidArgumentError, LimitExceededError, or PermissionDeniedError if the sender may
+    write none of it.
+    """
+    check_name("namespace", delivery.namespace)
+    batch = TelemetryBatch(now_ms, delivery.writable)
+    match delivery.signal:
+        case "traces":
+            read_spans(body, delivery.namespace, batch, book)
+        case "logs":
+            read_logs(body, delivery.namespace, batch)
+        case "metrics":
+            read_metrics(body, delivery.namespace, batch)
+        case "report":
+            read_report(body, batch, book)
+    if batch.denied and not batch:
+        raise PermissionDeniedError(
+            f"the token has neither the right 'register' nor 'telemetry-write' for {batch.denied}"
+        )
+    return batch
+
+
+def _inflated(compressed: bytes) -> bytes:
+    most, body = limits.TELEMETRY_BODY_BYTES_MAX, b""
+    # A gzip file may consist of several members.
+    for _ in range(_MEMBERS_MAX):
+        stream = zlib.decompressobj(_ANY_HEADER)
+        try:
+            body += stream.decompress(compressed, most + 1 - len(body))
+        except zlib.error:
+            break
+        if len(body) > most:
+            raise LimitExceededError(
+                f"the decompressed body exceeds {most} bytes: send smaller batches", limit=most
+            )
+        if not stream.eof:
+            break
+        if not (compressed := stream.unused_data):
+            return body
+    raise InvalidArgumentError("the body is not gzip, or is cut short")

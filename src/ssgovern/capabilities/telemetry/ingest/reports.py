@@ -1,0 +1,147 @@
+"""Turns a report of the SDK into rows.
+
+Its spans are stored in OTLP's form like all others, but calls are never counted from them: the
+report has the exact counts.
+"""
+
+from __future__ import annotations
+
+from opentelemetry.proto.resource.v1.resource_pb2 import Resource
+from opentelemetry.proto.trace.v1.trace_pb2 import Span, Status
+
+from ssgovern import limits
+from ssgovern.capabilities.telemetry.ingest.addresses import AddressBook
+from ssgovern.capabilities.telemetry.ingest.attributes import attributes_of, cut_span
+from ssgovern.capabilities.telemetry.ingest.batch import (
+    CELL_MAX,
+    CELL_MIN,
+    DURATION_US_MAX,
+    INTERVAL_S,
+    SPAN_ID,
+    TRACE_ID,
+    CallName,
+    CallView,
+    Emitter,
+    TelemetryBatch,
+    hashed,
+    service_name,
+    short,
+)
+from ssgovern.capabilities.telemetry.ingest.conventions import CONSUMER, SERVER
+from ssgovern.capabilities.telemetry.ingest.logs import LogFields, add_log
+from ssgovern.capabilities.telemetry.ingest.samples import add_sample
+from ssgovern.errors import InvalidArgumentError
+from ssgovern.model import check_name
+from ssgovern.wire.codec import decode
+from ssgovern.wire.pb import telemetry_pb2 as pb
+
+_COUNT_MAX = 1 << 40
+"""Far above any real count, and low enough that sums fit into 64 bits."""
+_LOSSES = ("calls", "spans", "logs", "samples")
+
+
+def read_report(body: bytes, batch: TelemetryBatch, book: AddressBook) -> None:
+    """Add a report to a batch. Raises InvalidArgumentError, LimitExceededError."""
+    report = decode(pb.TelemetryReport, body)
+    if len(report.reporter) != 16 or not 0 < report.sequence < 1 << 63:
+        raise InvalidArgumentError("a report needs a reporter of 16 bytes and a sequence from 1")
+    check_name("namespace", report.namespace)
+    check_name("service", report.service)
+    emitter = _emitter_of(report)
+    items = len(report.spans) + len(report.logs) + len(report.samples) + len(report.losses)
+    items += sum(len(each.cells) or 1 for each in report.calls)
+    if not batch.admits(emitter, "requests", items):
+        return
+    batch.receipt = report.reporter, report.sequence
+    skew_ms = batch.now_ms - report.sent_ms
+    if not report.sent_ms or abs(skew_ms) <= limits.TELEMETRY_SKEW_MS:
+        skew_ms = 0
+    for calls in report.calls:
+        _add_calls(calls, emitter, skew_ms, batch)
+    emitter_id = batch.note_emitter(emitter)
+    for span in report.spans:
+        _add_span(span, emitter_id, skew_ms, batch, book)
+    request_hash = hashed(report.reporter + report.sequence.to_bytes(8))
+    for log in report.logs:
+        time_us, texts = log.time_us + skew_ms * 1000, dict(log.attributes)
+        fields = LogFields(
+            time_us, log.severity, log.body, log.trace_id, log.span_id, log.lane, texts
+        )
+        add_log(batch, emitter_id, request_hash, fields)
+    for each in report.samples:
+        time_ms = each.time_ms + skew_ms
+        add_sample(
+            batch, emitter, each.name, each.labels, time_ms, each.value, is_total=each.is_total
+        )
+    for loss in report.losses:
+        if loss.what in _LOSSES:
+            batch.lose(emitter, loss.what, "sender", min(loss.count, _COUNT_MAX))
+
+
+def _emitter_of(report: pb.TelemetryReport) -> Emitter:
+    names = short(report.instance), short(report.version), short(report.machine)
+    keys = "ssg.namespace", "service.name", "service.instance.id", "service.version", "host.name"
+    texts = dict(zip(keys, (report.namespace, report.service, *names), strict=True))
+    resource = Resource(attributes=attributes_of(texts)).SerializeToString()
+    return Emitter(report.namespace, report.service, *names, resource)
+
+
+def _add_calls(
+    calls: pb.ReportedCalls, emitter: Emitter, skew_ms: int, batch: TelemetryBatch
+) -> None:
+    if len(calls.cells) != len(calls.counts) or max(calls.counts, default=0) > _COUNT_MAX:
+        raise InvalidArgumentError("each cell of a histogram needs one plausible count")
+    peer = service_name(calls.peer)
+    name = CallName(
+        emitter.namespace,
+        peer if calls.is_incoming else emitter.service,
+        emitter.service if calls.is_incoming else peer,
+        short(calls.route),
+        short(calls.method),
+        min(calls.status_class, 5),
+        short(calls.lane),
+        short(calls.version),
+        int(CallView.CALLEE if calls.is_incoming else CallView.CALLER),
+    )
+    time_us = batch.time_us(emitter, "calls", (calls.time_ms + skew_ms) * 1000, sum(calls.counts))
+    interval_s = time_us // (INTERVAL_S * 1_000_000) * INTERVAL_S
+    for cell, count in zip(calls.cells, calls.counts, strict=True):
+        if count:
+            key = name, interval_s, min(max(cell, CELL_MIN), CELL_MAX)
+            batch.calls[key] = batch.calls.get(key, 0) + count
+
+
+def _add_span(
+    span: pb.ReportedSpan, emitter_id: int, skew_ms: int, batch: TelemetryBatch, book: AddressBook
+) -> None:
+    emitter = batch.emitters[emitter_id]
+    if len(span.trace_id) != 16 or len(span.span_id) != 8 or len(span.parent_id) not in (0, 8):
+        batch.lose(emitter, "spans", "invalid")
+        return
+    start_us = batch.time_us(emitter, "spans", span.start_us + skew_ms * 1000)
+    duration_us = min(max(span.duration_us, 0), DURATION_US_MAX)
+    name, kind = short(span.name), span.kind if span.kind <= CONSUMER else 0
+    peer, route, lane = service_name(span.peer), short(span.route), short(span.lane)
+    named = {"service.peer.name": peer, "http.route": route, "ssg.lane": lane}
+    encoded = Span(
+        trace_id=span.trace_id,
+        span_id=span.span_id,
+        parent_span_id=span.parent_id,
+        name=name,
+        kind=Span.SpanKind.ValueType(kind),
+        start_time_unix_nano=start_us * 1000,
+        end_time_unix_nano=(start_us + duration_us) * 1000,
+        attributes=attributes_of(named | dict(span.attributes)),
+        status=Status(code=Status.STATUS_CODE_ERROR) if span.failed else None,
+    ).SerializeToString()
+    if len(encoded) > limits.TELEMETRY_RECORD_BYTES_MAX:
+        batch.lose(emitter, "spans", "cut")
+        encoded = cut_span(encoded)
+    hi, lo = TRACE_ID.unpack(span.trace_id)
+    [id_], [parent] = SPAN_ID.unpack(span.span_id), SPAN_ID.unpack(span.parent_id or bytes(8))
+    if parent and kind == SERVER:
+        book.on_server_span(parent, (emitter.namespace, emitter.service), batch.now_ms)
+    batch.spans.append((
+        start_us, hi, lo, id_, parent, emitter_id, name, kind, duration_us, span.failed,
+        peer, route, lane, encoded,
+    ))  # fmt: skip

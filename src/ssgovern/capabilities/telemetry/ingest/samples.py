@@ -1,0 +1,86 @@
+"""Turns metrics of machines and runtimes into samples. Other metrics are counted as ignored."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import (
+    ExportMetricsServiceRequest,
+)
+from opentelemetry.proto.metrics.v1.metrics_pb2 import AGGREGATION_TEMPORALITY_DELTA
+
+from ssgovern.capabilities.telemetry.ingest.attributes import emitter_of, texts_of
+from ssgovern.capabilities.telemetry.ingest.batch import Emitter, SampleName, TelemetryBatch, short
+from ssgovern.wire.codec import decode
+
+_OF_MACHINES = ("system.", "container.")
+_OF_RUNTIMES = ("process.", "runtime.", "jvm.", "go.", "nodejs.", "v8js.", "dotnet.", "cpython.")
+_VALUE_MAX = 1e100
+"""Far above any measurement, and low enough that sums stay finite."""
+
+
+def add_sample(
+    batch: TelemetryBatch,
+    emitter: Emitter,
+    name: str,
+    labels: Mapping[str, str],
+    time_ms: int,
+    value: float,
+    *,
+    is_total: bool,
+) -> None:
+    """Add one sample of an emitter or of its machine."""
+    if math.isnan(value) or abs(value) > _VALUE_MAX:
+        batch.lose(emitter, "samples", "invalid")
+        return
+    process = ("", "") if name.startswith(_OF_MACHINES) else (emitter.service, emitter.instance)
+    joined = ",".join(f"{key}={labels[key]}" for key in sorted(labels))
+    machine = emitter.machine or emitter.instance
+    series = SampleName(emitter.namespace, machine, *process, short(name), short(joined))
+    time_ms = batch.time_us(emitter, "samples", time_ms * 1000) // 1000
+    batch.samples.append((series, time_ms, value, is_total))
+
+
+def read_metrics(body: bytes, namespace: str, batch: TelemetryBatch) -> None:
+    """Add the samples of an OTLP request. Raises InvalidArgumentError, LimitExceededError."""
+    for resource in decode(ExportMetricsServiceRequest, body).resource_metrics:
+        metrics = [
+            (metric.name, kind, getattr(metric, kind))
+            for scope in resource.scope_metrics
+            for metric in scope.metrics
+            if (kind := metric.WhichOneof("data"))
+        ]
+        if not metrics:
+            continue
+        emitter, _ = emitter_of(resource.resource, namespace)
+        count = sum(len(points.data_points) or 1 for _, _, points in metrics)
+        if not batch.admits(emitter, "samples", count):
+            continue
+        for name, kind, points in metrics:
+            if not name.startswith(_OF_MACHINES + _OF_RUNTIMES):
+                batch.lose(emitter, "samples", "ignored", len(points.data_points))
+                continue
+            for point in points.data_points:
+                labels, time_ms = texts_of(point.attributes), point.time_unix_nano // 10**6
+                for suffix, value, is_total in _values(kind, points, point):
+                    add_sample(
+                        batch, emitter, name + suffix, labels, time_ms, value, is_total=is_total
+                    )
+
+
+def _values(kind: str, points: Any, point: Any) -> Iterator[tuple[str, float, bool]]:
+    """Yield a suffix of the name, a value, and whether that is a running total."""
+    if kind in ("gauge", "sum"):
+        which = point.WhichOneof("value")
+        values = {"": getattr(point, which)} if which else {}
+    else:
+        values = {".count": point.count, ".sum": point.sum}
+    is_delta = getattr(points, "aggregation_temporality", 0) == AGGREGATION_TEMPORALITY_DELTA
+    seconds = (point.time_unix_nano - point.start_time_unix_nano) / 1e9
+    for suffix, value in values.items():
+        if not is_delta:
+            yield suffix, float(value), getattr(points, "is_monotonic", kind != "gauge")
+        elif seconds > 0:
+            yield suffix, value / seconds, False

@@ -1,0 +1,265 @@
+"""The queries of telemetry, as types: parameters of the HTTP API and arguments of console pages."""
+
+from __future__ import annotations
+
+import re
+from datetime import UTC, datetime
+from typing import Annotated, Any, ClassVar, Generic, Literal, TypeVar
+
+from pydantic import BaseModel, ConfigDict, Field
+
+from ssgovern.api.http.parameters import Name, Query
+from ssgovern.capabilities.telemetry import answers
+from ssgovern.errors import InvalidArgumentError
+from ssgovern.model import DEFAULT_NAMESPACE, check_name
+
+A = TypeVar("A", bound=answers.TelemetryAnswer)
+
+_TIME = "a time ago (90s, 15m, 24h, 7d), RFC 3339, or seconds or milliseconds since 1970"
+_AGO = re.compile(r"(?:now)?-?([0-9]{1,7}) ?([smhdw])")
+_UNIT_S = {"s": 1, "m": 60, "h": 3_600, "d": 86_400, "w": 604_800}
+_MS_MAX = 10**13
+
+Time = Annotated[str, Field(max_length=40)]
+TraceId = Annotated[str, Field(pattern=r"^([0-9a-fA-F]{16}|[0-9a-fA-F]{32})?$")]
+
+
+class TelemetryQuery(Query, Generic[A]):
+    """A query about one namespace and one range of time, whose answer has the type `A`."""
+
+    model_config = ConfigDict(defer_build=True)
+
+    kind: ClassVar[str]
+    action: ClassVar[str] = "read"
+    """The right that a caller needs for the services in the answer."""
+    answer: ClassVar[type[answers.TelemetryAnswer]]
+
+    namespace: Name = Field(default=DEFAULT_NAMESPACE, min_length=1)
+    since: Time = Field(default="15m", description=_TIME)
+    until: Time = Field(default="", description="like `since`; empty: now")
+
+    def question(self, now_ms: int, visible: list[str] | None) -> Question:
+        """Return the query with absolute times. Raises InvalidArgumentError."""
+        check_name("namespace", self.namespace)
+        until_ms = _time_ms("until", self.until, now_ms) if self.until else now_ms + 1
+        since_ms = _time_ms("since", self.since, now_ms) if self.since else 0
+        if since_ms >= until_ms:
+            raise InvalidArgumentError("since must be earlier than until", field="since")
+        query = self.model_dump(exclude_defaults=True)
+        return Question(
+            kind=self.kind, query=query, since_ms=since_ms, until_ms=until_ms, visible=visible
+        )
+
+
+def _time_ms(field: str, text: str, now_ms: int) -> int:
+    text = text.strip()
+    if text.lower() == "now":
+        return now_ms
+    if ago := _AGO.fullmatch(text.lower()):
+        return max(0, now_ms - int(ago[1]) * _UNIT_S[ago[2]] * 1000)
+    try:
+        if text.isdigit():
+            found = int(text) * (1000 if len(text) <= 10 else 1)
+        else:
+            # An unescaped `+` before the offset arrives as a space.
+            when = datetime.fromisoformat(re.sub(r"(:\d\d[.\d]*) (?=\d)", r"\1+", text.upper()))
+            found = int(when.replace(tzinfo=when.tzinfo or UTC).timestamp() * 1000)
+    except (ValueError, OverflowError):
+        found = -1
+    if not 0 <= found < _MS_MAX:
+        raise InvalidArgumentError(f"{field} is not understood: give {_TIME}", field=field)
+    return found
+
+
+# --- calls ---------------------------------------------------------------------------------
+
+
+class CallsQuery(TelemetryQuery[A]):
+    """A query about counted calls."""
+
+    lane: Name = Field(default="", description="empty: all lanes")
+    version: Name = Field(default="", description="the callee's version; empty: all")
+    side: Literal["", "caller", "callee"] = Field(
+        default="", description="whose measurements to use; empty: the more complete ones"
+    )
+    cells: bool = Field(default=False, description="also return the histograms")
+
+
+class ServiceCallsQuery(CallsQuery[answers.ServiceCallsList]):
+    """The calls that each service received."""
+
+    kind = "services"
+    answer = answers.ServiceCallsList
+
+    top: int = Field(default=1_000, ge=1, le=5_000, description="return this many of the busiest")
+
+
+class TopologyQuery(CallsQuery[answers.CallGraph]):
+    """Which services call which."""
+
+    kind = "topology"
+    answer = answers.CallGraph
+
+    around: Name = Field(default="", description="only the neighbours of this service")
+    depth: int = Field(default=1, ge=1, le=10, description="hops from `around`")
+    top: int = Field(default=100, ge=1, le=2_000, description="return this many of the edges")
+    layers: bool = Field(default=False, description="split each edge by lane and version")
+
+
+class EdgeQuery(CallsQuery[A]):
+    """A query about the calls to a service, from a service, or between two."""
+
+    service: Name = Field(default="", description="the callee; empty: all")
+    caller: Name = Field(default="", description="empty: all")
+    route: Name = Field(default="", description="empty: all")
+
+
+class CallSeriesQuery(EdgeQuery[answers.CallSeriesList]):
+    """Rate, errors and percentiles over time."""
+
+    kind = "series"
+    answer = answers.CallSeriesList
+
+    by: Literal["", "service", "route", "lane", "version", "status"] = Field(
+        default="", description="return one series for each value of this"
+    )
+    points: int = Field(default=120, ge=1, le=1_000, description="roughly the most points")
+    top: int = Field(default=10, ge=1, le=1_000, description="return this many of the busiest")
+
+
+class BreakdownQuery(EdgeQuery[answers.CallBreakdown]):
+    """Rate, errors and percentiles for each route, lane, version or class of status."""
+
+    kind = "breakdown"
+    answer = answers.CallBreakdown
+
+    by: Literal["service", "route", "lane", "version", "status"] = "route"
+    top: int = Field(default=100, ge=1, le=2_000, description="return this many of the busiest")
+
+
+# --- spans and logs ------------------------------------------------------------------------
+
+
+class RecordsQuery(TelemetryQuery[A]):
+    """A search in spans or logs."""
+
+    action = "telemetry-read"
+
+    service: Name = Field(default="", description="empty: all")
+    instance: Name = Field(default="", description="empty: all")
+    lane: Name = Field(default="", description="empty: all")
+    version: Name = Field(default="", description="empty: all")
+    limit: int = Field(default=100, ge=1, le=1_000, description="maximum number of results")
+
+
+class TracesQuery(RecordsQuery[answers.TraceList]):
+    """Traces with a span that meets all conditions."""
+
+    kind = "traces"
+    answer = answers.TraceList
+
+    name: Name = Field(default="", description="the span's name; empty: any")
+    route: Name = Field(default="", description="empty: any")
+    peer: Name = Field(default="", description="the other end of the call; empty: any")
+    failed: bool = Field(default=False, description="only failed spans")
+    min_ms: float = Field(default=0, ge=0, le=1e9, description="only spans at least this long")
+    max_ms: float = Field(default=0, ge=0, le=1e9, description="0: no upper bound")
+    order: Literal["newest", "slowest"] = "newest"
+
+
+class TraceRange(TelemetryQuery[answers.WholeTrace]):
+    """Where to look for a trace."""
+
+    kind = "trace"
+    action = "telemetry-read"
+    answer = answers.WholeTrace
+
+    since: Time = Field(default="", description=f"{_TIME}; empty: everything that is kept")
+
+
+class TraceQuery(TraceRange):
+    """One trace with its logs."""
+
+    trace_id: TraceId = Field(min_length=16, description="16 or 32 hexadecimal digits")
+
+
+class LogsQuery(RecordsQuery[answers.LogLineList]):
+    """Log lines, newest first."""
+
+    kind = "logs"
+    answer = answers.LogLineList
+
+    text: Name = Field(default="", description="a part of the line, in any letter case")
+    level: Literal["", "debug", "info", "warning", "error", "fatal"] = Field(
+        default="", description="the lowest level"
+    )
+    trace_id: TraceId = Field(default="", description="16 or 32 hexadecimal digits")
+
+
+# --- samples -------------------------------------------------------------------------------
+
+
+class SamplesQuery(TelemetryQuery[A]):
+    """A query about the samples of machines and runtimes."""
+
+    machine: Name = Field(default="", description="empty: all")
+    service: Name = Field(default="", description="empty: all")
+    instance: Name = Field(default="", description="empty: all")
+    name: Name = Field(default="", description="a prefix of the samples' names")
+    top: int = Field(default=200, ge=1, le=2_000, description="maximum number of results")
+
+
+class MachinesQuery(SamplesQuery[answers.MachineList]):
+    """Machines with their latest samples. `service` selects the machines that run it."""
+
+    kind = "machines"
+    answer = answers.MachineList
+
+
+class RuntimesQuery(SamplesQuery[answers.RuntimeList]):
+    """Instances with their latest samples."""
+
+    kind = "runtimes"
+    answer = answers.RuntimeList
+
+
+class SampleSeriesQuery(SamplesQuery[answers.SampleSeriesList]):
+    """Samples over time."""
+
+    kind = "samples"
+    answer = answers.SampleSeriesList
+
+    points: int = Field(default=120, ge=1, le=1_000, description="roughly the most points")
+
+
+class CollectorsQuery(TelemetryQuery[answers.CollectorList]):
+    """The state of each collector, and what was dropped."""
+
+    kind = "status"
+    answer = answers.CollectorList
+
+    since: Time = Field(default="24h", description=_TIME)
+
+
+QUERIES: dict[str, type[TelemetryQuery[Any]]] = {
+    each.kind: each
+    for each in (
+        *(ServiceCallsQuery, TopologyQuery, CallSeriesQuery, BreakdownQuery),
+        *(TracesQuery, TraceQuery, LogsQuery),
+        *(MachinesQuery, RuntimesQuery, SampleSeriesQuery, CollectorsQuery),
+    )
+}
+
+
+class Question(BaseModel):
+    """A query on its way to a collector. Unknown fields are ignored, for rolling upgrades."""
+
+    model_config = ConfigDict(frozen=True, defer_build=True)
+
+    kind: str
+    query: dict[str, str | int | float | bool]
+    """The parameters that differ from their defaults."""
+    since_ms: int = Field(ge=0, le=_MS_MAX)
+    until_ms: int = Field(ge=0, le=_MS_MAX)
+    visible: list[str] | None = None
+    """Patterns of the services that the caller may see; None means all."""

@@ -1,0 +1,1 @@
+"""The part of telemetry that runs in programs. It needs only protobuf."""

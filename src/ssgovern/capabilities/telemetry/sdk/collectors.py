@@ -1,0 +1,29 @@
+"""Where collectors are registered, and how a client of any namespace finds them."""
+
+from __future__ import annotations
+
+from ssgovern.client.capability import CapabilityClient
+from ssgovern.model import DEFAULT_GROUP, ServiceKey
+from ssgovern.wire.pb import telemetry_pb2 as pb
+
+COLLECTORS = ServiceKey("ssg-system", DEFAULT_GROUP, "ssg-telemetry")
+REPORT_PATH = "/ssg/v1/report"
+PROTOBUF = "application/x-protobuf"
+
+
+async def find_collectors(
+    client: CapabilityClient, *, timeout: float | None = None
+) -> list[pb.CollectorAddress]:
+    """Return the collectors that a node has admitted, including unavailable ones, by id.
+
+    Send tokens only to these: anybody who may register services could register a false collector.
+    A node of an older release raises UnsupportedTypeError.
+    """
+    response = await client.ask(
+        "collectors",
+        pb.CollectorsRequest(),
+        pb.CollectorsResponse,
+        repeatable=True,
+        timeout=timeout,
+    )
+    return list(response.collectors)

@@ -1,0 +1,187 @@
+"""A node's part in telemetry: it admits collectors, lists them and passes queries to one of them.
+
+That collector asks the others and merges their answers, so the node only copies bytes.
+
+Invariant: while access control is on, a registered collector counts only if its registration holds
+a proof from a node, so the right to register is not enough to receive tokens or queries.
+"""
+
+from __future__ import annotations
+
+import hmac
+from typing import TYPE_CHECKING, Any, TypeVar, cast
+
+from ssgovern import limits
+from ssgovern.api.gateway import Gateway
+from ssgovern.capabilities.telemetry.exchange import QUERY_PATH, post
+from ssgovern.capabilities.telemetry.sdk.collectors import COLLECTORS
+from ssgovern.errors import (
+    OverloadedError,
+    ShuttingDownError,
+    UnauthenticatedError,
+    UnavailableError,
+)
+from ssgovern.model import DEFAULT_GROUP, Instance, Reach, ServiceKey
+from ssgovern.node.config.keys import ServerConfig
+from ssgovern.runtime import Runtime
+from ssgovern.service.access import Access
+from ssgovern.service.registry import RegistryService
+from ssgovern.transport.tls import Trust
+from ssgovern.wire.codec import key_to_wire
+from ssgovern.wire.pb import telemetry_pb2 as pb
+
+if TYPE_CHECKING:
+    from ssgovern.capabilities.telemetry.answers import TelemetryAnswer
+    from ssgovern.capabilities.telemetry.queries import TelemetryQuery
+    from ssgovern.node.tls.ports import NodeTls
+
+A = TypeVar("A", bound="TelemetryAnswer")
+
+_NONE = (
+    "no telemetry collector is running: install `ss-govern[telemetry]` and restart a single node, "
+    "or run `ss-govern telemetry`"
+)
+_EVERYTHING = ServiceKey("*", "*", "*")
+
+
+def child_id(node_id: int) -> str:
+    """Return the instance id of the collector that a node runs."""
+    return f"node-{node_id}"
+
+
+class TelemetryService:
+    """One per node. Used from the node's loop only."""
+
+    def __init__(self, _registry: RegistryService) -> None:
+        self.access: Access
+        self.runtime: Runtime
+        self.node_id = 0
+        self.tls: NodeTls | None = None
+        self.has_child = False
+        self._queries = 0
+
+    # --- collectors ------------------------------------------------------------------------
+
+    def admit(self, request: pb.AdmitCollectorRequest) -> pb.AdmitCollectorResponse:
+        """Return what a collector needs to register itself and to recognise queries."""
+        return pb.AdmitCollectorResponse(
+            is_access_controlled=self.access.enforced,
+            proof=",".join(self._proofs(request.id, request.host, request.port)),
+            query_keys=self._sign("query"),
+        )
+
+    def sender_rights(self, token: str) -> pb.SenderRightsResponse:
+        """Return the services for which a token may send telemetry."""
+        try:
+            principal = self.access.authenticate(token)
+        except UnauthenticatedError as error:
+            return pb.SenderRightsResponse(refusal=error.message)
+        patterns: list[ServiceKey] = []
+        for action in ("register", "telemetry-write"):
+            if principal is None or action in principal.everywhere:
+                patterns.append(_EVERYTHING)
+            elif action in principal.somewhere:
+                patterns += principal.somewhere[action].patterns
+        return pb.SenderRightsResponse(services=map(key_to_wire, patterns))
+
+    async def collectors(self, gateway: Gateway) -> list[pb.CollectorAddress]:
+        """Return the admitted collectors by id, including those that are down."""
+        registry = await gateway.registry(COLLECTORS.namespace)
+        instances = await registry.get(COLLECTORS.service, stale_ok=True)
+        found = {each.id: _address_of(each) for each in instances if self._is_admitted(each)}
+        if self.has_child:
+            own = child_id(self.node_id)
+            found.setdefault(own, pb.CollectorAddress(id=own, node_id=self.node_id))
+        return [found[id_] for id_ in sorted(found)[: limits.TELEMETRY_COLLECTORS_MAX]]
+
+    def _is_admitted(self, instance: Instance) -> bool:
+        return not self.access.enforced or any(
+            hmac.compare_digest(shown.encode(), expected.encode())
+            for expected in self._proofs(instance.id, instance.host, instance.port)
+            for shown in instance.metadata.get("proof", "").split(",")
+        )
+
+    def _proofs(self, id_: str, host: str, port: int) -> list[str]:
+        return self._sign(f"collector {(id_, host.lower(), port)!r}")
+
+    def _sign(self, text: str) -> list[str]:
+        assert self.access.nodes is not None, "`open_access` gives them to every node"
+        return self.access.nodes.sign(f"ss-govern telemetry {text}".encode())
+
+    # --- queries ---------------------------------------------------------------------------
+
+    async def ask(self, gateway: Gateway, query: TelemetryQuery[A], reach: Reach | None) -> A:
+        """Answer a query for a caller that has the right `query.action` within `reach`.
+
+        Raises UnavailableError if no collector answers, or the collector's error.
+        """
+        answer = await self.ask_json(gateway, query, reach)
+        return cast("A", query.answer.model_validate_json(answer))
+
+    async def ask_json(
+        self, gateway: Gateway, query: TelemetryQuery[Any], reach: Reach | None
+    ) -> bytes:
+        """Like `ask`, but return the answer as JSON without parsing it."""
+        visible = None if reach is None else visible_in(reach, query.namespace)
+        question = query.question(self.runtime.wall_ms(), visible)
+        if self._queries >= limits.TELEMETRY_QUERIES_MAX:
+            raise OverloadedError(f"{self._queries} telemetry queries are waiting: try again")
+        self._queries += 1
+        try:
+            return await self._send(gateway, question.model_dump_json().encode())
+        finally:
+            self._queries -= 1
+
+    async def _send(self, gateway: Gateway, question: bytes) -> bytes:
+        collectors = await self.collectors(gateway)
+        down = ", ".join(each.id for each in collectors)
+        why = (
+            f"the telemetry collector is starting or down ({down}): see its log" if down else _NONE
+        )
+        available = [each for each in collectors if each.is_available]
+        # Starting at a different one each time spreads the merging and gets past a hung collector.
+        first = self.runtime.rng.randrange(len(available) or 1)
+        key, timeout_ms = self._sign("query")[0], 2 * limits.TELEMETRY_QUERY_MS
+        for each in available[first:] + available[:first]:
+            try:
+                return await post(each, self._trust(each), QUERY_PATH, key, question, timeout_ms)
+            except (UnavailableError, UnauthenticatedError, ShuttingDownError) as error:
+                why = error.message
+        raise UnavailableError(why)
+
+    def _trust(self, collector: pb.CollectorAddress) -> Trust | None:
+        if self.tls is None:
+            return None
+        if collector.node_id == self.node_id:
+            return Trust(self.tls.material.myself, collector.host)
+        return Trust(self.tls.material.dialling, collector.host)
+
+
+def visible_in(reach: Reach, namespace: str) -> list[str]:
+    """Return the patterns of the services of a namespace that are within reach.
+
+    Telemetry has no groups, so a pattern counts if it covers the default group.
+    """
+    probe = ServiceKey(namespace, DEFAULT_GROUP, "")
+    return [
+        each.service for each in reach.patterns if Reach([each._replace(service="")]).matches(probe)
+    ]
+
+
+def _address_of(instance: Instance) -> pb.CollectorAddress:
+    node = instance.metadata.get("node", "")
+    return pb.CollectorAddress(
+        id=instance.id,
+        host=instance.host,
+        port=instance.port,
+        is_available=instance.available,
+        is_at_node="at_node" in instance.metadata,
+        node_id=int(node) if node.isascii() and node.isdigit() and len(node) < 10 else 0,
+    )
+
+
+def configure(
+    service: TelemetryService, config: ServerConfig, runtime: Runtime, access: Access
+) -> None:
+    """Attach the service to its node."""
+    service.access, service.runtime, service.node_id = access, runtime, config.node.id

@@ -1,0 +1,1 @@
+"""Keeps rows on disk and reads them. All calls block, so they run in threads."""

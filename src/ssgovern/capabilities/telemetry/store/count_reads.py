@@ -1,0 +1,166 @@
+"""Reads histograms, samples and losses from the `CountStore`'s database. Safe in any thread."""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple
+
+from ssgovern.capabilities.telemetry import queries
+from ssgovern.capabilities.telemetry.answers import TelemetryLoss
+from ssgovern.capabilities.telemetry.store.counts import NAME_USED_S, marks_of
+from ssgovern.capabilities.telemetry.store.database import (
+    Conditions,
+    Connection,
+    Database,
+    QueryScope,
+    fetch,
+)
+from ssgovern.capabilities.telemetry.store.levels import RAW, RESOLUTIONS, ReadPlan, plan_of
+
+_GROUPS = {
+    "": "''",
+    "service": "callee",
+    "route": "trim(method || ' ' || route)",
+    "lane": "lane",
+    "version": "version",
+    "status": "if(status_class = 0, 'none', status_class || 'xx')",
+}
+_SAMPLE_NAME = "machine, service, instance, name, labels"
+_LOSSES_MAX = 200
+
+
+class CallTally(NamedTuple):
+    """A histogram. Those with the same first six fields can be added."""
+
+    caller: str
+    callee: str
+    group: str
+    """The value of the query's `by`, or the lane."""
+    version: str
+    view: int
+    time_s: int
+    errors: int
+    cells: list[int]
+    counts: list[int]
+
+
+class SampleTally(NamedTuple):
+    """A series as points of time in seconds, number of samples, their sum and their maximum."""
+
+    machine: str
+    service: str
+    instance: str
+    name: str
+    labels: str
+    points: list[tuple[int, int, float, float]]
+
+
+class _Source(NamedTuple):
+    """A subquery for the rows of a planned range, and the condition on their names."""
+
+    plan: ReadPlan
+    rows: str
+    names: Conditions
+
+
+def _source(reader: Connection, table: str, scope: QueryScope, points: int) -> _Source:
+    marks = marks_of(reader)
+    kept = {each.name: marks.get(f"kept {each.name}", 0) for each in RESOLUTIONS}
+    plan = plan_of(scope.since_ms, scope.until_ms, points, kept)
+    level, during = plan.resolution.name, f"time_s >= {plan.since_s} and time_s < {plan.until_s}"
+    rows = f"select * from {table}_{level} where {during}"
+    if plan.resolution is not RAW:
+        mark = marks.get(f"rolled {level}", 0)
+        rows += f" union all select * from {table}_10s where serial > {mark} and {during}"
+    names = Conditions()
+    names.add("since_s between ? and ?", plan.since_s - NAME_USED_S, plan.until_s + NAME_USED_S)
+    return _Source(plan, rows, names)
+
+
+def read_calls(
+    database: Database, scope: QueryScope, query: queries.CallsQuery[Any]
+) -> tuple[ReadPlan, list[CallTally]]:
+    """Return the histograms that answer a query."""
+    points = query.points if isinstance(query, queries.CallSeriesQuery) else 0
+    with database.reading() as reader:
+        plan, rows, names = _source(reader, "calls", scope, points)
+        names.within(scope, "caller", "callee")
+        names.equal(lane=query.lane, version=query.version)
+        if query.side:
+            names.add("view in (1, 3)" if query.side == "caller" else "view in (2, 4)")
+        caller, group, version = "caller", "''", "''"
+        if isinstance(query, queries.CallSeriesQuery | queries.BreakdownQuery):
+            names.equal(callee=query.service, caller=query.caller)
+            if query.route:
+                names.add(f"? in (route, {_GROUPS['route']})", query.route)
+            caller, group = "''", _GROUPS[query.by]
+        elif isinstance(query, queries.TopologyQuery) and query.layers:
+            group, version = "lane", "version"
+        time_s = f"time_s // {plan.step_s} * {plan.step_s}" if points else "0"
+        # Grouping by numbers first keeps the texts out of the large aggregation.
+        sql = f"""
+            with named as materialized (
+                select id, {caller} as caller, callee, {group} as label, {version} as version, view,
+                    status_class in (0, 5) as failed
+                from call_names where {names}),
+            summed as (
+                select id, {time_s} as step, cell, sum(n)::bigint as n from ({rows})
+                where id in (select id from named) group by all),
+            cells as (
+                select caller, callee, label, version, view, step, cell, sum(n)::bigint as n,
+                    sum(if(failed, n, 0))::bigint as errors
+                from summed join named using (id) group by all)
+            select caller, callee, label, version, view, step, sum(errors)::bigint, list(cell),
+                list(n)
+            from cells group by all"""
+        return plan, [CallTally(*row) for row in fetch(reader, sql, names.values)]
+
+
+def read_samples(
+    database: Database, scope: QueryScope, query: queries.SamplesQuery[Any]
+) -> tuple[ReadPlan, list[SampleTally]]:
+    """Return the series that answer a query, or only their latest points.
+
+    For machines, it also returns the services on them, as series without a name.
+    """
+    points = query.points if isinstance(query, queries.SampleSeriesQuery) else 0
+    with database.reading() as reader:
+        plan, rows, names = _source(reader, "samples", scope, points)
+        names.within(scope, "service", shared="service = ''")
+        names.equal(machine=query.machine)
+        name = _SAMPLE_NAME
+        if isinstance(query, queries.MachinesQuery):
+            names.add("service != '' or starts_with(name, ?)", query.name)
+            name = (
+                "machine, service, instance, if(service = '', name, '') as name,"
+                " if(service = '', labels, '') as labels"
+            )
+        else:
+            names.equal(service=query.service, instance=query.instance)
+            names.add("starts_with(name, ?)", query.name)
+            if isinstance(query, queries.RuntimesQuery):
+                names.add("service != ''")
+        joined = f"({rows}) join (select id, {name} from sample_names where {names}) using (id)"
+        if points:
+            sql = f"""
+                select {_SAMPLE_NAME}, list(row(step, n, total, most)) from (
+                    select {_SAMPLE_NAME}, time_s // {plan.step_s} * {plan.step_s} as step,
+                        sum(n)::bigint as n, sum(total) as total, max(most) as most
+                    from {joined} group by all)
+                group by all order by {_SAMPLE_NAME} limit {query.top + 1}"""
+        else:
+            latest = "[arg_max(row(time_s, n, total, most), time_s)]"
+            sql = f"select {_SAMPLE_NAME}, {latest} from {joined} group by all"
+        return plan, [SampleTally(*row) for row in fetch(reader, sql, names.values)]
+
+
+def read_losses(database: Database, scope: QueryScope) -> list[TelemetryLoss]:
+    """Return the largest losses of a namespace, and those that belong to none."""
+    own = Conditions()
+    own.within(scope, "service")
+    sql = f"""
+        select service, what, why, sum(n) as n from losses
+        where time_s between ? and ? and (namespace = '' or {own})
+        group by all order by n desc, service, what, why limit {_LOSSES_MAX}"""
+    with database.reading() as reader:
+        rows = fetch(reader, sql, [scope.since_ms // 1000, scope.until_ms // 1000, *own.values])
+    return [TelemetryLoss(service=s, what=what, why=why, count=n) for s, what, why, n in rows]

@@ -1,0 +1,282 @@
+"""Writes what must be exact: histograms of calls, samples, losses and receipts, in one DuckDB file.
+
+Rows arrive in the tables `*_10s` with the serial number of their commit. Coarser tables are filled
+from there up to a serial number, the level's mark, so a row that arrives late is neither missed nor
+counted twice. Invariant: a request's receipt is in the same transaction as its counts.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+from ssgovern import limits
+from ssgovern.capabilities.telemetry.ingest.addresses import RecentTable
+from ssgovern.capabilities.telemetry.ingest.batch import (
+    CallKey,
+    CallName,
+    CallView,
+    LossName,
+    SampleName,
+    TelemetryBatch,
+)
+from ssgovern.capabilities.telemetry.store.database import Connection, Database, Row, append
+from ssgovern.capabilities.telemetry.store.levels import DAY_S, HOUR_S, RAW, RESOLUTIONS, ROLLED
+from ssgovern.capabilities.telemetry.store.naming import NameNumbers, own_service
+
+FILE = "counts.duckdb"
+NAME_USED_S = 2 * DAY_S + HOUR_S
+"""How far a row's time can be from the `since_s` of its name: a day of use, and a day of delay."""
+
+_SCHEMA = """
+create table if not exists call_names (
+    id bigint, since_s bigint, namespace varchar, caller varchar, callee varchar, route varchar,
+    method varchar, status_class integer, lane varchar, version varchar, view integer);
+create table if not exists sample_names (
+    id bigint, since_s bigint, namespace varchar, machine varchar, service varchar,
+    instance varchar, name varchar, labels varchar);
+create table if not exists losses (
+    time_s bigint, namespace varchar, service varchar, what varchar, why varchar, n bigint);
+create table if not exists receipts (time_s bigint, sender blob, sequence bigint);
+create table if not exists marks (name varchar primary key, value bigint);
+"""
+_LEVEL_SCHEMA = """
+create table if not exists calls_{level} (
+    serial bigint, time_s bigint, id bigint, cell integer, n bigint);
+create table if not exists samples_{level} (
+    serial bigint, time_s bigint, id bigint, n bigint, total double, most double);
+"""
+_ROLL = {
+    "calls": "id, cell, sum(n)",
+    "samples": "id, sum(n), sum(total), max(most)",
+}
+_ROLL_DELAY_S = 30
+"""Most reports of an interval have arrived by then, so most cells are rolled up only once."""
+_DIGEST_KEPT_S = 600
+_REPORTER_KEPT_S = 7 * DAY_S
+_WAL_BYTES = 16 << 20
+
+
+def marks_of(connection: Connection) -> dict[str, int]:
+    """Return `rolled LEVEL`, a serial number, and `kept LEVEL`, the time of the oldest rows."""
+    return dict(connection.execute("select name, value from marks").fetchall())
+
+
+class CountStore:
+    """Used by the writer thread. Methods raise StorageFailedError, and recover at the next call."""
+
+    def __init__(self, directory: Path, memory_bytes: int) -> None:
+        self._path = directory / FILE
+        self.database = Database(str(self._path), memory_bytes, self._load, _WAL_BYTES)
+        self._serial = 0
+        self._marks: dict[str, int] = {}
+        self._names = NameNumbers(0, 0)
+        self._reporters: RecentTable[bytes, int]
+        self._digests: RecentTable[bytes, int]
+        self._totals: RecentTable[SampleName, tuple[int, float]] = RecentTable(
+            2 * limits.TELEMETRY_NAMES_MAX
+        )
+        self._rolled_s: dict[str, int] = {}
+        self._pruned_s = 0
+
+    def open(self) -> None:
+        """Open or create the file now, rather than at its first use."""
+        with self.database.writing():
+            pass
+
+    def _load(self, connection: Connection) -> None:
+        """Take all state from the file, because the outcome of a failed commit is unknown."""
+        levels = "".join(_LEVEL_SCHEMA.format(level=each.name) for each in RESOLUTIONS)
+        connection.execute(f"begin; {_SCHEMA} {levels} commit")
+
+        def highest(column: str, *tables: str) -> int:
+            sql = " union all ".join(f"select max({column}) from {table}" for table in tables)
+            return max(value or 0 for (value,) in connection.execute(sql).fetchall())
+
+        self._marks = marks_of(connection)
+        rolled = (self._marks.get(f"rolled {each.name}", 0) for each in ROLLED)
+        self._serial = max(highest("serial", "calls_10s", "samples_10s"), *rolled)
+        self._names = NameNumbers(highest("id", "call_names", "sample_names"), 0)
+        self._reporters = RecentTable(2 * limits.TELEMETRY_RECEIPTS_MAX)
+        self._digests = RecentTable(limits.TELEMETRY_RECEIPTS_MAX)
+        for sender, sequence in connection.execute(
+            "select sender, max(sequence) from receipts group by all order by max(time_s)"
+        ).fetchall():
+            self._receipts_like(sequence).put(sender, sequence)
+
+    def _receipts_like(self, sequence: int) -> RecentTable[bytes, int]:
+        return self._reporters if sequence else self._digests
+
+    def has_stored(self, receipt: tuple[bytes, int]) -> bool:
+        """Whether the request with this receipt is a repeat."""
+        sender, sequence = receipt
+        with self.database.writing():
+            last = self._receipts_like(sequence).get(sender)
+        return last is not None and sequence <= last
+
+    # --- writing ---------------------------------------------------------------------------
+
+    def write(
+        self,
+        batches: Sequence[TelemetryBatch],
+        losses: Mapping[LossName, int],
+        renames: Mapping[tuple[str, str], str],
+        now_s: int,
+    ) -> None:
+        """Store the counts of batches and further losses in one durable transaction.
+
+        `renames` maps a namespace and an address to the service that was found to be there.
+        """
+        with self.database.writing() as connection:
+            if abs(now_s - self._names.since_s) >= DAY_S:
+                self._names = NameNumbers(self._names.last, now_s)
+            self._serial += 1
+            calls = self._call_rows(batches)
+            samples = [row for batch in batches for row in self._sample_rows(batch)]
+            lost = Counter(losses)
+            for batch in batches:
+                lost.update(batch.losses)
+            receipts = [batch.receipt for batch in batches if batch.receipt]
+            connection.begin()
+            append(connection, "call_names", self._names.new_calls)
+            append(connection, "sample_names", self._names.new_samples)
+            append(connection, "calls_10s", calls)
+            append(connection, "samples_10s", samples)
+            append(connection, "losses", [(now_s, *name, count) for name, count in lost.items()])
+            append(connection, "receipts", [(now_s, *each) for each in receipts])
+            self._rename(connection, renames)
+            connection.commit()
+        self._names.new_calls.clear()
+        self._names.new_samples.clear()
+        for sender, sequence in sorted(receipts):
+            self._receipts_like(sequence).put(sender, sequence)
+
+    def _call_rows(self, batches: Sequence[TelemetryBatch]) -> list[Row]:
+        merged: dict[tuple[int, int, int], int] = {}
+        for batch in batches:
+            numbers: dict[CallKey, int] = {}
+            for (name, time_s, cell), count in batch.calls.items():
+                if name not in numbers:
+                    numbers[name] = self._names.of_call(name)
+                if id_ := numbers[name]:
+                    merged[time_s, id_, cell] = merged.get((time_s, id_, cell), 0) + count
+                else:
+                    service = own_service(CallName(*name))
+                    batch.losses[LossName(name[0], service, "calls", "cardinality")] += count
+        return [(self._serial, *key, count) for key, count in merged.items()]
+
+    def _sample_rows(self, batch: TelemetryBatch) -> list[Row]:
+        rows = []
+        for name, time_ms, value, is_total in batch.samples:
+            id_ = self._names.of_sample(name)
+            if not id_:
+                batch.losses[LossName(name.namespace, name.service, "samples", "cardinality")] += 1
+                continue
+            if is_total:
+                last = self._totals.get(name)
+                if last is not None and time_ms <= last[0]:
+                    continue
+                self._totals.put(name, (time_ms, value))
+                # A total that fell was reset by a restart.
+                if last is None or value < last[1]:
+                    continue
+                value = (value - last[1]) * 1000.0 / (time_ms - last[0])
+            rows.append((self._serial, time_ms // 1000, id_, 1, value, value))
+        return rows
+
+    def _rename(self, connection: Connection, renames: Mapping[tuple[str, str], str]) -> None:
+        if renames:
+            namespaces, addresses = map(list, zip(*renames, strict=True))
+            connection.execute(
+                "update call_names n set callee = r.service from (select unnest(?) as namespace,"
+                " unnest(?) as address, unnest(?) as service) r"
+                " where n.namespace = r.namespace and n.callee = r.address and n.view = ?",
+                [namespaces, addresses, list(renames.values()), int(CallView.CALLER_SPANS)],
+            )
+
+    # --- upkeep ----------------------------------------------------------------------------
+
+    @property
+    def disk_bytes(self) -> int:
+        """The size of the files. The space of deleted rows is reused, but mostly not returned."""
+        files = (self._path, self._path.with_name(f"{FILE}.wal"))
+        return sum(each.stat().st_size for each in files if each.exists())
+
+    def maintain(self, now_s: int, kept_s: int, bytes_max: int) -> None:
+        """Roll up what is due, and delete what is too old or exceeds the size."""
+        with self.database.writing() as connection:
+            for level in ROLLED:
+                due_s = (now_s - _ROLL_DELAY_S) // level.step_s
+                if self._rolled_s.get(level.name) != due_s:
+                    self._roll(connection, level.name, level.step_s)
+                    self._rolled_s[level.name] = due_s
+            if abs(now_s - self._pruned_s) >= _DIGEST_KEPT_S:
+                self._prune(connection, now_s, kept_s)
+                self._pruned_s = now_s
+            if self.disk_bytes > bytes_max and self._used_bytes(connection) > bytes_max:
+                self._shrink(connection, now_s)
+
+    def _roll(self, connection: Connection, level: str, step_s: int) -> None:
+        mark = self._marks.get(f"rolled {level}", 0)
+        if mark == self._serial:
+            return
+        connection.begin()
+        for table, columns in _ROLL.items():
+            connection.execute(
+                f"insert into {table}_{level} select 0, time_s // {step_s} * {step_s}, {columns}"
+                f" from {table}_10s where serial > ? group by all order by all",
+                [mark],
+            )
+        self._set_mark(connection, f"rolled {level}", self._serial)
+        connection.commit()
+
+    def _set_mark(self, connection: Connection, name: str, value: int) -> None:
+        connection.execute("insert or replace into marks values (?, ?)", [name, value])
+        self._marks[name] = value
+
+    def _prune(self, connection: Connection, now_s: int, kept_s: int) -> None:
+        for level in RESOLUTIONS:
+            self._delete_before(connection, level.name, now_s - min(kept_s, level.kept_s))
+        connection.begin()
+        oldest_s = self._marks[f"kept {RESOLUTIONS[-1].name}"]
+        connection.execute("delete from losses where time_s < ?", [now_s - min(kept_s, 14 * DAY_S)])
+        for table in ("call_names", "sample_names"):
+            connection.execute(f"delete from {table} where since_s < ?", [oldest_s - NAME_USED_S])
+        connection.execute(
+            "create or replace table receipts as"
+            " select max(time_s) as time_s, sender, max(sequence) as sequence from receipts"
+            " where time_s >= if(sequence = 0, ?, ?) group by sender",
+            [now_s - _DIGEST_KEPT_S, now_s - _REPORTER_KEPT_S],
+        )
+        connection.commit()
+
+    def _delete_before(self, connection: Connection, level: str, time_s: int) -> None:
+        time_s = time_s // HOUR_S * HOUR_S
+        if level == RAW.name:
+            for each in ROLLED:
+                self._roll(connection, each.name, each.step_s)
+        connection.begin()
+        for table in _ROLL:
+            connection.execute(f"delete from {table}_{level} where time_s < ?", [time_s])
+        self._set_mark(
+            connection, f"kept {level}", max(time_s, self._marks.get(f"kept {level}", 0))
+        )
+        connection.commit()
+
+    def _used_bytes(self, connection: Connection) -> int:
+        sql = "select sum(used_blocks * block_size) from pragma_database_size()"
+        return int(connection.execute(sql).fetchall()[0][0])
+
+    def _shrink(self, connection: Connection, now_s: int) -> None:
+        """Delete the oldest quarter of the level with the most rows, but not the last hour."""
+        levels = []
+        for level in RESOLUTIONS:
+            tables = " union all ".join(f"select time_s from {each}_{level.name}" for each in _ROLL)
+            sql = f"select count(*), min(time_s) from ({tables}) where time_s < ?"
+            [(rows, oldest_s)] = connection.execute(sql, [now_s - 2 * HOUR_S]).fetchall()
+            levels.append((rows, oldest_s or 0, level.name))
+        rows, oldest_s, name = max(levels)
+        if rows:
+            self._delete_before(connection, name, oldest_s + max(HOUR_S, (now_s - oldest_s) // 4))
+            connection.checkpoint()

@@ -1,0 +1,204 @@
+"""A DuckDB instance with one writer and several readers, which can be opened again after a failure.
+
+DuckDB refuses all work after some failures, such as a checkpoint on a full disk. Invariants: text
+from senders and callers reaches it only as parameters; it loads no extension and spills nothing to
+disk; every read ends within `TELEMETRY_QUERY_MS`.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from typing import Any, NamedTuple
+
+import duckdb
+
+from ssgovern import limits
+from ssgovern.errors import (
+    DeadlineExceededError,
+    LimitExceededError,
+    StorageFailedError,
+    UnavailableError,
+)
+
+Connection = duckdb.DuckDBPyConnection
+Row = tuple[Any, ...]
+
+_NARROW = "ask for a shorter range or fewer services"
+_INTERRUPT_S = 0.05
+
+
+class Database:
+    """`prepare` runs after each opening. Only one thread may call `writing` and `close`."""
+
+    def __init__(
+        self, path: str, memory_bytes: int, prepare: Callable[[Connection], None], wal_bytes: int
+    ) -> None:
+        self._path = path
+        self._prepare = prepare
+        self._config: dict[str, Any] = {
+            "memory_limit": f"{memory_bytes}B",
+            "threads": 2,
+            "temp_directory": "",
+            "autoinstall_known_extensions": False,
+            "autoload_known_extensions": False,
+            "checkpoint_threshold": f"{wal_bytes}B",
+            "storage_compatibility_version": "v1.4.0",
+        }
+        self._connection: Connection | None = None
+        self._readers: list[Connection] = []
+        self._changed = threading.Condition()
+
+    @contextmanager
+    def writing(self) -> Iterator[Connection]:
+        """Yield the writer's connection, opening the database if necessary.
+
+        Raises StorageFailedError. The database is then closed, and a commit may have taken effect.
+        """
+        try:
+            yield self._connection or self._open()
+        except (duckdb.Error, OSError) as error:
+            self.close()
+            raise StorageFailedError(_first_line(error)) from error
+
+    def _open(self) -> Connection:
+        connection = duckdb.connect(self._path, config=self._config)
+        try:
+            self._prepare(connection)
+        except BaseException:
+            connection.close()
+            raise
+        with self._changed:
+            self._connection = connection
+        return connection
+
+    def close(self) -> None:
+        """End all reads and close the files."""
+        with self._changed:
+            connection, self._connection = self._connection, None
+            while self._readers:
+                for reader in self._readers:
+                    reader.interrupt()
+                self._changed.wait(_INTERRUPT_S)
+        if connection is not None:
+            connection.close()
+
+    @contextmanager
+    def reading(self) -> Iterator[Connection]:
+        """Yield a connection that sees one state of the database.
+
+        Raises DeadlineExceededError, LimitExceededError, or UnavailableError after a failure.
+        """
+        is_late, is_done = threading.Event(), threading.Event()
+
+        def watch(reader: Connection) -> None:
+            # An interrupt between two statements is lost, so it is repeated.
+            wait_s = limits.TELEMETRY_QUERY_MS / 1000.0
+            while not is_done.wait(wait_s):
+                is_late.set()
+                reader.interrupt()
+                wait_s = _INTERRUPT_S
+
+        try:
+            with self._reader() as reader:
+                watcher = threading.Thread(target=watch, args=(reader,), name="query deadline")
+                watcher.start()
+                try:
+                    reader.begin()
+                    yield reader
+                finally:
+                    is_done.set()
+                    watcher.join()
+        except duckdb.OutOfMemoryException:
+            raise LimitExceededError(f"the query needs too much memory: {_NARROW}") from None
+        except duckdb.Error as error:
+            if is_late.is_set():
+                raise DeadlineExceededError(f"the query takes too long: {_NARROW}") from None
+            raise UnavailableError(f"the store cannot be read: {_first_line(error)}") from error
+
+    @contextmanager
+    def _reader(self) -> Iterator[Connection]:
+        with self._changed:
+            if self._connection is None:
+                raise UnavailableError("the store is being opened again after a failure: try again")
+            reader = self._connection.cursor()
+            self._readers.append(reader)
+        try:
+            yield reader
+        finally:
+            with self._changed:
+                self._readers.remove(reader)
+                reader.close()
+                self._changed.notify_all()
+
+
+def _first_line(error: Exception) -> str:
+    return str(error).partition("\n")[0][:300]
+
+
+def append(connection: Connection, table: str, rows: Sequence[Row]) -> None:
+    """Append rows to a table within the current transaction."""
+    if rows:
+        with connection.appender(table) as appender:
+            appender.append_rows(rows)
+
+
+def fetch(reader: Connection, sql: str, parameters: Sequence[object] = ()) -> list[Row]:
+    """Return the rows of a query. Raises LimitExceededError if there are too many."""
+    most = limits.TELEMETRY_ROWS_MAX
+    rows = reader.execute(sql, parameters).fetchmany(most + 1)
+    if len(rows) > most:
+        raise LimitExceededError(f"the query has more than {most} rows: {_NARROW}", limit=most)
+    return rows
+
+
+class QueryScope(NamedTuple):
+    """What a query may read."""
+
+    namespace: str
+    since_ms: int
+    until_ms: int
+    visible: Sequence[str] | None = None
+    """Patterns of the services that the caller may see; None means all."""
+
+
+class Conditions:
+    """Builds a WHERE clause and its parameters."""
+
+    def __init__(self) -> None:
+        self._clauses: list[str] = []
+        self.values: list[object] = []
+
+    def __str__(self) -> str:
+        return " and ".join(self._clauses) or "true"
+
+    def add(self, clause: str, *values: object) -> None:
+        """Require a clause, which has one `?` for each value."""
+        self._clauses.append(f"({clause})")
+        self.values += values
+
+    def equal(self, **columns: str) -> None:
+        """Require each column to have its value, unless that is empty."""
+        for column, value in columns.items():
+            if value:
+                self.add(f"{column} = ?", value)
+
+    def within(self, scope: QueryScope, *services: str, shared: str = "false") -> None:
+        """Require the scope's namespace, and a visible service in one of the columns.
+
+        Rows that meet the clause `shared` are visible to everybody who sees any service.
+        """
+        self.add("namespace = ?", scope.namespace)
+        if scope.visible is None:
+            return
+        if not scope.visible:
+            self.add("false")
+            return
+        regex = "(?s)" + "|".join(".*".join(map(_quoted, p.split("*"))) for p in scope.visible)
+        clauses = (f"regexp_full_match({column}, ?)" for column in services)
+        self.add(" or ".join((shared, *clauses)), *[regex] * len(services))
+
+
+def _quoted(text: str) -> str:
+    return "".join(each if each.isalnum() else f"\\x{{{ord(each):x}}}" for each in text)

@@ -1,0 +1,68 @@
+"""A collector's directory: its lock, its format version and its identity."""
+
+from __future__ import annotations
+
+import fcntl
+import json
+import os
+from collections.abc import Callable
+from pathlib import Path
+
+from ssgovern.errors import ConfigError
+
+FORMAT = 1
+_FILE = "collector.json"
+
+
+class CollectorDirectory:
+    """A locked directory. Raises BlockingIOError if it is in use, or ConfigError."""
+
+    def __init__(self, path: Path, random_bytes: Callable[[int], bytes]) -> None:
+        self.path = path.absolute()
+        try:
+            path.mkdir(mode=0o750, parents=True, exist_ok=True)
+            self._lock = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
+            try:
+                fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                self.id = self._identity(random_bytes)
+            except BaseException:
+                self.close()
+                raise
+        except BlockingIOError:
+            raise
+        except OSError as error:
+            raise ConfigError(
+                f"cannot use {path} for telemetry: {error.strerror}; name another directory"
+            ) from error
+
+    def _identity(self, random_bytes: Callable[[int], bytes]) -> str:
+        file = self.path / _FILE
+        if not file.exists():
+            draft = file.with_suffix(".tmp")
+            with draft.open("w") as out:
+                json.dump({"format": FORMAT, "id": random_bytes(6).hex()}, out)
+                out.flush()
+                os.fsync(out.fileno())
+            draft.rename(file)
+            os.fsync(self._lock)
+        try:
+            found = json.loads(file.read_bytes())
+            version, id_ = int(found["format"]), str(found["id"])
+        except (ValueError, KeyError, TypeError):
+            raise ConfigError(f"{file} is damaged: delete it to get a new identity") from None
+        if version != FORMAT:
+            raise ConfigError(
+                f"{self.path} has format {version}, and this release reads {FORMAT}: run the "
+                "release that wrote it, or move the directory away to start without history"
+            )
+        return id_
+
+    @property
+    def free_bytes(self) -> int:
+        """The free space of its file system."""
+        found = os.statvfs(self._lock)
+        return found.f_bavail * found.f_frsize
+
+    def close(self) -> None:
+        """Release the lock."""
+        os.close(self._lock)

@@ -1,0 +1,65 @@
+"""The resolutions at which counts and samples are kept, and which of them answers a query. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from ssgovern.capabilities.telemetry.ingest.batch import INTERVAL_S
+
+HOUR_S, DAY_S = 3_600, 86_400
+
+
+class Resolution(NamedTuple):
+    """One level of detail. `name` is the suffix of its tables."""
+
+    name: str
+    step_s: int
+    kept_s: int
+    """How long it is kept at most."""
+    range_s: int
+    """The longest range that it answers, unless a series needs its detail."""
+
+
+RAW = Resolution("10s", INTERVAL_S, 2 * DAY_S, HOUR_S + 60)
+ROLLED = (
+    Resolution("5m", 300, 14 * DAY_S, 2 * DAY_S + 60),
+    Resolution("1h", HOUR_S, 3_650 * DAY_S, 1 << 62),
+)
+RESOLUTIONS = (RAW, *ROLLED)
+
+_STEPS_S = (10, 30, 60, 300, 900, HOUR_S, 3 * HOUR_S, 6 * HOUR_S, DAY_S, 7 * DAY_S)
+"""Each divides the next, so series with different steps can be merged."""
+_DETAILED_RANGE_S = 6 * HOUR_S + 60
+
+
+class ReadPlan(NamedTuple):
+    """A range that was widened to whole intervals of a resolution, and the step of its series."""
+
+    resolution: Resolution
+    since_s: int
+    until_s: int
+    step_s: int
+
+
+def plan_of(since_ms: int, until_ms: int, points: int, kept_from_s: Mapping[str, int]) -> ReadPlan:
+    """Plan a query for about `points` points; 0 means that it returns totals.
+
+    `kept_from_s` holds the time before which each resolution has been deleted.
+    """
+    since_s, until_s = since_ms // 1000, -(-until_ms // 1000)
+    range_s = until_s - since_s
+    step_s = next((s for s in _STEPS_S if s * points >= range_s - 2), _STEPS_S[-1]) if points else 0
+    needs_raw = 0 < step_s < ROLLED[0].step_s and range_s <= _DETAILED_RANGE_S
+    resolution = next(
+        (
+            each
+            for each in RESOLUTIONS
+            if since_s >= kept_from_s.get(each.name, 0) and (needs_raw or range_s <= each.range_s)
+        ),
+        RESOLUTIONS[-1],
+    )
+    unit_s = resolution.step_s
+    step_s = max(step_s, unit_s)
+    since_s = since_s // step_s * step_s
+    return ReadPlan(resolution, since_s, -(-until_s // unit_s) * unit_s, step_s)

@@ -1,0 +1,160 @@
+"""The port behind which spans and logs are stored, and the conversion of its rows into answers."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from typing import Any, Literal, NamedTuple, Protocol
+
+from opentelemetry.proto.resource.v1.resource_pb2 import Resource
+from opentelemetry.proto.trace.v1.trace_pb2 import Span
+
+from ssgovern.capabilities.telemetry.answers import LogLine, SpanEvent, SpanSummary, TraceSpan
+from ssgovern.capabilities.telemetry.ingest.attributes import texts_of
+from ssgovern.capabilities.telemetry.ingest.batch import (
+    SPAN_ID,
+    TRACE_ID,
+    Emitter,
+    LogRow,
+    SpanRow,
+    TelemetryBatch,
+)
+from ssgovern.capabilities.telemetry.ingest.logs import SEVERITIES
+from ssgovern.capabilities.telemetry.queries import LogsQuery, TracesQuery
+from ssgovern.capabilities.telemetry.store.database import QueryScope
+
+_KINDS: dict[int, Literal["server", "client", "producer", "consumer"]] = {
+    2: "server",
+    3: "client",
+    4: "producer",
+    5: "consumer",
+}
+
+
+class StoredSpan(NamedTuple):
+    """A span that was read. Its encoded form is empty in the results of a search."""
+
+    emitter: Emitter
+    row: SpanRow
+
+
+class StoredLog(NamedTuple):
+    """A log line that was read."""
+
+    emitter: Emitter
+    row: LogRow
+
+
+class RecordStore(Protocol):
+    """Spans and logs. One thread writes and maintains; any thread may read.
+
+    A batch may be written twice after a crash, so readers remove repeats. All methods block, and
+    raise SsGovernError.
+    """
+
+    def write(self, batches: Sequence[TelemetryBatch], now_s: int) -> None:
+        """Store the spans and logs of batches durably."""
+
+    def maintain(self, now_s: int, kept_s: int, bytes_max: int) -> None:
+        """Delete what is too old or exceeds the size. Called first, and then every few seconds."""
+
+    def search_spans(self, scope: QueryScope, query: TracesQuery, limit: int) -> list[StoredSpan]:
+        """Return the first spans that match, in the query's order."""
+
+    def trace(self, scope: QueryScope, trace_id: str, limit: int) -> list[StoredSpan]:
+        """Return the earliest spans of a trace."""
+
+    def search_logs(self, scope: QueryScope, query: LogsQuery, limit: int) -> list[StoredLog]:
+        """Return the newest lines that match."""
+
+    @property
+    def disk_bytes(self) -> int:
+        """The space that it takes in the collector's directory."""
+
+    @property
+    def oldest_ms(self) -> int:
+        """The time of the oldest record, or 0 if there is none or it is not known."""
+
+    def close(self) -> None:
+        """Release files and connections."""
+
+
+def trace_numbers(trace_id: str) -> tuple[int, int]:
+    """Return the two stored halves of a trace id of 16 or 32 digits."""
+    return TRACE_ID.unpack(bytes.fromhex(trace_id.zfill(32)))
+
+
+def _span_id(number: int) -> str:
+    return SPAN_ID.pack(number).hex() if number else ""
+
+
+def _span_fields(span: StoredSpan) -> dict[str, Any]:
+    start_us, hi, lo, id_, parent, _, name, kind, us, failed, peer, route, lane, _ = span.row
+    return {
+        "trace_id": TRACE_ID.pack(hi, lo).hex(),
+        "span_id": SPAN_ID.pack(id_).hex(),
+        "parent_id": _span_id(parent),
+        "service": span.emitter.service,
+        "instance": span.emitter.instance,
+        "version": span.emitter.version,
+        "machine": span.emitter.machine,
+        "name": name,
+        "kind": _KINDS.get(kind, "internal"),
+        "start_us": start_us,
+        "duration_us": us,
+        "failed": failed,
+        "peer": peer,
+        "route": route,
+        "lane": lane,
+    }
+
+
+def summary_of(span: StoredSpan) -> SpanSummary:
+    """Return a span without its attributes."""
+    return SpanSummary(**_span_fields(span))
+
+
+def whole_span(span: StoredSpan) -> TraceSpan:
+    """Return a span with its attributes and events."""
+    whole = Span.FromString(span.row[-1])
+    # If the span's time was corrected, its events move with it.
+    shift_us = span.row[0] - whole.start_time_unix_nano // 1000
+    events = [
+        SpanEvent(
+            time_us=each.time_unix_nano // 1000 + shift_us,
+            name=each.name,
+            attributes=texts_of(each.attributes),
+        )
+        for each in whole.events
+    ]
+    return TraceSpan(
+        **_span_fields(span),
+        message=whole.status.message,
+        attributes=texts_of(whole.attributes),
+        events=events,
+        resource=_span_id(span.row[5]),
+    )
+
+
+def resources_of(spans: Sequence[StoredSpan]) -> dict[str, dict[str, str]]:
+    """Return the attributes of the spans' emitters, by the key in `TraceSpan.resource`."""
+    encoded = {_span_id(span.row[5]): span.emitter.resource for span in spans}
+    return {key: texts_of(Resource.FromString(each).attributes) for key, each in encoded.items()}
+
+
+def line_of(log: StoredLog) -> LogLine:
+    """Return a log line."""
+    time_us, hi, lo, span, id_, _, severity, lane, body, attributes = log.row
+    level: Any = [name for name, least in SEVERITIES.items() if severity >= least][-1]
+    return LogLine(
+        id=_span_id(id_),
+        time_us=time_us,
+        service=log.emitter.service,
+        instance=log.emitter.instance,
+        level=level,
+        body=body,
+        trace_id=TRACE_ID.pack(hi, lo).hex() if hi or lo else "",
+        span_id=_span_id(span),
+        lane=lane,
+        attributes=json.loads(attributes),
+    )

@@ -1,0 +1,282 @@
+"""The default `RecordStore`: a sequence of DuckDB files, of which only the newest is written.
+
+Retention deletes whole files, so it frees space at once and works on a full disk. A file holds what
+arrived in one period, whatever the records' own times; those times are tracked for each file.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import duckdb
+
+from ssgovern.capabilities.telemetry.ingest.batch import Emitter, TelemetryBatch
+from ssgovern.capabilities.telemetry.ingest.logs import SEVERITIES
+from ssgovern.capabilities.telemetry.queries import LogsQuery, RecordsQuery, TracesQuery
+from ssgovern.capabilities.telemetry.store.database import (
+    Conditions,
+    Connection,
+    Database,
+    QueryScope,
+    Row,
+    append,
+    fetch,
+)
+from ssgovern.capabilities.telemetry.store.levels import HOUR_S
+from ssgovern.capabilities.telemetry.store.records import StoredLog, StoredSpan, trace_numbers
+
+log = logging.getLogger("ssgovern.telemetry")
+
+_SCHEMA = """
+create table if not exists emitters (
+    id bigint, namespace varchar, service varchar, instance varchar, version varchar,
+    machine varchar, resource blob);
+create table if not exists spans (
+    time_us bigint, trace_hi bigint, trace_lo bigint, span bigint, parent bigint, emitter bigint,
+    name varchar, kind integer, duration_us bigint, failed boolean, peer varchar, route varchar,
+    lane varchar, encoded blob using compression zstd);
+create table if not exists logs (
+    time_us bigint, trace_hi bigint, trace_lo bigint, span bigint, id bigint, emitter bigint,
+    severity integer, lane varchar, body varchar using compression zstd,
+    attributes varchar using compression zstd);
+"""
+_EMITTER = 5
+"""The column of the emitter's id, in spans and in logs."""
+_FILES_BY_TIME, _FILES_BY_SIZE = 48, 8
+_EMITTERS_MAX = 100_000
+_WAL_BYTES = 32 << 20
+
+
+@dataclass(slots=True)
+class RecordFile:
+    """One file, named after the second at which it was begun."""
+
+    path: Path
+    first_us: int = 1 << 62
+    last_us: int = 0
+
+    @property
+    def begun_s(self) -> int:
+        return int(self.path.stem)
+
+    @property
+    def alias(self) -> str:
+        return f"records_{self.begun_s}"
+
+    @property
+    def files(self) -> list[Path]:
+        return list(self.path.parent.glob(f"{self.path.name}*"))
+
+    @property
+    def size_bytes(self) -> int:
+        paths = self.path, self.path.with_name(f"{self.path.name}.wal")
+        return sum(each.stat().st_size for each in paths if each.exists())
+
+
+class DuckRecords:
+    """Spans and logs in a directory."""
+
+    def __init__(self, directory: Path, memory_bytes: int) -> None:
+        self._directory = directory
+        self.database = Database(":memory:", memory_bytes, self._attach_all, _WAL_BYTES)
+        self._files: tuple[RecordFile, ...] = ()
+        """Oldest first. Replaced as a whole, because readers use it without a lock."""
+        self._emitters: set[int] = set()
+        """Those in the newest file."""
+        self._is_full = True
+        self.disk_bytes = 0
+
+    @property
+    def oldest_ms(self) -> int:
+        return min((each.first_us // 1000 for each in self._files if each.last_us), default=0)
+
+    def close(self) -> None:
+        self.database.close()
+
+    def _on_disk(self) -> list[RecordFile]:
+        paths = (each for each in self._directory.glob("*.duckdb") if each.stem.isdecimal())
+        return sorted(map(RecordFile, paths), key=lambda each: each.begun_s)
+
+    def _attach_all(self, connection: Connection) -> None:
+        self._directory.mkdir(exist_ok=True)
+        attached = []
+        for file in self._on_disk():
+            try:
+                self._attach(connection, file)
+            except duckdb.FatalException:
+                raise
+            except duckdb.Error as error:
+                # One damaged period must not cost all others. Retention deletes it in its turn.
+                log.error("%s is left out: %s", file.path, str(error).partition("\n")[0])
+            else:
+                attached.append(file)
+        self._files, self._emitters, self._is_full = tuple(attached), set(), not attached
+        if attached:
+            connection.execute(f"use {attached[-1].alias}")
+            ids = connection.execute("select id from emitters").fetchall()
+            self._emitters = {id_ for (id_,) in ids}
+
+    def _attach(self, connection: Connection, file: RecordFile) -> None:
+        quoted = str(file.path).replace("'", "''")
+        connection.execute(f"attach '{quoted}' as {file.alias}; use {file.alias}; {_SCHEMA}")
+        for table in ("spans", "logs"):
+            sql = f"select min(time_us), max(time_us) from {table}"
+            [(first_us, last_us)] = connection.execute(sql).fetchall()
+            if last_us is not None:
+                file.first_us = min(file.first_us, first_us)
+                file.last_us = max(file.last_us, last_us)
+
+    # --- writing ---------------------------------------------------------------------------
+
+    def write(self, batches: Sequence[TelemetryBatch], now_s: int) -> None:
+        spans = [row for batch in batches for row in batch.spans]
+        logs = [row for batch in batches for row in batch.logs]
+        if not spans and not logs:
+            return
+        with self.database.writing() as connection:
+            if self._is_full or len(self._emitters) > _EMITTERS_MAX:
+                self._begin_file(connection, now_s)
+            emitters = {
+                id_: (id_, *emitter)
+                for batch in batches
+                for id_, emitter in batch.emitters.items()
+                if id_ not in self._emitters
+            }
+            file, times = self._files[-1], [row[0] for rows in (spans, logs) for row in rows]
+            file.first_us = min(file.first_us, min(times))
+            file.last_us = max(file.last_us, max(times))
+            connection.begin()
+            append(connection, "emitters", list(emitters.values()))
+            append(connection, "spans", spans)
+            append(connection, "logs", logs)
+            connection.commit()
+            self._emitters.update(emitters)
+
+    def _begin_file(self, connection: Connection, now_s: int) -> None:
+        if self._files:
+            connection.execute(f"checkpoint {self._files[-1].alias}")
+        begun_s = max([now_s, *(each.begun_s + 1 for each in self._on_disk())])
+        file = RecordFile(self._directory / f"{begun_s}.duckdb")
+        try:
+            self._attach(connection, file)
+        except duckdb.Error:
+            for path in file.files:
+                path.unlink()
+            raise
+        self._files, self._emitters, self._is_full = (*self._files, file), set(), False
+
+    def maintain(self, now_s: int, kept_s: int, bytes_max: int) -> None:
+        period_s = max(min(HOUR_S, kept_s // 4), kept_s // _FILES_BY_TIME)
+        with self.database.writing() as connection:
+            files = self._on_disk()
+            sizes = [each.size_bytes for each in files]
+            while files and (
+                sum(sizes) > bytes_max or files[0].begun_s + period_s < now_s - kept_s
+            ):
+                self._delete(connection, files.pop(0))
+                del sizes[0]
+            self.disk_bytes = sum(sizes)
+            self._is_full = (
+                not self._files
+                or self._is_full
+                or now_s >= self._files[-1].begun_s + period_s
+                or self._files[-1].size_bytes > max(bytes_max // _FILES_BY_SIZE, 1 << 20)
+            )
+
+    def _delete(self, connection: Connection, file: RecordFile) -> None:
+        self._files = tuple(each for each in self._files if each.path != file.path)
+        newest = self._files[-1].alias if self._files else "memory"
+        connection.execute(f"use {newest}; detach database if exists {file.alias}")
+        for path in file.files:
+            path.unlink(missing_ok=True)
+
+    # --- reading ---------------------------------------------------------------------------
+
+    def search_spans(self, scope: QueryScope, query: TracesQuery, limit: int) -> list[StoredSpan]:
+        where = Conditions()
+        where.equal(name=query.name, peer=query.peer, lane=query.lane)
+        if query.route:
+            # A route from `breakdown` begins with its method.
+            where.add("route in (?, ?)", query.route, query.route.partition(" ")[2] or query.route)
+        if query.failed:
+            where.add("failed")
+        if query.min_ms:
+            where.add("duration_us >= ?", round(query.min_ms * 1000))
+        if query.max_ms:
+            where.add("duration_us <= ?", round(query.max_ms * 1000))
+        is_newest = query.order == "newest"
+        found = self._read(
+            "* replace (''::blob as encoded) from {file}.spans",
+            scope,
+            query,
+            where,
+            ("time_us desc", lambda row: -row[0])
+            if is_newest
+            else ("duration_us desc", lambda row: -row[8]),
+            limit,
+        )
+        return [StoredSpan(*each) for each in found]
+
+    def trace(self, scope: QueryScope, trace_id: str, limit: int) -> list[StoredSpan]:
+        order = "time_us", lambda row: row[0]
+        found = self._read("* from {file}.spans", scope, None, _of_trace(trace_id), order, limit)
+        return [StoredSpan(*each) for each in found]
+
+    def search_logs(self, scope: QueryScope, query: LogsQuery, limit: int) -> list[StoredLog]:
+        where = _of_trace(query.trace_id) if query.trace_id else Conditions()
+        where.equal(lane=query.lane)
+        if query.level:
+            where.add("severity >= ?", SEVERITIES[query.level])
+        if query.text:
+            where.add("contains(lower(body), lower(?))", query.text)
+        order = "time_us desc", lambda row: -row[0]
+        found = self._read("* from {file}.logs", scope, query, where, order, limit)
+        return [StoredLog(*each) for each in found]
+
+    def _read(
+        self,
+        source: str,
+        scope: QueryScope,
+        query: RecordsQuery[Any] | None,
+        where: Conditions,
+        order: tuple[str, Callable[[Row], int]],
+        limit: int,
+    ) -> Iterator[tuple[Emitter, Row]]:
+        """Yield the first rows of all files with their emitters. `order` is as SQL and as a key."""
+        since_us, until_us = scope.since_ms * 1000, scope.until_ms * 1000
+        where.add("time_us >= ? and time_us < ?", since_us, until_us)
+        own = Conditions()
+        own.within(scope, "service")
+        if query is not None:
+            own.equal(service=query.service, instance=query.instance, version=query.version)
+        rows: list[Row] = []
+        emitters: dict[int, Emitter] = {}
+        with self.database.reading() as reader:
+            for file in reversed(self._files):
+                if file.last_us < since_us or file.first_us >= until_us:
+                    continue
+                sql = (
+                    f"select {source.format(file=file.alias)} where {where} and emitter in"
+                    f" (select id from {file.alias}.emitters where {own})"
+                    f" order by {order[0]} limit {limit}"
+                )
+                found = fetch(reader, sql, [*where.values, *own.values])
+                if unknown := {row[_EMITTER] for row in found} - emitters.keys():
+                    ids = ", ".join(map(str, unknown))
+                    sql = f"select * from {file.alias}.emitters where id in ({ids})"
+                    emitters |= {row[0]: Emitter(*row[1:]) for row in fetch(reader, sql)}
+                rows = sorted(rows + found, key=order[1])[:limit]
+                if len(rows) == limit and order[0] == "time_us desc":
+                    since_us = rows[-1][0]
+        return ((emitters[row[_EMITTER]], row) for row in rows)
+
+
+def _of_trace(trace_id: str) -> Conditions:
+    hi, lo = trace_numbers(trace_id)
+    where = Conditions()
+    where.add("trace_lo = ? and trace_hi = ?", lo, hi)
+    return where
