@@ -64,7 +64,7 @@ async def idle(bench: Bench) -> list[Result]:
             wanted="≤ 20 % of one core",
             met=share <= 0.2 and not lost,
             notes=[
-                f"{rate:,.0f} heartbeats/s were sent, half of them one-way; {lost} instances were lost"
+                f"{rate:,.0f} heartbeats/s, half of them one-way; {lost} instances were lost"
             ],
         )
     ]

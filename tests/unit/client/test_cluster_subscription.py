@@ -6,7 +6,7 @@ import asyncio
 from collections import Counter
 
 import pytest
-from fake_cluster import ClusterStage, Row
+from fake_cluster import ClusterStage, Row, led_by
 from stage import ids, instance, key
 from waiting import now, until
 
@@ -582,3 +582,25 @@ def test_a_refused_subscription_is_not_made_current_by_another() -> None:
             await orders.__aexit__(None, None, None)
 
     stage.play(program, within_s=60)
+
+
+def test_subscriptions_join_the_primary_of_a_later_registration() -> None:
+    """A client ends up with one connection, which also supplies the map, and then stays there."""
+    stage = ClusterStage()
+
+    async def program(runtime: SimRuntime) -> None:
+        async with stage.connect(runtime) as registry, registry.subscribe("orders") as found:
+            primary = follows(stage)[0] % 3 + 1
+            [service] = led_by(stage, primary)
+            await registry.register(service.service, port=1)
+            await asyncio.sleep(65.0)
+            connected = [number for number, node in stage.cluster.nodes.items() if node.connections]
+            assert follows(stage) == connected == [primary]
+            assert stage.cluster.nodes[primary].connections.keys() <= stage.cluster.followers.keys()
+            subscribed = stage.cluster.count(MessageType.SUBSCRIBE)
+            stage.cluster.change(lambda _shard, _row: True)
+            await asyncio.sleep(35.0)
+            assert found.is_current
+            assert stage.cluster.count(MessageType.SUBSCRIBE) == subscribed == 2
+
+    stage.play(program)

@@ -252,9 +252,11 @@ class Nodes:
         """
         self._watches.on_acknowledged(key, position)
         if not self.map.is_single:
-            # The write may have made its primary one of the nodes that are needed anyway.
-            self._watches.rebalance_later()
             shard = shard_of(*key)
+            link = self.links.by_node.get(self.map.primary_of(shard))
+            if link and not link.feeder.is_wanted and self._holdings_of().has_shard(shard):
+                # This node is now needed anyway, and may be able to replace one that has feeds.
+                self._watches.rebalance_later()
             row = self.map.rows.get(shard)
             if row is not None and position.epoch < row.epoch and self._claims.on_led([shard]):
                 self._schedule_claims()
