@@ -27,7 +27,7 @@ class ReplicaProgress:
     __slots__ = (
         "answered",
         "commit_sent",
-        "commit_unsure",
+        "commit_repeat_ticks",
         "confirmed",
         "goal",
         "goal_ms",
@@ -83,8 +83,10 @@ class ReplicaProgress:
         self.probed = -1
         self.commit_sent = -1
         """The last commit position sent to the replica."""
-        self.commit_unsure = False
-        """Whether `commit_sent` went in a run without entries, whose loss would go unnoticed."""
+        self.commit_repeat_ticks = 0
+        """If `commit_sent` went in a run without entries, whose loss would go unnoticed: the ticks
+        until it is repeated. Otherwise 0.
+        """
         self.quiet_ticks = 0
         self.answered = False
         self.in_flight.clear()
@@ -96,7 +98,7 @@ class ReplicaProgress:
 
     def on_sent(self, prev_revision: int, count: int, committed: int) -> None:
         self.commit_sent = committed
-        self.commit_unsure = False
+        self.commit_repeat_ticks = 0
         self.in_flight.append(prev_revision + count)
         if self.mode is ReplicaMode.STREAM:
             self.next_revision = prev_revision + count + 1
@@ -127,9 +129,11 @@ class ReplicaProgress:
     def on_tick(self, snapshot_ticks_max: int) -> None:
         """Treat messages in flight as lost if no response arrived since the last tick."""
         self.silent_ticks += 1
-        if self.commit_unsure:
-            # Repeat the commit position in an append, which is resent until it is acknowledged.
-            self.commit_sent, self.commit_unsure = -1, False
+        if self.commit_repeat_ticks:
+            self.commit_repeat_ticks -= 1
+            if not self.commit_repeat_ticks:
+                # Repeat the commit position in an append, which is resent until it is acknowledged.
+                self.commit_sent = -1
         if self.answered or not (self.in_flight or self.mode is ReplicaMode.SNAPSHOT):
             self.answered = False
             self.quiet_ticks = 0

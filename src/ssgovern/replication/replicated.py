@@ -55,6 +55,8 @@ from ssgovern.wire.records import Record
 STORY_LINES = 32
 _CATCH_UP_RETENTION_FACTOR = 16
 """Factor by which log retention may grow for a lagging replica."""
+_COMMIT_REPEAT_TICKS = 2
+"""A whole interval between two ticks, so that a busy shard never repeats its commit position."""
 _STREAM = ReplicaMode.STREAM
 
 
@@ -316,7 +318,8 @@ class ReplicatedPrimary:
                 progress.next_revision = tail + 1
             elif progress.commit_sent >= committed:
                 continue
-            progress.commit_sent, progress.commit_unsure = committed, not entries
+            progress.commit_sent = committed
+            progress.commit_repeat_ticks = 0 if entries else _COMMIT_REPEAT_TICKS
             targets.append(progress.node)
         if not targets:
             return None, (), has_others
