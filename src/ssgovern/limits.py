@@ -833,3 +833,26 @@ TELEMETRY_RIGHTS_MS = 5_000
 TELEMETRY_STALE_RIGHTS_MS = 600_000
 """How long cached rights stay valid while no node answers."""
 TELEMETRY_TOKENS_MAX = 10_000
+
+# --- shared rate limits ------------------------------------------------------------------------
+
+QUOTA_REPORT_MS = 100
+"""How often a client that uses a shared limit reports its demand and receives its share."""
+QUOTA_LEASE_MS = 1_000
+"""Silence after which the primary reassigns a share, and the client follows the rule's `alone`."""
+QUOTA_RECOVERY_MS = 3_000
+"""How long a new primary reserves the shares of clients that have not reported to it yet."""
+QUOTA_ASK_MS = 20
+"""How long a call waits for the primary under a limit that is too small to divide."""
+QUOTA_REPORTS_MAX = 256
+"""Limits in one report."""
+QUOTA_HOLDERS_MAX = 100_000
+"""Shares on one node. Beyond it, further clients follow `alone`."""
+QUOTA_SESSION_HOLDERS_MAX = 4_096
+"""Shares of one session on one node."""
+QUOTA_COUNTERS_MAX = 200_000
+"""Counters of small limits on one node. Beyond it, the service that has the most loses one."""
+QUOTA_CLIENT_KEYS_MAX = 10_000
+"""Keys of one rule that a client remembers; the most recently used stay."""
+QUOTA_CLIENT_ASKS_MAX = 256
+"""Unanswered requests of one client for one service. Further calls follow `alone`."""

@@ -145,6 +145,8 @@ class RegistryService:
         self.followers: Followers | None = None
         self.check_runner: CheckRunner | None = None
         self.check_policy = TargetPolicy()
+        self.claimed_ms: dict[ShardId, float] = {}
+        """When this node last became the primary of each shard."""
         self.sessions = sessions
         self.leases = Leases(self)
         self.events = RecentEvents()
@@ -532,6 +534,7 @@ class RegistryService:
         count = 0
         for shard in shards:
             state = self._states[shard]
+            self.claimed_ms[shard] = now_ms
             if self.check_runner is not None:
                 self.check_runner.claim(shard)
             for session_id in state.owned:

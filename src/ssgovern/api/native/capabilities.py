@@ -103,6 +103,13 @@ class NativeRequest(Generic[R]):
         """The caller's IP address."""
         return self._connection.address
 
+    @property
+    def session_id(self) -> bytes:
+        """The id of the caller's session."""
+        session = self._connection.session
+        assert session is not None, "requests without a session are not dispatched"
+        return session.id
+
     def reach(
         self, requested: list[model_pb2.ServiceKey], group: str, under: tuple[str, str] = ("", "")
     ) -> Reach | None:

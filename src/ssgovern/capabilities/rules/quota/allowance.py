@@ -1,0 +1,171 @@
+"""A client's part of a divided limit: admits calls from its share, and measures the demand.
+
+Pure, and not thread-safe. No call waits for the primary. A client that has no share yet uses an
+even part of the limit, and repays those calls from its first share if the limit is contended.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import NamedTuple
+
+from ssgovern import limits
+from ssgovern.capabilities.rules.language.model import LimitRule
+from ssgovern.capabilities.rules.quota.shares import DEMAND_MAX, WHOLE, Grant
+
+_BURST_S = 0.2
+"""The default burst, in seconds of the rate. It evens out the noise between two reports."""
+_IDLE_S = 0.5
+_SMOOTHING_S = 0.3
+_JUMP_DEVIATIONS = 3.0
+_PEAK_KEPT = 0.8
+
+
+class Verdict(NamedTuple):
+    """Whether a call is admitted, and how long it waits before it starts or should be retried."""
+
+    admitted: bool
+    delay_s: float = 0.0
+
+
+ADMITTED = Verdict(admitted=True)
+CLOSED = Verdict(admitted=False, delay_s=limits.QUOTA_LEASE_MS / 1000.0)
+
+
+class Demand(NamedTuple):
+    """What a client reports; see `ShareReport` in quota.proto."""
+
+    demand: int
+    held: int
+    leaves: bool
+
+
+class Allowance:
+    """One client's token bucket for one limit."""
+
+    def __init__(self, rule: LimitRule) -> None:
+        self.is_active = False
+        """Whether the client has to report. The first call sets it, and a leaving report ends it."""
+        self._held: int | None = None
+        self._holders = 1
+        self._peak = 0.0
+        """The recent highest share, which sizes the bucket so that calls may come in batches."""
+        self._due = 0.0
+        self._tokens = 0.0
+        self._borrowed = 0
+        self._filled_s = self._reported_s = self._called_s = self._trusted_until_s = 0.0
+        self._asked = 0
+        self._asked_per_s = 0.0
+        self._is_cut_off = False
+        self.configure(rule)
+
+    def __repr__(self) -> str:
+        return f"<Allowance share={self._share:.1%} tokens={self._tokens:.1f}>"
+
+    def configure(self, rule: LimitRule) -> None:
+        """Follow a new version of the rule. The share stays."""
+        assert rule.rate is not None, "only rate limits are shared"
+        self._rule = rule
+        self._calls_per_s = rule.rate.calls / rule.rate.per_s
+        self._burst = rule.burst or self._calls_per_s * _BURST_S
+        self._tokens = min(self._tokens, self._capacity)
+
+    @property
+    def _share(self) -> float:
+        return 1.0 / self._holders if self._held is None else self._held / WHOLE
+
+    @property
+    def _capacity(self) -> float:
+        part = self._share if self._held is None else max(self._peak, self._due)
+        # The extra token keeps the fractions of a small share from being lost.
+        return 1.0 + self._burst * part
+
+    # --- calls -----------------------------------------------------------------------------
+
+    def take(self, now_s: float) -> Verdict:
+        """Decide on one call."""
+        if not self.is_active:
+            self._wake(now_s)
+        self._asked += 1
+        self._called_s = now_s
+        if now_s >= self._trusted_until_s and self._rule.alone != "last-share":
+            return ADMITTED if self._rule.alone == "open" else CLOSED
+        calls_per_s = self._fill(now_s)
+        verdict = ADMITTED
+        if self._tokens < 1.0:
+            if not calls_per_s:
+                return Verdict(admitted=False, delay_s=limits.QUOTA_REPORT_MS / 1000.0)
+            delay_s = (1.0 - self._tokens) / calls_per_s
+            if delay_s > self._rule.wait_s:
+                return Verdict(admitted=False, delay_s=min(delay_s, CLOSED.delay_s))
+            verdict = Verdict(admitted=True, delay_s=delay_s)
+        self._tokens -= 1.0
+        self._borrowed += 1
+        return verdict
+
+    def give_back(self) -> None:
+        """Undo an admission, because another rule rejected the call."""
+        self._tokens = min(self._tokens + 1.0, self._capacity)
+        self._borrowed = max(0, self._borrowed - 1)
+        self._asked = max(0, self._asked - 1)
+
+    def _wake(self, now_s: float) -> None:
+        self.is_active = True
+        self._filled_s = self._reported_s = now_s
+        self._asked = self._borrowed = 0
+        self._asked_per_s = 0.0
+        self._tokens = self._capacity
+        if not self._is_cut_off:
+            self._trusted_until_s = now_s + limits.QUOTA_LEASE_MS / 1000.0
+
+    def _fill(self, now_s: float) -> float:
+        calls_per_s = self._calls_per_s * self._share
+        if now_s > self._filled_s:
+            earned = (now_s - self._filled_s) * calls_per_s
+            self._tokens = min(self._tokens + earned, self._capacity)
+            self._filled_s = now_s
+        return calls_per_s
+
+    # --- the primary -----------------------------------------------------------------------
+
+    def report(self, now_s: float, *, closing: bool = False) -> Demand:
+        """Return the next report. Its outcome goes to `on_left`, `on_grant` or `on_failure`."""
+        if closing or now_s - self._called_s >= _IDLE_S:
+            self.is_active = False
+            return Demand(0, 0, leaves=True)
+        seconds = now_s - self._reported_s
+        if not self._asked_per_s:
+            # One call just after waking does not indicate a high rate.
+            seconds = max(seconds, limits.QUOTA_REPORT_MS / 1000.0)
+        if seconds > 0.0:
+            expected = self._asked_per_s * seconds
+            noise = _JUMP_DEVIATIONS * math.sqrt(max(expected, self._asked))
+            jumped = not expected or abs(self._asked - expected) > noise
+            weight = 1.0 if jumped else 1.0 - math.exp(-seconds / _SMOOTHING_S)
+            self._asked_per_s += weight * (self._asked / seconds - self._asked_per_s)
+            self._asked, self._reported_s = 0, now_s
+        demand = math.ceil(WHOLE * self._asked_per_s / self._calls_per_s)
+        return Demand(min(demand, DEMAND_MAX), self._held or 0, leaves=False)
+
+    def on_grant(self, grant: Grant, sent_s: float, now_s: float) -> None:
+        """Use a new share. The lease counts from `sent_s`, so it ends here first."""
+        self._fill(now_s)
+        if self._held is None and grant.contended:
+            self._tokens = -min(self._borrowed, self._capacity)
+        self._held, self._holders = min(grant.share, WHOLE), max(1, grant.holders)
+        self._due = min(grant.due, WHOLE) / WHOLE
+        self._peak = max(self._share, self._peak * _PEAK_KEPT)
+        self._tokens = min(self._tokens, self._capacity)
+        self._trusted_until_s = sent_s + limits.QUOTA_LEASE_MS / 1000.0
+        self._is_cut_off = False
+
+    def on_left(self) -> None:
+        """Forget the share, which the primary has freed."""
+        self._held, self._peak = None, 0.0
+        self._is_cut_off = False
+
+    def on_failure(self, *, is_final: bool) -> None:
+        """Keep the last share. `is_final` ends the lease, because the primary rejects reports."""
+        self._is_cut_off = True
+        if is_final:
+            self._trusted_until_s = 0.0

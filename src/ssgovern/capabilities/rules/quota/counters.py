@@ -1,0 +1,117 @@
+"""The counters of limits that are too small to divide, on the primary of the service's shard.
+
+Pure. This is soft state: a primary that lacks a counter starts from the client's estimate, so that
+a failover does not give every key a new burst.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import OrderedDict
+from collections.abc import Hashable
+from typing import NamedTuple
+
+from ssgovern import limits
+
+_MEMORY_S = 5.0
+_MEMORY_CALLS = 20
+_ROUNDING = 1e-9
+
+
+class Bucket(NamedTuple):
+    """The size of a counter: it drains at `calls_per_s` and holds `burst` calls."""
+
+    calls_per_s: float
+    burst: float
+    wait_s: float = 0.0
+
+    def has_room(self, used: float) -> bool:
+        """Whether one more call is admitted, possibly after a delay."""
+        return used + 1.0 <= self.burst + self.wait_s * self.calls_per_s + _ROUNDING
+
+    def delay_s(self, used: float) -> float:
+        """Return the time until the excess over the burst has drained."""
+        return max(0.0, used - self.burst) / self.calls_per_s
+
+    def drained(self, used: float, seconds: float) -> float:
+        """Return what remains of `used` after some time."""
+        return max(0.0, used - seconds * self.calls_per_s)
+
+    def faded(self, asked: float, seconds: float) -> float:
+        """Return what remains of a count of recent requests after some time."""
+        return asked * math.exp(-seconds / max(_MEMORY_S, _MEMORY_CALLS / self.calls_per_s))
+
+
+class Reading(NamedTuple):
+    """The state of a counter; see `TakeResponse` in quota.proto."""
+
+    used: float = 0.0
+    asked: float = 0.0
+
+
+class _Counter(NamedTuple):
+    used: float
+    asked: float
+    at_s: float
+    unneeded_s: float
+
+
+class CounterTable:
+    """The counters of one node. Each owner, a side of a service, has its own order of eviction."""
+
+    def __init__(self) -> None:
+        self._owners: OrderedDict[Hashable, OrderedDict[bytes, _Counter]] = OrderedDict()
+        """Owners and their counters; the least recently used come first."""
+        self._largest: Hashable = None
+        self.counters = 0
+        self.evicted = 0
+        """The number of counters that were dropped for lack of room."""
+
+    def __repr__(self) -> str:
+        return f"<CounterTable counters={self.counters} evicted={self.evicted}>"
+
+    def on_take(
+        self, owner: Hashable, name: bytes, bucket: Bucket, estimate: Reading, now_s: float
+    ) -> tuple[bool, Reading]:
+        """Count a call if there is room. Return whether there was, and the new state."""
+        self._drop_unneeded(owner, now_s)
+        self._drop_unneeded(next(iter(self._owners), None), now_s)
+        counters = self._owners.get(owner)
+        if counters is None:
+            counters = self._owners[owner] = OrderedDict()
+        self._owners.move_to_end(owner)
+        counter = counters.pop(name, None)
+        if counter is None:
+            self.counters += 1
+            used, asked = min(estimate.used, bucket.burst), estimate.asked
+        else:
+            used = bucket.drained(counter.used, now_s - counter.at_s)
+            # The rule may have been changed to a smaller burst.
+            used = min(used, bucket.burst + bucket.wait_s * bucket.calls_per_s)
+            asked = bucket.faded(counter.asked, now_s - counter.at_s)
+        admitted = bucket.has_room(used)
+        reading = Reading(used + admitted, asked + 1.0)
+        unneeded_s = now_s + max(_MEMORY_S, reading.used / bucket.calls_per_s)
+        counters[name] = _Counter(*reading, now_s, unneeded_s)
+        if len(counters) >= len(self._owners.get(self._largest, ())):
+            self._largest = owner
+        if self.counters > limits.QUOTA_COUNTERS_MAX:
+            # A flood of keys at one service must not reset the counters of another.
+            self._drop_oldest(self._largest)
+            self.evicted += 1
+        return admitted, reading
+
+    def _drop_unneeded(self, owner: Hashable, now_s: float) -> None:
+        """Drop up to two drained counters, so that the table shrinks as it is used."""
+        for _ in range(2):
+            counters = self._owners.get(owner)
+            if counters is None or next(iter(counters.values())).unneeded_s > now_s:
+                return
+            self._drop_oldest(owner)
+
+    def _drop_oldest(self, owner: Hashable) -> None:
+        counters = self._owners[owner]
+        counters.popitem(last=False)
+        self.counters -= 1
+        if not counters:
+            del self._owners[owner]

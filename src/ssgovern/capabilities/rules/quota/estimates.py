@@ -1,0 +1,92 @@
+"""What a client knows about the counters of one small limit, from the primary's last answers.
+
+Pure, and not thread-safe. The knowledge has three uses: rejecting calls without asking while a
+counter is certainly full, deciding alone when no answer comes, and restoring a lost counter.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from dataclasses import dataclass
+
+from ssgovern import limits
+from ssgovern.capabilities.rules.language.model import LimitRule
+from ssgovern.capabilities.rules.quota.allowance import ADMITTED, CLOSED, Verdict
+from ssgovern.capabilities.rules.quota.counters import Bucket, Reading
+
+
+@dataclass(slots=True)
+class Estimate:
+    """One counter as a client sees it."""
+
+    at_s: float
+    used: float = 0.0
+    """A lower bound of the primary's value, because other clients only add to it."""
+    used_alone: float = 0.0
+    """`used` plus the calls since the last answer, each scaled up to all clients."""
+    asked: float = 0.0
+    asked_here: float = 0.0
+    share: float = 1.0
+    """This client's part of the recent requests."""
+
+
+class Estimates:
+    """The most recently used counters of one rule."""
+
+    def __init__(self, rule: LimitRule) -> None:
+        self._known: OrderedDict[bytes, Estimate] = OrderedDict()
+        self.configure(rule)
+
+    def configure(self, rule: LimitRule) -> None:
+        """Follow a new version of the rule. The counts stay."""
+        assert rule.rate is not None, "only rate limits are shared"
+        self._alone = rule.alone
+        calls, per_s = rule.rate
+        self.bucket = Bucket(calls / per_s, rule.burst or calls, rule.wait_s)
+        for each in self._known.values():
+            each.used = min(each.used, self.bucket.burst)
+            each.used_alone = min(each.used_alone, self.bucket.burst)
+
+    def of(self, counter: bytes, now_s: float) -> Estimate:
+        """Return a counter's estimate, brought up to date."""
+        estimate = self._known.get(counter)
+        if estimate is None:
+            if len(self._known) >= limits.QUOTA_CLIENT_KEYS_MAX:
+                self._known.popitem(last=False)
+            estimate = self._known[counter] = Estimate(now_s)
+        self._known.move_to_end(counter)
+        if (seconds := now_s - estimate.at_s) > 0.0:
+            estimate.at_s = now_s
+            estimate.used = self.bucket.drained(estimate.used, seconds)
+            estimate.used_alone = self.bucket.drained(estimate.used_alone, seconds)
+            estimate.asked = self.bucket.faded(estimate.asked, seconds)
+            estimate.asked_here = self.bucket.faded(estimate.asked_here, seconds)
+        return estimate
+
+    def certain_rejection(self, estimate: Estimate) -> Verdict | None:
+        """Return the rejection that the primary would send, or None if it may have room."""
+        return None if self.bucket.has_room(estimate.used) else self._rejection(estimate.used)
+
+    def take_alone(self, estimate: Estimate) -> Verdict:
+        """Decide on one call by the rule's `alone`. The next answer replaces what this counts."""
+        if self._alone != "last-share":
+            return ADMITTED if self._alone == "open" else CLOSED
+        # Room is needed for one call of every client, or all would admit one at the same moment.
+        before = estimate.used_alone + min(1.0 / estimate.share, self.bucket.burst) - 1.0
+        if not self.bucket.has_room(before):
+            return self._rejection(before)
+        estimate.used_alone += 1.0 / estimate.share
+        return Verdict(admitted=True, delay_s=self.bucket.delay_s(before + 1.0))
+
+    def on_answer(self, counter: bytes, reading: Reading, now_s: float) -> None:
+        """Record the primary's state of a counter."""
+        estimate = self.of(counter, now_s)
+        estimate.used = estimate.used_alone = reading.used
+        estimate.asked = max(reading.asked, 1.0)
+        # Leave this request out: counting it would raise the share of every client.
+        earlier = estimate.asked - 1.0
+        estimate.share = min(1.0, max(estimate.asked_here, 0.5) / earlier) if earlier > 0.5 else 1.0
+        estimate.asked_here += 1.0
+
+    def _rejection(self, used: float) -> Verdict:
+        return Verdict(admitted=False, delay_s=self.bucket.delay_s(used + 1.0))

@@ -1,0 +1,38 @@
+"""Native operations of shared limits. They change no log, so they are not audited.
+
+A limit at the callee needs the right to register the service. A limit at the caller needs the right
+to read it, which every caller has.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any
+
+from ssgovern.api.native.capabilities import NativeOperation, NativeRequest
+from ssgovern.capabilities.rules.quota.service import LimitSide, QuotaService
+from ssgovern.wire.pb import quota_pb2
+
+_RIGHTS: dict[LimitSide, str] = {"callee": "register", "caller": "read"}
+
+
+def _share(side: LimitSide, call: NativeRequest[quota_pb2.SharesRequest]) -> None:
+    service: QuotaService = call.service
+    call.reply(service.share(side, call.session_id, call.request, call.now_ms / 1000.0))
+
+
+def _take(side: LimitSide, call: NativeRequest[quota_pb2.TakeRequest]) -> None:
+    service: QuotaService = call.service
+    call.reply(service.take(side, call.request, call.now_ms / 1000.0))
+
+
+OPERATIONS: dict[str, NativeOperation[Any]] = {
+    f"{verb}-at-{side}": NativeOperation(
+        request, partial(answer, side), right, lambda request: request.service
+    )
+    for side, right in _RIGHTS.items()
+    for verb, request, answer in (
+        ("share", quota_pb2.SharesRequest, _share),
+        ("take", quota_pb2.TakeRequest, _take),
+    )
+}

@@ -1,0 +1,106 @@
+"""Shared limits on a node: checks requests, and answers them for the shards that it leads."""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from typing import Literal
+
+from ssgovern import limits
+from ssgovern.capabilities.rules.quota.counters import Bucket, CounterTable, Reading
+from ssgovern.capabilities.rules.quota.shares import NO_GRANT, ShareTable
+from ssgovern.errors import InvalidArgumentError, LimitExceededError
+from ssgovern.model import ServiceKey, shard_of
+from ssgovern.service import checks
+from ssgovern.service.registry import RegistryService
+from ssgovern.wire.pb import model_pb2, quota_pb2
+
+LimitSide = Literal["callee", "caller"]
+"""Where a limit is enforced. Sides need different rights, so they share no state."""
+
+_DIGEST_BYTES_MAX = 32
+_NUMBER_MAX = 1e15
+
+
+class QuotaService:
+    """The shares and counters of one node. Methods raise `SsGovernError`s."""
+
+    def __init__(self, registry: RegistryService) -> None:
+        self._registry = registry
+        self.shares = ShareTable()
+        self.counters = CounterTable()
+        self.answers: Counter[str] = Counter()
+        """The number of answers by outcome, for the metrics."""
+
+    def __repr__(self) -> str:
+        return f"<QuotaService {self.shares!r} {self.counters!r}>"
+
+    def share(
+        self, side: LimitSide, session: bytes, request: quota_pb2.SharesRequest, now_s: float
+    ) -> quota_pb2.SharesResponse:
+        """Answer a client's reports with its new shares."""
+        if len(request.reports) > limits.QUOTA_REPORTS_MAX:
+            most = limits.QUOTA_REPORTS_MAX
+            raise LimitExceededError(f"report at most {most} limits at once", limit=most)
+        key = self._led(request.service)
+        reports = request.reports[:]
+        for report in reports:
+            _check_digest("limit", report.limit)
+        took_over_s = self._took_over_s(key)
+        response = quota_pb2.SharesResponse()
+        for report in reports:
+            limit = key, side, report.limit
+            if report.leaves:
+                self.shares.on_leave(limit, session)
+                grant = NO_GRANT
+            else:
+                grant = self.shares.on_report(
+                    limit, session, report.demand, report.held, now_s, took_over_s
+                )
+                self.answers["share" if grant.holders else "no-room"] += 1
+            response.grants.add(
+                share=grant.share, due=grant.due, holders=grant.holders, contended=grant.contended
+            )
+        return response
+
+    def take(
+        self, side: LimitSide, request: quota_pb2.TakeRequest, now_s: float
+    ) -> quota_pb2.TakeResponse:
+        """Decide on one call."""
+        key = self._led(request.service)
+        _check_digest("counter", request.counter)
+        bucket = Bucket(
+            _number("calls_per_s", request.calls_per_s, 1.0 / _NUMBER_MAX),
+            _number("burst", request.burst, 1.0),
+            _number("wait_s", request.wait_s, 0.0),
+        )
+        estimate = Reading(_number("used", request.used, 0.0), _number("asked", request.asked, 0.0))
+        admitted, reading = self.counters.on_take(
+            (key, side), request.counter, bucket, estimate, now_s
+        )
+        self.answers["admitted" if admitted else "rejected"] += 1
+        return quota_pb2.TakeResponse(admitted=admitted, used=reading.used, asked=reading.asked)
+
+    def _led(self, service: model_pb2.ServiceKey) -> ServiceKey:
+        key = checks.service_key(service)
+        self._registry.placement.check_read(shard_of(*key), replica_too=False)
+        return key
+
+    def _took_over_s(self, key: ServiceKey) -> float | None:
+        state = self._registry.state_of(key)
+        claimed_ms = self._registry.claimed_ms.get(state.shard)
+        # The first epoch has no predecessor whose shares could be in use.
+        return None if claimed_ms is None or state.position.epoch <= 1 else claimed_ms / 1000.0
+
+
+def _check_digest(field: str, digest: bytes) -> None:
+    if not 0 < len(digest) <= _DIGEST_BYTES_MAX:
+        raise InvalidArgumentError(f"{field} must have 1 to {_DIGEST_BYTES_MAX} bytes", field=field)
+
+
+def _number(field: str, value: float, least: float) -> float:
+    if math.isnan(value) or not least <= value <= _NUMBER_MAX:
+        raise InvalidArgumentError(
+            f"{field} must be between {least:g} and {_NUMBER_MAX:g}", field=field
+        )
+    return value

@@ -1,0 +1,176 @@
+"""Divides shared limits among the clients that use them, on the primary of the service's shard.
+
+Pure. This is soft state: it is in no log, and a new primary rebuilds it from the clients' reports.
+Shares and demands are integers, in millionths of the limit. A report costs constant time.
+
+Invariant: the shares of a limit never add up to more than the whole. A client's share therefore
+grows only after other clients have been told that theirs shrank.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, OrderedDict
+from collections.abc import Hashable
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from ssgovern import limits
+
+WHOLE = 1_000_000
+DEMAND_MAX = 1_000 * WHOLE
+_UNCLAIMED = WHOLE // 10
+"""What a recovering primary divides while no client has shown a share of its predecessor."""
+
+
+class Grant(NamedTuple):
+    """The primary's answer to a report; see `ShareGrant` in quota.proto."""
+
+    share: int
+    due: int
+    holders: int
+    contended: bool
+
+
+NO_GRANT = Grant(0, 0, 0, contended=False)
+"""The answer to a client that leaves or for which there is no room."""
+
+
+@dataclass(slots=True)
+class _Division:
+    """The sums over the holders of one limit."""
+
+    recovers_until_s: float
+    claimed: int = 0
+    """The shares that holders brought from an earlier primary."""
+    holders: int = 0
+    demand: int = 0
+    granted: int = 0
+
+    def capacity(self, now_s: float) -> int:
+        if now_s >= self.recovers_until_s:
+            return WHOLE
+        # Clients that have not reported yet still use their last shares.
+        return min(WHOLE, max(self.claimed or _UNCLAIMED, self.granted))
+
+    def due(self, demand: int, capacity: int) -> int:
+        if self.demand > capacity:
+            # Every call then has the same chance, as with one central counter.
+            return capacity * demand // self.demand
+        return demand + (capacity - self.demand) // self.holders
+
+
+@dataclass(slots=True)
+class _Holding:
+    reported_s: float = 0.0
+    demand: int = 0
+    share: int = 0
+
+
+class ShareTable:
+    """The shares of all limits on one node."""
+
+    def __init__(self) -> None:
+        self._divisions: dict[Hashable, _Division] = {}
+        self._holdings: OrderedDict[tuple[Hashable, bytes], _Holding] = OrderedDict()
+        """By limit and session; the longest silent comes first."""
+        self._per_session: Counter[bytes] = Counter()
+
+    def __repr__(self) -> str:
+        return f"<ShareTable limits={self.limits} holders={self.holders}>"
+
+    @property
+    def limits(self) -> int:
+        """The number of limits that have holders."""
+        return len(self._divisions)
+
+    @property
+    def holders(self) -> int:
+        """The number of shares."""
+        return len(self._holdings)
+
+    def on_report(
+        self,
+        limit: Hashable,
+        session: bytes,
+        demand: int,
+        held: int,
+        now_s: float,
+        took_over_s: float | None = None,
+    ) -> Grant:
+        """Record a client's demand and return its new share.
+
+        `took_over_s` is when this node followed another primary of the limit's shard.
+        """
+        self.expire(now_s)
+        holding = self._holdings.get((limit, session))
+        if holding is None:
+            if (
+                len(self._holdings) >= limits.QUOTA_HOLDERS_MAX
+                or self._per_session[session] >= limits.QUOTA_SESSION_HOLDERS_MAX
+            ):
+                return NO_GRANT
+            holding = self._join(limit, session, min(held, WHOLE), now_s, took_over_s)
+        self._holdings.move_to_end((limit, session))
+        division = self._divisions[limit]
+        demand = min(demand, DEMAND_MAX)
+        division.demand += demand - holding.demand
+        capacity = division.capacity(now_s)
+        due = division.due(demand, capacity)
+        others = division.granted - holding.share
+        share = min(due, capacity - others)
+        division.granted = others + share
+        holding.reported_s, holding.demand, holding.share = now_s, demand, share
+        return Grant(share, due, division.holders, contended=division.demand > capacity)
+
+    def on_leave(self, limit: Hashable, session: bytes) -> None:
+        """Free a client's share, if it has one."""
+        holding = self._holdings.pop((limit, session), None)
+        if holding is None:
+            return
+        division = self._divisions[limit]
+        division.holders -= 1
+        division.demand -= holding.demand
+        division.granted -= holding.share
+        if not division.holders:
+            del self._divisions[limit]
+        self._per_session[session] -= 1
+        if not self._per_session[session]:
+            del self._per_session[session]
+
+    def expire(self, now_s: float) -> None:
+        """Free the shares of clients that have been silent for a whole lease."""
+        before_s = now_s - limits.QUOTA_LEASE_MS / 1000.0
+        while self._holdings:
+            name, holding = next(iter(self._holdings.items()))
+            if holding.reported_s > before_s:
+                return
+            self.on_leave(*name)
+
+    def _join(
+        self, limit: Hashable, session: bytes, held: int, now_s: float, took_over_s: float | None
+    ) -> _Holding:
+        division = self._divisions.get(limit)
+        if division is None:
+            division = self._divisions[limit] = _Division(_recovery_end(held, now_s, took_over_s))
+        division.holders += 1
+        division.claimed += held
+        self._per_session[session] += 1
+        holding = self._holdings[limit, session] = _Holding()
+        return holding
+
+    def validate(self) -> None:
+        """Assert the invariants."""
+        for limit, division in self._divisions.items():
+            mine = [each for (name, _), each in self._holdings.items() if name == limit]
+            assert division.holders == len(mine) > 0, limit
+            assert division.demand == sum(each.demand for each in mine), limit
+            assert division.granted == sum(each.share for each in mine) <= WHOLE, limit
+            assert all(each.share >= 0 for each in mine), limit
+        assert self._per_session == Counter(session for _, session in self._holdings)
+
+
+def _recovery_end(held: int, now_s: float, took_over_s: float | None) -> float:
+    """Return until when other clients may use shares that this node does not know."""
+    # An unknown share shows that state was lost, also if this node was only paused or cut off.
+    since_s = now_s if held else took_over_s
+    return now_s if since_s is None else since_s + limits.QUOTA_RECOVERY_MS / 1000.0
