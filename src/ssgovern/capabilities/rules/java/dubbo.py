@@ -1,0 +1,320 @@
+"""Translates switches, routes, lanes and calls into Dubbo's condition, tag and override rules.
+
+A service is a Dubbo application. Condition and override rules are written for each interface,
+because Dubbo also applies an application's rules of these types to the calls that it makes.
+The contents are JSON, which Dubbo reads as YAML.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator, Mapping
+from typing import Any, NamedTuple
+
+from ssgovern.capabilities.rules.java.expressing import (
+    Expression,
+    are_disjoint,
+    express,
+    express_in_order,
+    milliseconds,
+    require,
+    require_only,
+)
+from ssgovern.capabilities.rules.language.matching import RANGE, is_literal
+from ssgovern.capabilities.rules.language.model import (
+    CallRule,
+    Labels,
+    LaneRule,
+    Match,
+    Patterns,
+    RouteRule,
+    Rule,
+    RuleSet,
+    SwitchRule,
+)
+
+GROUP = "dubbo"
+MAPPING_GROUP = "mapping"
+"""Where providers publish, under the name of each interface, the applications that offer it."""
+CONDITIONS, TAGS, OVERRIDES = ".condition-router", ".tag-router", ".configurators"
+
+_WORD = r"[A-Za-z0-9_.:/@+-]"
+_VALUE = re.compile(rf"\*{_WORD}*|{_WORD}+\*?")
+_NAME = re.compile(r"[A-Za-z][A-Za-z0-9_.-]*")
+_RPC = re.compile(r"([\w.]+)/(\*|\w+\*?)", re.ASCII)
+_MISREAD = re.compile(r"consumer\.|provider\.|attachments|arguments")
+"""Dubbo deletes the first two from a condition, and gives the others a meaning in names."""
+_OWN_PARAMETERS = frozenset(
+    "address application group host interface method methods path port protocol side".split()
+)
+_BALANCERS = {"least-loaded": "leastactive", "weighted-random": "random", "round-robin": "roundrobin"}
+
+
+class _Selection(NamedTuple):
+    """A match as Dubbo sees it."""
+
+    terms: tuple[str, ...]
+    methods: Mapping[str, list[str]]
+    """Patterns of method names by interface; empty for all interfaces."""
+
+    def when(self, interface: str) -> str | None:
+        """Return the condition for one interface, or None if no call to it matches."""
+        if self.methods and interface not in self.methods:
+            return None
+        methods = [f"method = {','.join(self.methods[interface])}"] if self.methods else []
+        return " & ".join((*self.terms, *methods)) or "true"
+
+
+class _Condition(NamedTuple):
+    selection: _Selection
+    portions: tuple[tuple[str, int], ...]
+    """Conditions on providers, with weights. None at all rejects the call."""
+
+
+class _Override(NamedTuple):
+    selection: _Selection
+    parameters: Mapping[str, str]
+
+
+def obstacles(rules: RuleSet) -> Iterator[tuple[Rule, str]]:
+    """Yield the lanes, switches, routes and calls of a service that are left out, with reasons."""
+    found: list[Expression[Any, Any]] = [
+        *(express(rule, _tag) for rule in rules.lanes),
+        *(express(rule, _switch) for rule in rules.switches),
+        *_routes(rules),
+        *_calls(rules),
+    ]
+    return ((each.rule, each.obstacle) for each in found if each.obstacle)
+
+
+def _encoded(version: str, **members: object) -> bytes:
+    return json.dumps({"configVersion": version, "enabled": True, **members}, indent=2).encode()
+
+
+# --- matches -------------------------------------------------------------------------------
+
+
+def _is_only_http(match: Match) -> bool:
+    """Whether a match needs something that no Dubbo call has."""
+    needs = (match.method, match.path, *(each for _, each in (*match.query, *match.cookies)))
+    return any(pattern[:1] != "!" for patterns in needs for pattern in patterns)
+
+
+def _selection(match: Match) -> _Selection:
+    require_only(match, "caller", "caller-labels", "rpc", "headers")
+    terms = [*_terms("application", match.caller, may_negate=True), *_labels(match.caller_labels)]
+    for name, patterns in match.headers:
+        require(_NAME.fullmatch(name) and "." not in name, f"it cannot read the attachment {name!r}")
+        terms += _terms(f"attachments[{name}]", patterns)
+    methods: dict[str, list[str]] = {}
+    for pattern in match.rpc:
+        found = _RPC.fullmatch(pattern)
+        require(found, f"write 'rpc' as INTERFACE/METHOD or INTERFACE/*, not {pattern!r}")
+        assert found is not None, "just required"
+        methods.setdefault(found[1], []).append(found[2])
+    return _Selection(tuple(terms), methods)
+
+
+def _terms(key: str, patterns: Patterns, *, may_negate: bool = False) -> Iterator[str]:
+    wanted = [each for each in patterns if each[:1] != "!"]
+    unwanted = [each[1:] for each in patterns if each[:1] == "!"]
+    require(may_negate or not unwanted, f"its '!' does not match calls or providers without {key}")
+    for operator, values in (("=", wanted), ("!=", unwanted)):
+        for value in values:
+            _require_plain(value)
+        if values:
+            yield f"{key} {operator} {','.join(values)}"
+
+
+def _require_plain(pattern: str) -> None:
+    require(
+        _VALUE.fullmatch(pattern) and not RANGE.fullmatch(pattern) and not _MISREAD.search(pattern),
+        f"it cannot match {pattern!r}: only plain words, with '*' at one end at most",
+    )
+
+
+def _parameter(label: str) -> str:
+    """Return the URL parameter that holds a label."""
+    require(
+        _NAME.fullmatch(label) and label not in _OWN_PARAMETERS and not _MISREAD.search(label),
+        f"the label {label!r} would mean something else there",
+    )
+    # Dubbo's `version` is that of the interface, and a consumer sees only one.
+    return "application.version" if label == "version" else label
+
+
+def _labels(labels: Labels) -> list[str]:
+    return [term for name, patterns in labels for term in _terms(_parameter(name), patterns)]
+
+
+# --- condition rules -----------------------------------------------------------------------
+
+
+def render_conditions(key: str, rules: RuleSet) -> bytes | None:
+    """Return the condition rule for `INTERFACE:VERSION:GROUP`, or None if there is none."""
+    interface = key.partition(":")[0]
+    routes = [each for each in _routes(rules) if each.translation is not None]
+    found = [express(rule, _switch).translation for rule in rules.switches]
+    found += [each.translation for each in routes if _targets(each.rule) != [()]]
+    listed = [
+        (when, each.portions)
+        for each in found
+        if each is not None and (when := each.selection.when(interface)) is not None
+    ]
+    if not listed:
+        return None
+    force = any(each.rule.otherwise == "fail" for each in routes)
+    head = {"scope": "service", "key": key, "force": force, "runtime": True}
+    if all(len(portions) <= 1 for _, portions in listed):
+        # Versions before Dubbo 3.3 read only this form, which has no weights.
+        lines = [f"{when} => {to[0][0] if to else 'false'}" for when, to in listed]
+        return _encoded("v3.0", **head, conditions=lines)
+    weighted = [
+        {"from": {"match": when}, "to": [{"match": m, "weight": str(w)} for m, w in portions]}
+        for when, portions in listed
+    ]
+    return _encoded("v3.1", **head, conditions=weighted)
+
+
+def _switch(rule: SwitchRule) -> _Condition:
+    require(rule.answer is None, "it raises an exception and cannot give an 'answer'")
+    return _Condition(_selection(rule.match), ())
+
+
+def _targets(rule: RouteRule) -> list[Labels]:
+    return [each.to for each in rule.split if each.weight] or [rule.to]
+
+
+def _route(rule: RouteRule) -> _Condition:
+    selection = _selection(rule.match)
+    require(rule.mirror is None, "it cannot 'mirror' calls")
+    require(rule.fault is None, "it cannot inject a 'fault'")
+    targets = _targets(rule)
+    if len(targets) > 1:
+        require(not rule.sticky, "its weights are not 'sticky'")
+        require(rule.otherwise == "any", "it moves the weight of an empty side to the others")
+    weights = [each.weight for each in rule.split if each.weight] or [1]
+    conditions = [" & ".join(_labels(each)) for each in targets]
+    return _Condition(selection, tuple(zip(conditions, weights, strict=True)))
+
+
+def _routes(rules: RuleSet) -> Iterator[Expression[RouteRule, _Condition]]:
+    otherwise = ""
+
+    def translate(rule: RouteRule) -> _Condition:
+        found = _route(rule)
+        require(otherwise in ("", rule.otherwise), f"all routes need 'otherwise: {otherwise}' there")
+        return found
+
+    for each in express_in_order(rules.routes, translate, _route_conflict):
+        if each.translation is not None:
+            otherwise = each.rule.otherwise
+        yield each
+
+
+def _route_conflict(earlier: Expression[RouteRule, _Condition], rule: RouteRule, _: object) -> str:
+    if _is_only_http(earlier.rule.match) or _targets(rule) == [()]:
+        return ""
+    if earlier.translation is None:
+        return "which is left out"
+    # Dubbo filters the providers that the earlier rule chose, and ignores an empty result.
+    harmless = all(
+        {*later} <= {*chosen} or (rule.otherwise == "any" and are_disjoint(chosen, later))
+        for chosen in _targets(earlier.rule)
+        for later in _targets(rule)
+    )
+    return "" if harmless else "and narrow its choice of instances"
+
+
+# --- tag rules -----------------------------------------------------------------------------
+
+
+def render_tags(application: str, rules: RuleSet) -> bytes | None:
+    """Return an application's tag rule, or None if there is none."""
+    tags = [tag for rule in rules.lanes if (tag := express(rule, _tag).translation) is not None]
+    head = {"key": application, "force": False, "runtime": True}
+    return _encoded("v3.0", **head, tags=tags) if tags else None
+
+
+def _tag(rule: LaneRule) -> Mapping[str, object]:
+    require(rule.otherwise == "baseline", "a tag that no provider has always uses the baseline")
+    conditions = [{"key": _parameter(name), "value": _string_match(p)} for name, p in rule.members]
+    return {"name": rule.name, "match": conditions}
+
+
+def _string_match(patterns: Patterns) -> Mapping[str, str]:
+    for pattern in patterns:
+        _require_plain(pattern)
+    if len(patterns) == 1 and is_literal(patterns[0]):
+        return {"exact": patterns[0]}
+    return {"regex": "|".join(".*".join(map(re.escape, each.split("*"))) for each in patterns)}
+
+
+# --- override rules ------------------------------------------------------------------------
+
+
+def render_overrides(key: str, rules: RuleSet) -> bytes | None:
+    """Return the override rule for `INTERFACE:VERSION:GROUP`, or None if there is none."""
+    interface, version, group = key.split(":")
+    configs = []
+    for rule, found, _ in _calls(rules):
+        if found is None or not found.parameters or found.selection.when(interface) is None:
+            continue
+        prefixes = [f"{each}." for each in _methods(found, interface)] or [""]
+        parameters = {p + name: value for p in prefixes for name, value in found.parameters.items()}
+        callers = {"applications": rule.match.caller} if rule.match.caller else {}
+        configs.append({"side": "consumer", **callers, "parameters": parameters})
+    service_key = f"{group and group + '/'}{interface}{version and ':' + version}"
+    # The override that Dubbo applies last wins.
+    configs.reverse()
+    return _encoded("v3.0", scope="service", key=service_key, configs=configs) if configs else None
+
+
+def _methods(override: _Override, interface: str) -> list[str]:
+    """Return the methods that an override is limited to; none if it covers the interface."""
+    methods = override.selection.methods.get(interface, [])
+    return [] if "*" in methods else methods
+
+
+def _calls(rules: RuleSet) -> Iterator[Expression[CallRule, _Override]]:
+    return express_in_order(rules.calls, _call, _call_conflict)
+
+
+def _call(rule: CallRule) -> _Override:
+    require_only(rule.match, "caller", "rpc")
+    selection = _selection(rule.match)
+    methods = [each for listed in selection.methods.values() for each in listed if each != "*"]
+    require(all(map(is_literal, (*rule.match.caller, *methods))), "it needs names, not patterns")
+    require(rule.connections is None, "it has no pool of 'connections'")
+    parameters = {}
+    if rule.retry is not None:
+        require(rule.retry.attempts == 1, "its retries have no budget and repeat unsafe calls")
+        parameters["retries"] = "0"
+    require(
+        rule.timeout_s is None or rule.retry is not None,
+        "it times each attempt: use 'attempt-timeout', or add 'retry: {attempts: 1}'",
+    )
+    if timeouts := [each for each in (rule.timeout_s, rule.attempt_timeout_s) if each]:
+        parameters["timeout"] = str(milliseconds(min(timeouts)))
+    if (balance := rule.balance) is not None:
+        require(balance.by in _BALANCERS, "it hashes arguments, not a 'key' of the request")
+        require(balance.near == "none", "it does not prefer a zone: set 'near: none'")
+        require(not balance.warmup_s, "its providers choose their 'warmup'")
+        parameters["loadbalance"] = _BALANCERS[balance.by]
+    return _Override(selection, parameters)
+
+
+def _call_conflict(earlier: Expression[CallRule, _Override], _: CallRule, later: _Override) -> str:
+    before = earlier.translation
+    if _is_only_http(earlier.rule.match):
+        return ""
+    if before is None:
+        return "which is left out"
+    if extra := sorted(later.parameters.keys() - before.parameters.keys()):
+        return f"which does not set Dubbo's {extra[0]}"
+    for interface in later.selection.methods:
+        covers_interface = before.selection.when(interface) and not _methods(before, interface)
+        if covers_interface and _methods(later, interface):
+            return "because the settings of a method always win there"
+    return ""

@@ -1,0 +1,122 @@
+"""What the translations for Sentinel and Dubbo share: obstacles, and reasoning about matches."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import fields
+from typing import Generic, NamedTuple, TypeVar
+
+from ssgovern.capabilities.rules.language.matching import (
+    compile_match,
+    compile_patterns,
+    is_literal,
+)
+from ssgovern.capabilities.rules.language.model import Labels, Match, Patterns, Rule
+from ssgovern.capabilities.rules.language.request import PlainRequest
+
+R = TypeVar("R", bound=Rule)
+T = TypeVar("T")
+
+
+class InexpressibleError(Exception):
+    """A library cannot express a rule. The message says why, and what would be expressible."""
+
+
+class Expression(NamedTuple, Generic[R, T]):
+    """A rule with its translation, or with the reason why there is none."""
+
+    rule: R
+    translation: T | None
+    obstacle: str = ""
+
+
+def require(condition: object, obstacle: str) -> None:
+    """Raise InexpressibleError unless the condition holds."""
+    if not condition:
+        raise InexpressibleError(obstacle)
+
+
+def express(rule: R, translate: Callable[[R], T]) -> Expression[R, T]:
+    """Translate a rule that does not depend on other rules."""
+    try:
+        return Expression(rule, translate(rule))
+    except InexpressibleError as error:
+        return Expression(rule, None, str(error))
+
+
+def express_in_order(
+    rules: Iterable[R],
+    translate: Callable[[R], T],
+    conflict: Callable[[Expression[R, T], R, T], str],
+) -> Iterator[Expression[R, T]]:
+    """Translate rules of which the first that matches decides.
+
+    The libraries apply every rule that matches. So for each earlier rule that may match the same
+    call, `conflict` must return "" or the reason why the later rule cannot be applied with it.
+    """
+    earlier: list[Expression[R, T]] = []
+    for rule in rules:
+        found = express(rule, translate)
+        if found.translation is not None:
+            for each in earlier:
+                if may_overlap(each.rule.match, rule.match) and (
+                    reason := conflict(each, rule, found.translation)
+                ):
+                    obstacle = f"it would also apply to calls of {each.rule.id}, {reason}"
+                    found = Expression(rule, None, obstacle)
+                    break
+        earlier.append(found)
+        yield found
+
+
+def conditions_of(match: Match) -> list[str]:
+    """Return the fields that a match uses, as documents spell them."""
+    used = (each.name for each in fields(match) if getattr(match, each.name))
+    return [name.strip("_").replace("_", "-") for name in used]
+
+
+def require_only(match: Match, *allowed: str) -> None:
+    """Raise InexpressibleError if a match uses another field."""
+    for name in conditions_of(match):
+        require(name in allowed, f"it cannot match by '{name}' here, only by {', '.join(allowed)}")
+
+
+def depends_only_on_caller(match: Match) -> bool:
+    """Whether the name of the calling service decides a match."""
+    inner = (*match.any, *([] if match.not_ is None else [match.not_]))
+    own = {*conditions_of(match)} <= {"caller", "any", "not"}
+    return own and all(map(depends_only_on_caller, inner))
+
+
+def fits_caller(match: Match, caller: str) -> bool:
+    """Whether all calls of a service fit a match."""
+    return depends_only_on_caller(match) and compile_match(match)(PlainRequest(caller=caller))
+
+
+def may_overlap(one: Match, other: Match) -> bool:
+    """Whether a request may fit both matches. False is certain; True is not."""
+    return not (
+        _exclude(one.caller, other.caller)
+        or _exclude(one.rpc, other.rpc)
+        or are_disjoint(one.headers, other.headers)
+        or are_disjoint(one.caller_labels, other.caller_labels)
+    )
+
+
+def are_disjoint(one: Labels, other: Labels) -> bool:
+    """Whether it is certain that no set of labels fits both selectors."""
+    others = dict(other)
+    return any(_exclude(patterns, others.get(name, ())) for name, patterns in one)
+
+
+def _exclude(one: Patterns, other: Patterns) -> bool:
+    return any(
+        listed and all(map(is_literal, listed)) and not any(map(compile_patterns(tested), listed))
+        for listed, tested in ((one, other), (other, one))
+    )
+
+
+def milliseconds(seconds: float) -> int:
+    """Return a duration as the Java `int` that both libraries read."""
+    require(seconds * 1000 < 2**31, "it allows at most 24 days")
+    return max(1, round(seconds * 1000)) if seconds else 0

@@ -1,0 +1,225 @@
+"""Translates limits, breakers and switches into the JSON that Sentinel's data sources read.
+
+A Sentinel application reads one list of each type. Its lists therefore hold the limits of its own
+service, and what it must obey as a caller of every other service.
+
+Resources are named after the route or RPC method at the callee, and after the service at a caller.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Mapping
+from typing import Literal, NamedTuple
+
+from ssgovern.capabilities.rules.java.expressing import (
+    Expression,
+    depends_only_on_caller,
+    express,
+    express_in_order,
+    fits_caller,
+    milliseconds,
+    require,
+    require_only,
+)
+from ssgovern.capabilities.rules.language.matching import is_literal
+from ssgovern.capabilities.rules.language.model import (
+    EVERY_SERVICE,
+    TOO_MANY_REQUESTS,
+    BreakerRule,
+    FailureTest,
+    LimitRule,
+    Match,
+    Rule,
+    RuleSet,
+    SwitchRule,
+)
+
+GROUP = "SENTINEL_GROUP"
+SentinelType = Literal["flow", "degrade", "param-flow", "system"]
+SUFFIXES: Mapping[str, SentinelType] = {
+    # Longer suffixes come first. Sentinel's dashboard samples write `-param-rules`.
+    "-param-flow-rules": "param-flow",
+    "-param-rules": "param-flow",
+    "-flow-rules": "flow",
+    "-degrade-rules": "degrade",
+    "-system-rules": "system",
+}
+
+_THREADS, _PER_SECOND = 0, 1
+_PACING = 2
+_SLOW_RATIO, _ERROR_RATIO = 0, 1
+_RESERVED_CALLERS = ("default", "other")
+_EVERY_FAILURE = FailureTest()
+
+
+class SentinelRule(NamedTuple):
+    """One element of a list."""
+
+    type: SentinelType
+    fields: Mapping[str, object]
+
+
+def render(
+    application: str, type_: SentinelType, own: RuleSet, services: Mapping[str, RuleSet]
+) -> bytes | None:
+    """Return an application's list of one type, or None if it is empty."""
+    found = [express(rule, _at_callee).translation for rule in own.limits if rule.at == "callee"]
+    for service, rules in sorted(services.items()):
+        found += _of_caller(application, service, rules)
+    listed = [each.fields for each in found if each is not None and each.type == type_]
+    return json.dumps(listed, indent=2, ensure_ascii=False).encode() if listed else None
+
+
+def obstacles(rules: RuleSet) -> Iterator[tuple[Rule, str]]:
+    """Yield the limits, switches and breakers of one service that are left out, with reasons."""
+    found = [
+        *(express(rule, _at_callee) for rule in rules.limits if rule.at == "callee"),
+        *_for_callers("", rules),
+        *_breakers("", rules),
+    ]
+    return ((each.rule, each.obstacle) for each in found if each.obstacle)
+
+
+def _of_caller(caller: str, service: str, rules: RuleSet) -> Iterator[SentinelRule | None]:
+    for each in _for_callers(service, rules):
+        if each.translation is not None and fits_caller(each.rule.match, caller):
+            yield each.translation
+    for breaker in _breakers(service, rules):
+        if breaker.rule.level == "service" and fits_caller(breaker.rule.match, caller):
+            yield breaker.translation
+            return
+
+
+def _for_callers(service: str, rules: RuleSet) -> Iterator[Expression[Rule, SentinelRule]]:
+    def translate(rule: Rule) -> SentinelRule:
+        _require_known_callee(rule)
+        if isinstance(rule, LimitRule):
+            return _limit(rule, service)
+        assert isinstance(rule, SwitchRule), "only limits and switches are passed"
+        require(rule.answer is None, "it raises an exception and cannot give an 'answer'")
+        return SentinelRule("flow", {"resource": service, "grade": _PER_SECOND, "count": 0})
+
+    listed: list[Rule] = [*rules.switches, *(each for each in rules.limits if each.at == "caller")]
+    return (express(rule, translate) for rule in listed)
+
+
+def _require_known_callee(rule: Rule) -> None:
+    require(
+        not rule.document.startswith(f"{EVERY_SERVICE}."),
+        "a caller's rule needs the name of the service, not '*'",
+    )
+    require(depends_only_on_caller(rule.match), "a caller's rule can match only by 'caller'")
+
+
+# --- limits --------------------------------------------------------------------------------
+
+
+def _at_callee(rule: LimitRule) -> SentinelRule:
+    match = rule.match
+    require_only(match, "path", "rpc", "caller")
+    found = _limit(rule, _resource(match))
+    if not match.caller:
+        return found
+    require(found.type == "flow", "it matches by 'caller' only with a path or rpc and without 'by'")
+    caller, *others = match.caller
+    require(not others and is_literal(caller), "it counts each caller apart: name exactly one")
+    require(caller not in _RESERVED_CALLERS, f"it reserves the caller name {caller!r}")
+    return SentinelRule("flow", {**found.fields, "limitApp": caller})
+
+
+def _resource(match: Match) -> str:
+    """Return the resource that a match selects, or "" for all incoming calls."""
+    names = (*match.path, *match.rpc)
+    require(
+        len(names) <= 1 and all(map(is_literal, names)),
+        "it counts each resource apart: name exactly one path or rpc, without a pattern",
+    )
+    return "".join(names)
+
+
+def _limit(rule: LimitRule, resource: str) -> SentinelRule:
+    require(not rule.shared, "it shares limits only through its own token server")
+    require(rule.adaptive is None, "its system rules do not keep a stated median latency")
+    require(rule.answer == TOO_MANY_REQUESTS, "the application chooses the 'answer' there")
+    if rule.by:
+        return _per_key(rule, resource)
+    if rule.rate is None:
+        assert rule.concurrency is not None, "a limit has a rate, a concurrency or is adaptive"
+        require(not rule.wait_s, "it cannot 'wait' for a free place")
+        if not resource:
+            # Sentinel rejects a call only if more than `maxThread` are running already.
+            return SentinelRule("system", {"maxThread": rule.concurrency - 1})
+        return SentinelRule(
+            "flow", {"resource": resource, "grade": _THREADS, "count": rule.concurrency}
+        )
+    calls, per_s = rule.rate
+    flow = {"resource": resource, "grade": _PER_SECOND}
+    if resource and (rule.burst or calls) == 1:
+        pacing = {"controlBehavior": _PACING, "maxQueueingTimeMs": milliseconds(rule.wait_s)}
+        return SentinelRule("flow", {**flow, "count": calls / per_s, **pacing})
+    require(
+        per_s == 1 and rule.burst in (None, calls) and not rule.wait_s,
+        "it counts per second, without 'burst' or 'wait', unless one path or rpc has 'burst: 1'",
+    )
+    if not resource:
+        return SentinelRule("system", {"qps": calls})
+    return SentinelRule("flow", {**flow, "count": calls})
+
+
+def _per_key(rule: LimitRule, resource: str) -> SentinelRule:
+    require(len(rule.by) == 1, "it counts by one key only")
+    require(not rule.wait_s, "it cannot 'wait' in a limit with 'by'")
+    # A resource of its own keeps the rule from counting an unrelated first argument.
+    named = {"resource": f"{resource} by {rule.by[0]}".lstrip(), "paramIdx": 0}
+    if rule.rate is None:
+        return SentinelRule("param-flow", {**named, "grade": _THREADS, "count": rule.concurrency})
+    calls, per_s = rule.rate
+    extra = (rule.burst or calls) - calls
+    require(extra >= 0, "its 'burst' cannot be below the number of calls in 'rate'")
+    require(per_s == int(per_s), "it counts in whole seconds")
+    counted = {"count": calls, "durationInSec": int(per_s), "burstCount": extra}
+    return SentinelRule("param-flow", {**named, "grade": _PER_SECOND, **counted})
+
+
+# --- breakers ------------------------------------------------------------------------------
+
+
+def _breakers(service: str, rules: RuleSet) -> Iterator[Expression[BreakerRule, SentinelRule]]:
+    def conflict(earlier: Expression[BreakerRule, SentinelRule], *_: object) -> str:
+        # A caller's list holds only the first rule that fits all its calls.
+        if earlier.rule.level != "service" or depends_only_on_caller(earlier.rule.match):
+            return ""
+        return "which comes first"
+
+    return express_in_order(rules.breakers, lambda rule: _breaker(rule, service), conflict)
+
+
+def _breaker(rule: BreakerRule, service: str) -> SentinelRule:
+    require(rule.level == "service", "its breakers need 'level: service'")
+    _require_known_callee(rule)
+    when = rule.open_when
+    require(when.in_a_row is None, "it cannot count failures 'in-a-row': use 'ratio'")
+    assert when.ratio is not None, "a breaker has a ratio or counts in a row"
+    require(rule.longest_s <= rule.open_for_s, "it never stays open longer: set 'longest' to 'open-for'")
+    require(rule.open_for_s == int(rule.open_for_s), "'open-for' must be whole seconds")
+    require(rule.probe.calls == 1 and not rule.probe.http, "it probes with exactly one call")
+    require(rule.answer is None, "it raises an exception and cannot give an 'answer'")
+    common = {
+        "resource": service,
+        "timeWindow": int(rule.open_for_s),
+        "minRequestAmount": when.of_at_least,
+        "statIntervalMs": milliseconds(when.within_s),
+    }
+    # Sentinel opens above its threshold, and a rule opens at it.
+    threshold = max(0.0, round(when.ratio - 1e-9, 9))
+    failure = rule.failure
+    if failure.slower_than_s is None:
+        require(failure == _EVERY_FAILURE, "it counts every exception: leave 'failure' out")
+        return SentinelRule("degrade", {**common, "grade": _ERROR_RATIO, "count": threshold})
+    require(
+        not failure.status and not failure.errors,
+        "it counts slow calls or failed ones, not both: set 'status' and 'errors' to []",
+    )
+    slow = {"count": milliseconds(failure.slower_than_s), "slowRatioThreshold": threshold}
+    return SentinelRule("degrade", {**common, "grade": _SLOW_RATIO, **slow})
