@@ -69,6 +69,10 @@ class Capability:
     `settings` (`node.config.keys.ProtocolSection`). It receives an
     `api.foreign.context.ProtocolContext` and the settings.
     """
+    derived_items: str = ""
+    """The class of the read-only configuration items that the capability shows to Nacos clients
+    (`api.foreign.derived.DerivedItems`).
+    """
     configure: str = ""
     """A function called before the node starts serving, with the service, the
     `node.config.keys.ServerConfig`, the `runtime.Runtime` and the `service.access.Access`.

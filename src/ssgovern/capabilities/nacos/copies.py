@@ -4,12 +4,13 @@ The copy is a subscription of the gateway, so reads continue while the item's pr
 and secret contents are not copied: they are read from the primary, and only their MD5 is kept.
 
 Invariants: a client in a trial's audience gets the trial version; a read that follows a change
-through this node includes that change.
+through this node includes that change; a stored item hides a derived item of the same name.
 """
 
 from __future__ import annotations
 
 import asyncio
+import hashlib
 from collections import OrderedDict
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -18,10 +19,12 @@ from typing import cast
 from ssgovern import limits
 from ssgovern.api.foreign.callers import Caller
 from ssgovern.api.foreign.context import ProtocolContext
+from ssgovern.api.foreign.derived import DerivedItem, DerivedItems
 from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity, is_in
 from ssgovern.capabilities.configuration.sdk.documents import versions_in
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capabilities.nacos.items import CONFIG, READ, READ_SECRET, NacosItems, md5_of
+from ssgovern.capability import with_piece
 from ssgovern.client.following.documents import ReceivedDocument
 from ssgovern.client.following.view import ServiceView
 from ssgovern.client.following.watches import Watches
@@ -58,6 +61,8 @@ class ItemCopy:
         self.used_s = 0.0
         self.written = 0, 0.0
         """The revision of a change through this node, and until when reads wait for it."""
+        self.derived: DerivedItem | None = None
+        """What another capability shows under this name."""
         self._topic = topic_of(CONFIG, key)
         self._versions: list[ConfigVersion] | None = None
         self.watch = watches.open(self._topic, self)
@@ -103,6 +108,9 @@ class ItemCopies:
         self._watches: Watches | None = None
         self._copies: OrderedDict[ServiceKey, ItemCopy] = OrderedDict()
         """The least recently used comes first."""
+        self._derived: list[DerivedItems] = [
+            derived_items(context) for _, derived_items in with_piece("derived_items")
+        ]
 
     async def open(self, caller: Caller, key: ServiceKey) -> ItemCopy:
         """Subscribe to an item without waiting for it, so that many can load at once."""
@@ -113,7 +121,8 @@ class ItemCopies:
         self, caller: Caller, key: ServiceKey, identity: AudienceIdentity
     ) -> tuple[ConfigVersion, bytes]:
         """Return the version that a client uses, and its content. Raises NotFoundError."""
-        version = (await self._loaded(await self.open(caller, key))).version_for(identity)
+        copy = await self._loaded(await self.open(caller, key))
+        version = copy.version_for(identity) or await _derived_version(copy)
         if version is None:
             raise NotFoundError("config data not exist", name=key.service)
         if version.content is None or version.secret:
@@ -124,7 +133,8 @@ class ItemCopies:
         """Return the MD5 of the version that a client uses; "" if the item does not exist."""
         version = (await self._loaded(copy)).version_for(identity)
         if version is None:
-            return ""
+            derived = None if copy.derived is None else await copy.derived.read()
+            return "" if derived is None else md5_of(derived.content)
         if version.secret:
             self._context.access.check(caller.principal, READ_SECRET, *copy.key)
         md5s = copy.md5s
@@ -152,7 +162,11 @@ class ItemCopies:
         if copy is None or copy.watch.error is not None:
             if copy is None and len(self._copies) >= limits.FOREIGN_FOLLOWED_MAX:
                 self._make_room()
+            if copy is not None and copy.derived is not None:
+                copy.derived.close()
             copy = self._copies[key] = ItemCopy(key, self._watches)
+            offers = (each.open(key, copy.on_ended) for each in self._derived)
+            copy.derived = next(filter(None, offers), None)
         copy.used_s = self._loop.time()
         self._copies.move_to_end(key)
         return copy
@@ -194,6 +208,8 @@ class ItemCopies:
         assert self._watches is not None, "it opened this watch"
         del self._copies[copy.key]
         self._watches.release(copy.watch, copy)
+        if copy.derived is not None:
+            copy.derived.close()
 
     async def run(self) -> None:
         """End unused subscriptions, until cancelled."""
@@ -204,3 +220,25 @@ class ItemCopies:
             for each in list(self._copies.values()):
                 if each.used_s < before_s and not each.listeners:
                     self._drop(each)
+
+
+async def _derived_version(copy: ItemCopy) -> ConfigVersion | None:
+    """Return a derived item's content as a version. It has no history, and so no number."""
+    derived = None if copy.derived is None else await copy.derived.read()
+    if derived is None:
+        return None
+    return ConfigVersion(
+        version=0,
+        type=derived.type,
+        content=derived.content,
+        size_bytes=len(derived.content),
+        checksum=hashlib.sha256(derived.content).hexdigest(),
+        published_at_ms=derived.changed_at_ms,
+        author="",
+        comment="",
+        description="",
+        labels={},
+        deleted=False,
+        restores=0,
+        revision=0,
+    )

@@ -37,7 +37,7 @@ from ssgovern.capabilities.rules.language.model import (
 GROUP = "dubbo"
 MAPPING_GROUP = "mapping"
 """Where providers publish, under the name of each interface, the applications that offer it."""
-CONDITIONS, TAGS, OVERRIDES = ".condition-router", ".tag-router", ".configurators"
+CONDITIONS, TAGS, OVERRIDES = SUFFIXES = ".condition-router", ".tag-router", ".configurators"
 
 _WORD = r"[A-Za-z0-9_.:/@+-]"
 _VALUE = re.compile(rf"\*{_WORD}*|{_WORD}+\*?")
@@ -45,10 +45,14 @@ _NAME = re.compile(r"[A-Za-z][A-Za-z0-9_.-]*")
 _RPC = re.compile(r"([\w.]+)/(\*|\w+\*?)", re.ASCII)
 _MISREAD = re.compile(r"consumer\.|provider\.|attachments|arguments")
 """Dubbo deletes the first two from a condition, and gives the others a meaning in names."""
-_OWN_PARAMETERS = frozenset(
-    "address application group host interface method methods path port protocol side".split()
+_OWN_PARAMETERS = re.compile(
+    "address|application|group|host|interface|methods?|path|port|protocol|side|timeout|weight"
 )
-_BALANCERS = {"least-loaded": "leastactive", "weighted-random": "random", "round-robin": "roundrobin"}
+_BALANCERS = {
+    "least-loaded": "leastactive",
+    "weighted-random": "random",
+    "round-robin": "roundrobin",
+}
 
 
 class _Selection(NamedTuple):
@@ -88,6 +92,12 @@ def obstacles(rules: RuleSet) -> Iterator[tuple[Rule, str]]:
     return ((each.rule, each.obstacle) for each in found if each.obstacle)
 
 
+def sole_application(mapping: bytes) -> str:
+    """Return the application that offers an interface, or "" unless there is exactly one."""
+    names = {each.strip() for each in mapping.decode(errors="replace").split(",")} - {""}
+    return names.pop() if len(names) == 1 else ""
+
+
 def _encoded(version: str, **members: object) -> bytes:
     return json.dumps({"configVersion": version, "enabled": True, **members}, indent=2).encode()
 
@@ -105,7 +115,9 @@ def _selection(match: Match) -> _Selection:
     require_only(match, "caller", "caller-labels", "rpc", "headers")
     terms = [*_terms("application", match.caller, may_negate=True), *_labels(match.caller_labels)]
     for name, patterns in match.headers:
-        require(_NAME.fullmatch(name) and "." not in name, f"it cannot read the attachment {name!r}")
+        require(
+            _NAME.fullmatch(name) and "." not in name, f"it cannot read the attachment {name!r}"
+        )
         terms += _terms(f"attachments[{name}]", patterns)
     methods: dict[str, list[str]] = {}
     for pattern in match.rpc:
@@ -137,7 +149,7 @@ def _require_plain(pattern: str) -> None:
 def _parameter(label: str) -> str:
     """Return the URL parameter that holds a label."""
     require(
-        _NAME.fullmatch(label) and label not in _OWN_PARAMETERS and not _MISREAD.search(label),
+        _NAME.fullmatch(label) and not (_OWN_PARAMETERS.fullmatch(label) or _MISREAD.search(label)),
         f"the label {label!r} would mean something else there",
     )
     # Dubbo's `version` is that of the interface, and a consumer sees only one.
@@ -204,7 +216,9 @@ def _routes(rules: RuleSet) -> Iterator[Expression[RouteRule, _Condition]]:
 
     def translate(rule: RouteRule) -> _Condition:
         found = _route(rule)
-        require(otherwise in ("", rule.otherwise), f"all routes need 'otherwise: {otherwise}' there")
+        require(
+            otherwise in ("", rule.otherwise), f"all routes need 'otherwise: {otherwise}' there"
+        )
         return found
 
     for each in express_in_order(rules.routes, translate, _route_conflict):

@@ -7,12 +7,10 @@ from dataclasses import fields
 from typing import Generic, NamedTuple, TypeVar
 
 from ssgovern.capabilities.rules.language.matching import (
-    compile_match,
     compile_patterns,
     is_literal,
 )
 from ssgovern.capabilities.rules.language.model import Labels, Match, Patterns, Rule
-from ssgovern.capabilities.rules.language.request import PlainRequest
 
 R = TypeVar("R", bound=Rule)
 T = TypeVar("T")
@@ -86,11 +84,6 @@ def depends_only_on_caller(match: Match) -> bool:
     inner = (*match.any, *([] if match.not_ is None else [match.not_]))
     own = {*conditions_of(match)} <= {"caller", "any", "not"}
     return own and all(map(depends_only_on_caller, inner))
-
-
-def fits_caller(match: Match, caller: str) -> bool:
-    """Whether all calls of a service fit a match."""
-    return depends_only_on_caller(match) and compile_match(match)(PlainRequest(caller=caller))
 
 
 def may_overlap(one: Match, other: Match) -> bool:

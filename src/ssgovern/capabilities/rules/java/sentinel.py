@@ -9,20 +9,19 @@ Resources are named after the route or RPC method at the callee, and after the s
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Mapping
-from typing import Literal, NamedTuple
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any, Literal, NamedTuple
 
 from ssgovern.capabilities.rules.java.expressing import (
     Expression,
     depends_only_on_caller,
     express,
     express_in_order,
-    fits_caller,
     milliseconds,
     require,
     require_only,
 )
-from ssgovern.capabilities.rules.language.matching import is_literal
+from ssgovern.capabilities.rules.language.matching import compile_match, is_literal
 from ssgovern.capabilities.rules.language.model import (
     EVERY_SERVICE,
     TOO_MANY_REQUESTS,
@@ -34,6 +33,7 @@ from ssgovern.capabilities.rules.language.model import (
     RuleSet,
     SwitchRule,
 )
+from ssgovern.capabilities.rules.language.request import PlainRequest
 
 GROUP = "SENTINEL_GROUP"
 SentinelType = Literal["flow", "degrade", "param-flow", "system"]
@@ -60,35 +60,47 @@ class SentinelRule(NamedTuple):
     fields: Mapping[str, object]
 
 
+class Callee:
+    """What the callers of one service must obey, translated once for all of them."""
+
+    def __init__(self, service: str, rules: RuleSet) -> None:
+        self._all = [
+            (compile_match(rule.match), found)
+            for rule, found, _ in _for_callers(service, rules)
+            if found is not None
+        ]
+        self._breakers = [
+            (compile_match(rule.match), found)
+            for rule, found, _ in _breakers(service, rules)
+            if rule.level == "service" and depends_only_on_caller(rule.match)
+        ]
+
+    def rules_for(self, caller: PlainRequest) -> list[SentinelRule | None]:
+        """Return the switches and limits that match a caller, and the first breaker that does."""
+        breaker = next((found for fits, found in self._breakers if fits(caller)), None)
+        return [*(found for fits, found in self._all if fits(caller)), breaker]
+
+
 def render(
-    application: str, type_: SentinelType, own: RuleSet, services: Mapping[str, RuleSet]
+    application: str, type_: SentinelType, own: RuleSet, callees: Iterable[Callee]
 ) -> bytes | None:
     """Return an application's list of one type, or None if it is empty."""
     found = [express(rule, _at_callee).translation for rule in own.limits if rule.at == "callee"]
-    for service, rules in sorted(services.items()):
-        found += _of_caller(application, service, rules)
+    caller = PlainRequest(caller=application)
+    for callee in callees:
+        found += callee.rules_for(caller)
     listed = [each.fields for each in found if each is not None and each.type == type_]
-    return json.dumps(listed, indent=2, ensure_ascii=False).encode() if listed else None
+    return json.dumps(listed, ensure_ascii=False).encode() if listed else None
 
 
 def obstacles(rules: RuleSet) -> Iterator[tuple[Rule, str]]:
     """Yield the limits, switches and breakers of one service that are left out, with reasons."""
-    found = [
+    found: list[Expression[Any, SentinelRule]] = [
         *(express(rule, _at_callee) for rule in rules.limits if rule.at == "callee"),
         *_for_callers("", rules),
         *_breakers("", rules),
     ]
     return ((each.rule, each.obstacle) for each in found if each.obstacle)
-
-
-def _of_caller(caller: str, service: str, rules: RuleSet) -> Iterator[SentinelRule | None]:
-    for each in _for_callers(service, rules):
-        if each.translation is not None and fits_caller(each.rule.match, caller):
-            yield each.translation
-    for breaker in _breakers(service, rules):
-        if breaker.rule.level == "service" and fits_caller(breaker.rule.match, caller):
-            yield breaker.translation
-            return
 
 
 def _for_callers(service: str, rules: RuleSet) -> Iterator[Expression[Rule, SentinelRule]]:
@@ -201,7 +213,9 @@ def _breaker(rule: BreakerRule, service: str) -> SentinelRule:
     when = rule.open_when
     require(when.in_a_row is None, "it cannot count failures 'in-a-row': use 'ratio'")
     assert when.ratio is not None, "a breaker has a ratio or counts in a row"
-    require(rule.longest_s <= rule.open_for_s, "it never stays open longer: set 'longest' to 'open-for'")
+    require(
+        rule.longest_s <= rule.open_for_s, "it never stays open longer: set 'longest' to 'open-for'"
+    )
     require(rule.open_for_s == int(rule.open_for_s), "'open-for' must be whole seconds")
     require(rule.probe.calls == 1 and not rule.probe.http, "it probes with exactly one call")
     require(rule.answer is None, "it raises an exception and cannot give an 'answer'")

@@ -45,7 +45,7 @@ class Allowance:
 
     def __init__(self, rule: LimitRule) -> None:
         self.is_active = False
-        """Whether the client has to report. The first call sets it, and a leaving report ends it."""
+        """Whether the client has to report. A call sets it, and a leaving report ends it."""
         self._held: int | None = None
         self._holders = 1
         self._peak = 0.0
@@ -128,9 +128,9 @@ class Allowance:
 
     # --- the primary -----------------------------------------------------------------------
 
-    def report(self, now_s: float, *, closing: bool = False) -> Demand:
+    def report(self, now_s: float) -> Demand:
         """Return the next report. Its outcome goes to `on_left`, `on_grant` or `on_failure`."""
-        if closing or now_s - self._called_s >= _IDLE_S:
+        if now_s - self._called_s >= _IDLE_S:
             self.is_active = False
             return Demand(0, 0, leaves=True)
         seconds = now_s - self._reported_s

@@ -1,0 +1,40 @@
+"""Read-only configuration items that a capability computes (`Capability.derived_items`).
+
+A protocol shows such an item only while no stored item has its name. It checks the caller's right
+to read that name first.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import NamedTuple, Protocol
+
+from ssgovern.model import ServiceKey
+
+
+class DerivedContent(NamedTuple):
+    """The present content of a derived item."""
+
+    type: str
+    content: bytes
+    changed_at_ms: int
+
+
+class DerivedItem(Protocol):
+    """One followed item."""
+
+    async def read(self) -> DerivedContent | None:
+        """Return the content, or None if there is none. Raises `SsGovernError`s."""
+
+    def close(self) -> None:
+        """Stop following the item."""
+
+
+class DerivedItems(Protocol):
+    """The derived items of one capability. It is constructed with the `ProtocolContext`."""
+
+    def open(self, key: ServiceKey, on_change: Callable[[], None]) -> DerivedItem | None:
+        """Return the item, or None if the capability never has one of this name. Does no I/O.
+
+        `on_change` is called when the content differs from the one that was last read.
+        """

@@ -1,0 +1,75 @@
+"""The names under which Sentinel and Dubbo look for rules, and the contents under them. Pure."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from ssgovern.capabilities.rules.java import dubbo, sentinel
+from ssgovern.capabilities.rules.language.model import EVERY_SERVICE, RuleDocument, RuleSet
+
+
+class JavaName(NamedTuple):
+    """The parts of an item's name."""
+
+    subject: str
+    """An application, or Dubbo's `INTERFACE:VERSION:GROUP`."""
+    suffix: str
+
+    @classmethod
+    def parse(cls, group: str, name: str) -> JavaName | None:
+        """Return the parts of a name, or None if neither library reads rules from it."""
+        suffixes = {sentinel.GROUP: sentinel.SUFFIXES, dubbo.GROUP: dubbo.SUFFIXES}.get(group, ())
+        suffix = next((each for each in suffixes if name.endswith(each)), "")
+        found = cls(name.removesuffix(suffix), suffix)
+        if not (suffix and found.subject):
+            return None
+        if found.is_of_interface and not (found.interface and found.subject.count(":") == 2):
+            return None
+        return found
+
+    @property
+    def is_of_interface(self) -> bool:
+        """Whether the item is named after a Dubbo interface instead of an application."""
+        return self.suffix in (dubbo.CONDITIONS, dubbo.OVERRIDES)
+
+    @property
+    def interface(self) -> str:
+        """The Dubbo interface, if `is_of_interface`."""
+        return self.subject.partition(":")[0]
+
+    @property
+    def type(self) -> str:
+        """The type of the content."""
+        return "json" if self.suffix in sentinel.SUFFIXES else "yaml"
+
+
+class RuleBook:
+    """The rules in force in the default group of one namespace."""
+
+    def __init__(self, documents: Iterable[RuleDocument], now_s: float) -> None:
+        by_service: defaultdict[str, list[RuleDocument]] = defaultdict(list)
+        for document in documents:
+            by_service[document.service].append(document)
+        self.is_empty = not by_service
+        wide = by_service.pop(EVERY_SERVICE, [])
+        self._wide = RuleSet.of(wide, now_s)
+        self._own = {name: RuleSet.of([*own, *wide], now_s) for name, own in by_service.items()}
+        self._callees: list[sentinel.Callee] | None = None
+        ends = (each.ends_s for each in (self._wide, *self._own.values()))
+        self.ends_s = min((each for each in ends if each is not None), default=None)
+        """The Unix time at which a rule ends, and the book must be built again."""
+
+    def content(self, name: JavaName, application: str) -> bytes | None:
+        """Return an item's content, given the application that it speaks of."""
+        rules = self._own.get(application, self._wide)
+        if name.suffix == dubbo.CONDITIONS:
+            return dubbo.render_conditions(name.subject, rules)
+        if name.suffix == dubbo.OVERRIDES:
+            return dubbo.render_overrides(name.subject, rules)
+        if name.suffix == dubbo.TAGS:
+            return dubbo.render_tags(application, rules)
+        if self._callees is None:
+            self._callees = [sentinel.Callee(*each) for each in sorted(self._own.items())]
+        return sentinel.render(application, sentinel.SUFFIXES[name.suffix], rules, self._callees)

@@ -1,0 +1,172 @@
+"""Keeps the items for Sentinel and Dubbo up to date on a node; implements `DerivedItems`.
+
+While a Java client reads such an item, the node follows all rules of its namespace. If they cannot
+be loaded, a read fails: an empty answer would make the client drop the rules that it has.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from contextlib import suppress
+
+from ssgovern.api.foreign.context import ProtocolContext
+from ssgovern.api.foreign.derived import DerivedContent
+from ssgovern.capabilities.rules.java import dubbo
+from ssgovern.capabilities.rules.java.items import JavaName
+from ssgovern.capabilities.rules.java.sources import StoredItems
+from ssgovern.client.following.view import ServiceView
+from ssgovern.client.following.watch import Target
+from ssgovern.errors import SsGovernError, UnavailableError
+from ssgovern.model import DEFAULT_GROUP, Pattern, ServiceKey
+from ssgovern.model.topics import topic_of
+
+_logger = logging.getLogger("ssgovern.rules")
+
+_CONFIG = "config"
+_RETRY_S = 1.0
+_CLOCK_CHECK_S = 60.0
+"""The longest wait for the end of a rule, because the wall clock may be set meanwhile."""
+
+
+class _SourceView(ServiceView):
+    """A separate class, so that these subscriptions get their own gateway client."""
+
+    __slots__ = ()
+
+
+class JavaItem:
+    """One item that Java clients read; implements `DerivedItem`."""
+
+    def __init__(
+        self, owner: JavaItems, namespace: str, name: JavaName, on_change: Callable[[], None]
+    ) -> None:
+        self.namespace = namespace
+        self.name = name
+        self.targets: dict[Target, None] = {}
+        """The subscriptions that the content depends on."""
+        self.is_closed = False
+        self._owner = owner
+        self._on_change = on_change
+        self._content: DerivedContent | None = None
+        self._was_read = False
+        self._is_stale = True
+        self._updating = asyncio.Lock()
+
+    def invalidate(self) -> None:
+        """Have the content computed again."""
+        self._is_stale = True
+        self._owner.queue(self)
+
+    async def read(self) -> DerivedContent | None:
+        """Return the content, and notify the listeners if it has changed."""
+        async with self._updating:
+            if self._is_stale:
+                self._is_stale = False
+                try:
+                    content = await self._owner.compute(self)
+                except BaseException:
+                    self._is_stale = True
+                    raise
+                if (content and content.content) != (self._content and self._content.content):
+                    self._content = content
+                    if self._was_read:
+                        self._on_change()
+                self._was_read = True
+            return self._content
+
+    def close(self) -> None:
+        """Stop following the item."""
+        self.is_closed = True
+        self._owner.release(self)
+
+
+class JavaItems:
+    """The derived items of one node."""
+
+    def __init__(self, context: ProtocolContext) -> None:
+        self._gateway = context.backend.gateway
+        self._wall_ms = context.backend.runtime.wall_ms
+        self._sources: dict[Target, StoredItems] = {}
+        self._stale: dict[JavaItem, None] = {}
+        self._woken = asyncio.Event()
+        context.start(self._update_stale(), "rules for java")
+
+    def open(self, key: ServiceKey, on_change: Callable[[], None]) -> JavaItem | None:
+        """Return the item of a name, if Sentinel or Dubbo read rules from it."""
+        name = JavaName.parse(key.group, key.service)
+        return None if name is None else JavaItem(self, key.namespace, name, on_change)
+
+    def queue(self, item: JavaItem) -> None:
+        """Update an item without waiting for a read, so that its listeners learn of a change."""
+        self._stale[item] = None
+        self._woken.set()
+
+    def release(self, item: JavaItem) -> None:
+        """End the subscriptions that only this item uses."""
+        self._stale.pop(item, None)
+        while item.targets:
+            target, _ = item.targets.popitem()
+            listeners = self._sources[target].listeners
+            del listeners[item.invalidate]
+            if not listeners:
+                self._sources.pop(target).close()
+
+    async def compute(self, item: JavaItem) -> DerivedContent | None:
+        """Return an item's present content. Raises `SsGovernError`s."""
+        name, application = item.name, item.name.subject
+        rules = Pattern(*topic_of(_CONFIG, ServiceKey(item.namespace, DEFAULT_GROUP, "@")))
+        book = await (await self._source(item, rules)).book(self._gateway, self._wall_ms() / 1000.0)
+        if book.ends_s is not None:
+            self._woken.set()
+        if book.is_empty:
+            return None
+        if name.is_of_interface:
+            key = ServiceKey(item.namespace, dubbo.MAPPING_GROUP, name.interface)
+            mapping = (await self._source(item, topic_of(_CONFIG, key))).present(bool)
+            application = dubbo.sole_application(b"".join(v.content or b"" for _, v in mapping))
+        content = book.content(name, application) if application else None
+        return None if content is None else DerivedContent(name.type, content, self._wall_ms())
+
+    async def _source(self, item: JavaItem, target: Target) -> StoredItems:
+        watches = await self._gateway.watches(_SourceView)
+        if item.is_closed:
+            raise UnavailableError("this node has stopped following the item: read it again")
+        source = self._sources.get(target)
+        if source is None:
+            source = self._sources[target] = StoredItems(watches, target)
+        source.listeners[item.invalidate] = item.targets[target] = None
+        await source.load()
+        return source
+
+    async def _update_stale(self) -> None:
+        while True:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(self._end_rules()):
+                    await self._woken.wait()
+            self._woken.clear()
+            stale, self._stale = self._stale, {}
+            failed: set[str] = set()
+            for item in stale:
+                if not item.is_closed and item.namespace not in failed:
+                    try:
+                        await item.read()
+                    except SsGovernError as error:
+                        _logger.warning("rules for Java in %s are stale: %s", item.namespace, error)
+                        failed.add(item.namespace)
+                    await asyncio.sleep(0)
+                if not item.is_closed and item.namespace in failed:
+                    self.queue(item)
+            if failed:
+                await asyncio.sleep(_RETRY_S)
+
+    def _end_rules(self) -> float | None:
+        """Invalidate the books with an ended rule; return the time until the next rule ends."""
+        now_s, waits = self._wall_ms() / 1000.0, []
+        for source in self._sources.values():
+            if (ends_s := source.ends_s) is not None:
+                if ends_s <= now_s:
+                    source.invalidate()
+                waits.append(min(ends_s - now_s + 0.001, _CLOCK_CHECK_S))
+        return min(waits, default=None)
