@@ -17,6 +17,7 @@
     <module>consul</module>
     <module>gateway</module>
     <module>dubbo</module>
+    <module>sentinel</module>
   </modules>
 
   <dependencyManagement>

@@ -1,5 +1,8 @@
 package example;
 
+import java.util.HashMap;
+import java.util.Map;
+import java.util.concurrent.locks.LockSupport;
 import org.apache.dubbo.config.ApplicationConfig;
 import org.apache.dubbo.config.ProtocolConfig;
 import org.apache.dubbo.config.ReferenceConfig;
@@ -14,12 +17,15 @@ public class Dubbo {
         String role = args[0];
         ApplicationConfig application = new ApplicationConfig("greeter-" + role);
         application.setQosEnable(false);
+        application.setVersion(System.getenv("VERSION")); // The label `version` of rules.
         String servers = System.getenv().getOrDefault("NACOS_ADDR", "127.0.0.1:8848");
         DubboBootstrap dubbo = DubboBootstrap.getInstance()
                 .application(application)
                 .registry(new RegistryConfig("nacos://" + servers.replaceFirst(",", "?backup=")));
         if (role.equals("provider")) {
             provide(dubbo, Integer.parseInt(System.getenv().getOrDefault("PORT", "8034")));
+        } else if (role.equals("tally")) {
+            Tally.run(dubbo);
         } else {
             consume(dubbo);
         }
@@ -28,7 +34,15 @@ public class Dubbo {
     static void provide(DubboBootstrap dubbo, int port) {
         ServiceConfig<Greeter> service = new ServiceConfig<>();
         service.setInterface(Greeter.class);
-        service.setRef(name -> "hello " + name + " from port " + port);
+        service.setRef(name -> {
+            if (name.equals("sleeper")) {
+                LockSupport.parkNanos(300_000_000);
+            }
+            return "hello " + name + " from port " + port;
+        });
+        if (System.getenv("LANE") != null) {
+            service.setParameters(new HashMap<>(Map.of("lane", System.getenv("LANE"))));
+        }
         service.setWarmup(0); // Otherwise a new provider gets few calls in its first ten minutes.
         dubbo.protocol(new ProtocolConfig("dubbo", port)).service(service).start().await();
     }
