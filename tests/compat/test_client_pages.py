@@ -21,7 +21,7 @@ def test_the_chinese_page_prints_the_same_commands(folder: str) -> None:
 def test_every_section_is_run() -> None:
     """A client cannot be added to a page without being added to the tests."""
     printed = {section for folder in PAGES for section in commands(folder)}
-    others = {"Install", "Spring Cloud Gateway", "Dubbo", "dig"}
+    others = {"Install", "Spring Cloud Gateway", "Dubbo", "Dubbo under rules", "Sentinel", "dig"}
     assert printed == {each.section for each in EXAMPLES} | others
 
 

@@ -15,10 +15,12 @@ from ssgovern.capabilities.rules.quota.shares import DEMAND_MAX, WHOLE, Grant
 
 _BURST_S = 0.2
 """The default burst, in seconds of the rate. It evens out the noise between two reports."""
-_IDLE_S = 0.5
-_SMOOTHING_S = 0.3
+_SPARE_CALLS = 3.0
+"""Added to every client's burst, because calls come in clusters even at a low rate."""
+_IDLE_S = 1.0
+_PEAK_S = 0.5
+_RECENT_S, _USUAL_S = 0.3, 2.0
 _JUMP_DEVIATIONS = 3.0
-_PEAK_KEPT = 0.8
 
 
 class Verdict(NamedTuple):
@@ -40,6 +42,40 @@ class Demand(NamedTuple):
     leaves: bool
 
 
+class _DemandMeter:
+    """Estimates a rate of calls. It averages noise over seconds, but follows a jump at once."""
+
+    def __init__(self) -> None:
+        self.per_s = 0.0
+        self._recent_per_s = 0.0
+        self._age_s = 0.0
+        """The time since the last jump."""
+
+    @property
+    def is_steady(self) -> bool:
+        return self._age_s >= _USUAL_S / 2
+
+    def add(self, calls: int, seconds: float) -> None:
+        self._recent_per_s += (calls / seconds - self._recent_per_s) * _weight(seconds, _RECENT_S)
+        if not self._age_s or self._differs(calls / seconds, seconds):
+            self.per_s = self._recent_per_s = calls / seconds
+            self._age_s = seconds
+        elif self._differs(self._recent_per_s, 2 * _RECENT_S):
+            self.per_s, self._age_s = self._recent_per_s, seconds
+        else:
+            self._age_s = min(self._age_s + seconds, max(seconds, _USUAL_S))
+            self.per_s += (calls / seconds - self.per_s) * seconds / self._age_s
+
+    def _differs(self, per_s: float, seconds: float) -> bool:
+        """Whether chance does not explain a rate that was measured over some time."""
+        noise = math.sqrt(max(per_s, self.per_s) * seconds)
+        return abs(per_s - self.per_s) * seconds > _JUMP_DEVIATIONS * noise
+
+
+def _weight(seconds: float, memory_s: float) -> float:
+    return 1.0 - math.exp(-seconds / memory_s)
+
+
 class Allowance:
     """One client's token bucket for one limit."""
 
@@ -55,8 +91,8 @@ class Allowance:
         self._borrowed = 0
         self._filled_s = self._reported_s = self._called_s = self._trusted_until_s = 0.0
         self._asked = 0
-        self._asked_per_s = 0.0
-        self._is_cut_off = False
+        self._meter = _DemandMeter()
+        self._is_cut_off = self._is_contended = False
         self.configure(rule)
 
     def __repr__(self) -> str:
@@ -76,9 +112,10 @@ class Allowance:
 
     @property
     def _capacity(self) -> float:
-        part = self._share if self._held is None else max(self._peak, self._due)
-        # The extra token keeps the fractions of a small share from being lost.
-        return 1.0 + self._burst * part
+        part = self._share if self._held is None else max(self._share, self._peak, self._due)
+        # Tokens saved in one second of overload would exceed the limit in the next.
+        is_halved = self._is_contended and self._meter.is_steady and self._rule.burst is None
+        return _SPARE_CALLS + self._burst * part * (0.5 if is_halved else 1.0)
 
     # --- calls -----------------------------------------------------------------------------
 
@@ -113,7 +150,7 @@ class Allowance:
         self.is_active = True
         self._filled_s = self._reported_s = now_s
         self._asked = self._borrowed = 0
-        self._asked_per_s = 0.0
+        self._meter = _DemandMeter()
         self._tokens = self._capacity
         if not self._is_cut_off:
             self._trusted_until_s = now_s + limits.QUOTA_LEASE_MS / 1000.0
@@ -134,17 +171,14 @@ class Allowance:
             self.is_active = False
             return Demand(0, 0, leaves=True)
         seconds = now_s - self._reported_s
-        if not self._asked_per_s:
-            # One call just after waking does not indicate a high rate.
+        if not self._meter.per_s:
+            # One call just after a pause does not indicate a high rate.
             seconds = max(seconds, limits.QUOTA_REPORT_MS / 1000.0)
         if seconds > 0.0:
-            expected = self._asked_per_s * seconds
-            noise = _JUMP_DEVIATIONS * math.sqrt(max(expected, self._asked))
-            jumped = not expected or abs(self._asked - expected) > noise
-            weight = 1.0 if jumped else 1.0 - math.exp(-seconds / _SMOOTHING_S)
-            self._asked_per_s += weight * (self._asked / seconds - self._asked_per_s)
+            self._meter.add(self._asked, seconds)
+            self._peak -= self._peak * _weight(seconds, _PEAK_S)
             self._asked, self._reported_s = 0, now_s
-        demand = math.ceil(WHOLE * self._asked_per_s / self._calls_per_s)
+        demand = math.ceil(WHOLE * self._meter.per_s / self._calls_per_s)
         return Demand(min(demand, DEMAND_MAX), self._held or 0, leaves=False)
 
     def on_grant(self, grant: Grant, sent_s: float, now_s: float) -> None:
@@ -153,8 +187,9 @@ class Allowance:
         if self._held is None and grant.contended:
             self._tokens = -min(self._borrowed, self._capacity)
         self._held, self._holders = min(grant.share, WHOLE), max(1, grant.holders)
+        self._is_contended = grant.contended
         self._due = min(grant.due, WHOLE) / WHOLE
-        self._peak = max(self._share, self._peak * _PEAK_KEPT)
+        self._peak = max(self._share, self._peak)
         self._tokens = min(self._tokens, self._capacity)
         self._trusted_until_s = sent_s + limits.QUOTA_LEASE_MS / 1000.0
         self._is_cut_off = False
@@ -162,7 +197,7 @@ class Allowance:
     def on_left(self) -> None:
         """Forget the share, which the primary has freed."""
         self._held, self._peak = None, 0.0
-        self._is_cut_off = False
+        self._is_cut_off = self._is_contended = False
 
     def on_failure(self, *, is_final: bool) -> None:
         """Keep the last share. `is_final` ends the lease, because the primary rejects reports."""

@@ -144,6 +144,10 @@ class ShareTable:
             name, holding = next(iter(self._holdings.items()))
             if holding.reported_s > before_s:
                 return
+            # A recovering primary keeps the share reserved, as for a client that never reported.
+            division = self._divisions[name[0]]
+            if division.claimed:
+                division.claimed = max(1, division.claimed - holding.share)
             self.on_leave(*name)
 
     def _join(

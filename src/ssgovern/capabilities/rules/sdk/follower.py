@@ -17,9 +17,10 @@ from ssgovern.capabilities.rules.language.model import LimitRule, RuleSet
 from ssgovern.capabilities.rules.sdk.breaking import Circuit
 from ssgovern.capabilities.rules.sdk.following import RuleFeed
 from ssgovern.capabilities.rules.sdk.guard import ServiceGuard
-from ssgovern.capabilities.rules.sdk.limiting import Limiter, RateLimiter
+from ssgovern.capabilities.rules.sdk.limiting import Limiter
 from ssgovern.capabilities.rules.sdk.link import RegistryLink
 from ssgovern.capabilities.rules.sdk.probing import probe_until_closed
+from ssgovern.capabilities.rules.sdk.shared_limits import SharedLimits
 from ssgovern.capabilities.rules.sdk.target import CallTarget
 from ssgovern.client.following.subscription import CACHE_GRACE_S
 from ssgovern.client.following.watch import Watch
@@ -63,6 +64,7 @@ class ServiceFollower:
         self._probes: dict[Circuit, asyncio.Task[None]] = {}
         self._watch: Watch | None = None
         self._changed = asyncio.Event()
+        self._shared: SharedLimits | None = None
         self._has_rules = False
         self._is_listed = False
 
@@ -100,10 +102,8 @@ class ServiceFollower:
             self._unsubscribe()
             for task in self._probes.values():
                 task.cancel()
-            with subject.surroundings.lock:
-                for limit in subject.limits:
-                    if limit.rule.shared:
-                        limit.limiter.close()
+            if self._shared is not None:
+                await self._shared.close()
             await feed.close()
 
     # --- rules -----------------------------------------------------------------------------
@@ -119,7 +119,10 @@ class ServiceFollower:
 
     def _limiter_for(self, rule: LimitRule) -> Limiter:
         """Return the counters of a limit that all instances share."""
-        return RateLimiter(rule)
+        if self._shared is None:
+            side = "caller" if isinstance(self.subject, CallTarget) else "callee"
+            self._shared = SharedLimits(self._registry, self.key, side)
+        return self._shared.limiter(rule)
 
     def _probe(self, target: CallTarget, circuit: Circuit) -> None:
         self._probes = {key: task for key, task in self._probes.items() if not task.done()}

@@ -14,7 +14,9 @@ import logging
 import threading
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
+from contextvars import Context
 from hashlib import blake2b
+from math import inf
 from typing import TypeVar
 
 from google.protobuf.message import Message
@@ -25,7 +27,7 @@ from ssgovern.capabilities.rules.quota.allowance import Allowance, Verdict
 from ssgovern.capabilities.rules.quota.counters import Reading
 from ssgovern.capabilities.rules.quota.estimates import Estimates
 from ssgovern.capabilities.rules.quota.shares import Grant
-from ssgovern.capabilities.rules.sdk.limiting import Ticket
+from ssgovern.capabilities.rules.sdk.limiting import RateLimiter, Ticket
 from ssgovern.client.base import RegistryBase
 from ssgovern.client.capability import CapabilityClient
 from ssgovern.errors import ClosedError, Retry, SsGovernError
@@ -50,10 +52,13 @@ _REJECTED_S = 5.0
 """The pause after an error that a retry does not cure, such as a missing right or operation."""
 
 
-def is_divided(rule: LimitRule) -> bool:
-    """Whether a shared limit is divided into shares. Every client must decide this alike."""
+def _kind_of(rule: LimitRule) -> type[Allowance | Estimates | RateLimiter]:
+    """Return how a limit is shared. It depends on the rule only, so that all clients agree."""
     assert rule.rate is not None, "only rate limits are shared"
-    return not rule.by and rule.rate.calls >= DIVIDED_PER_S * rule.rate.per_s
+    calls, per_s = rule.rate
+    if not calls:
+        return RateLimiter
+    return Estimates if rule.by or calls < DIVIDED_PER_S * per_s else Allowance
 
 
 class SharedLimits:
@@ -65,6 +70,8 @@ class SharedLimits:
         """Guards this object and its limiters."""
         self._client = CapabilityClient("rules", registry)
         self._side = side
+        self._home = service._replace(service=f"@{service.service}/")
+        """A name that routes requests to the shard of the service."""
         self._loop = asyncio.get_running_loop()
         self.now_s = self._loop.time
         self._tasks: dict[asyncio.Task[None], None] = {}
@@ -80,12 +87,12 @@ class SharedLimits:
         return f"<SharedLimits {self.service} at the {self._side} active={len(self._active)}>"
 
     def limiter(self, rule: LimitRule) -> SharedLimiter:
-        """Return the limiter of a rule with a rate above 0."""
+        """Return the limiter of a shared rule."""
         return SharedLimiter(self, rule)
 
     async def close(self) -> None:
         """Stop all requests. The primary frees the shares when their leases end."""
-        self._paused_until_s = float("inf")
+        self._paused_until_s = inf
         tasks = list(self._tasks)
         for task in tasks:
             task.cancel()
@@ -96,14 +103,15 @@ class SharedLimits:
         """Start a task from any thread."""
 
         def start() -> None:
-            if self._paused_until_s != float("inf"):
+            if self._paused_until_s != inf:
                 task = self._loop.create_task(run(), name=f"ssgovern {self!r}")
                 self._tasks[task] = None
                 task.add_done_callback(self._tasks.pop)
 
         # Calls may outlive the registry's loop. They then follow `alone`.
         with suppress(RuntimeError):
-            self._loop.call_soon_threadsafe(start)
+            # A fresh context, or the task would keep the trace of the call that started it.
+            self._loop.call_soon_threadsafe(start, context=Context())
 
     async def _request(self, verb: str, request: Message, answer: type[M]) -> M | None:
         """Return the primary's answer, or None if there is none."""
@@ -112,7 +120,7 @@ class SharedLimits:
                 f"{verb}-at-{self._side}",
                 request,
                 answer,
-                key=self.service,
+                key=self._home,
                 # Counting a call twice only errs towards rejecting.
                 repeatable=True,
                 timeout=_REQUEST_S,
@@ -248,16 +256,18 @@ class SharedLimiter:
     def __init__(self, shared: SharedLimits, rule: LimitRule) -> None:
         self._shared = shared
         self._name = blake2b(rule.id.encode(errors="replace"), digest_size=16).digest()
-        self._state = Allowance(rule) if is_divided(rule) else Estimates(rule)
+        self._state = _kind_of(rule)(rule)
 
     def __repr__(self) -> str:
         return f"<SharedLimiter {self._state!r}>"
 
-    def take(self, key: str, _now_s: float, /) -> Ticket | float | None:
+    def take(self, key: str, now_s: float, /) -> Ticket | float | None:
         """Return None to admit, a ticket to wait, or the seconds after which to try again."""
         shared = self._shared
         with shared.lock:
             state = self._state
+            if isinstance(state, RateLimiter):
+                return state.take(key, now_s)
             if isinstance(state, Allowance):
                 if not state.is_active:
                     shared.activate(self._name, state)
@@ -281,10 +291,11 @@ class SharedLimiter:
     def configure(self, rule: LimitRule, /) -> None:
         """Apply new settings. The counts stay, unless the limit is now shared in the other way."""
         with self._shared.lock:
-            if is_divided(rule) == isinstance(self._state, Allowance):
+            kind = _kind_of(rule)
+            if isinstance(self._state, kind):
                 self._state.configure(rule)
             else:
-                self._state = Allowance(rule) if is_divided(rule) else Estimates(rule)
+                self._state = kind(rule)
 
     def close(self) -> None:
         """Do nothing: a limit without calls returns its share."""

@@ -1,7 +1,5 @@
 package example;
 
-import java.util.HashMap;
-import java.util.Map;
 import java.util.concurrent.locks.LockSupport;
 import org.apache.dubbo.config.ApplicationConfig;
 import org.apache.dubbo.config.ProtocolConfig;
@@ -17,7 +15,6 @@ public class Dubbo {
         String role = args[0];
         ApplicationConfig application = new ApplicationConfig("greeter-" + role);
         application.setQosEnable(false);
-        application.setVersion(System.getenv("VERSION")); // The label `version` of rules.
         String servers = System.getenv().getOrDefault("NACOS_ADDR", "127.0.0.1:8848");
         DubboBootstrap dubbo = DubboBootstrap.getInstance()
                 .application(application)
@@ -40,9 +37,6 @@ public class Dubbo {
             }
             return "hello " + name + " from port " + port;
         });
-        if (System.getenv("LANE") != null) {
-            service.setParameters(new HashMap<>(Map.of("lane", System.getenv("LANE"))));
-        }
         service.setWarmup(0); // Otherwise a new provider gets few calls in its first ten minutes.
         dubbo.protocol(new ProtocolConfig("dubbo", port)).service(service).start().await();
     }

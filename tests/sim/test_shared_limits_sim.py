@@ -1,0 +1,316 @@
+"""Shared limits with the production nodes and SDK, in a simulated cluster whose primary fails."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from bisect import bisect_left
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
+
+import pytest
+
+import ssgovern
+from ssgovern import limits
+from ssgovern.capabilities.rules.checking.documents import check_text
+from ssgovern.capabilities.rules.language.request import PlainRequest
+from ssgovern.capabilities.rules.quota import allowance, shares
+from ssgovern.capabilities.rules.quota.counters import CounterTable, Reading
+from ssgovern.capabilities.rules.sdk.governor import Governor
+from ssgovern.capabilities.rules.sdk.guard import Admission
+from ssgovern.capabilities.rules.sdk.waiting import wait
+from ssgovern.model import shard_of
+from ssgovern.node.config.load import load_config
+from ssgovern.node.node import Node
+from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.sim.cluster.few_shards import few_shards
+from ssgovern.sim.world.process import Process
+from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern.sim.world.world import World
+
+pytestmark = pytest.mark.slow
+
+SEEDS = "n1:7420,n2:7420,n3:7420"
+LIMIT = 1000
+INSTANCES = 8
+TICK_S = 0.01
+Load = Callable[[int], float]
+"""The calls per second that reach an instance."""
+
+
+def even(times: float) -> Load:
+    return lambda _: times * LIMIT / INSTANCES
+
+
+def skewed(times: float) -> Load:
+    total = sum(1 / (rank + 1) for rank in range(INSTANCES))
+    return lambda rank: times * LIMIT / (rank + 1) / total
+
+
+class Story:
+    """Three nodes, and instances of a service that has one shared limit."""
+
+    def __init__(self, world: World, rule: str) -> None:
+        self.world = world
+        self.load: Load = even(0)
+        self.admitted: list[float] = []
+        self.rejected: list[float] = []
+        self.waits: list[float] = []
+        self._rule = f"kind: limit\nservice: orders\nrules:\n- {{shared: true, {rule}}}\n"
+        self._serving: dict[int, Node] = {}
+        self._ready = 0
+        self.nodes = {n: world.process(f"n{n}", partial(self._node, n)) for n in (1, 2, 3)}
+        self.instances = [
+            world.process(f"orders{n}", partial(self._instance, n)) for n in range(INSTANCES)
+        ]
+        for process in (*self.nodes.values(), world.process("operator", self._operator)):
+            process.start()
+        assert world.run_until(lambda: self._ready == INSTANCES, 60.0)
+        self.wait(limits.QUOTA_RECOVERY_MS / 1000)
+
+    async def _node(self, number: int, runtime: SimRuntime) -> None:
+        flags = {
+            "cluster.candidates": "1@n1:7420,2@n2:7420,3@n3:7420",
+            "cluster.secret": "KqWm3-zR8vLp0-Xc7Tn2-Hd5Yb9",
+            "node.id": str(number),
+            "node.name": f"n{number}",
+            "data_dir": "data",
+            "listen.host": "0.0.0.0",
+            "listen.insecure": True,
+            "http.port": "0",
+            "storage.segment_bytes": str(1 << 20),
+        }
+        self._serving[number] = Node(load_config(None, {}, flags), runtime)
+        await self._serving[number].run()
+
+    async def _operator(self, runtime: SimRuntime) -> None:
+        async with ssgovern.connect(SEEDS, runtime=runtime, timeout=60.0) as registry:
+            await registry.configuration.publish(check_text(self._rule).name.item, self._rule)
+        for process in self.instances:
+            self.world.after(0.0, process.start)
+
+    async def _instance(self, number: int, runtime: SimRuntime) -> None:
+        rng = random.Random(runtime.rng.random())
+        async with ssgovern.connect(SEEDS, runtime=runtime) as registry, TaskGroup() as tasks:
+            guard = Governor(registry).guard("orders")
+            while not guard.limits:
+                await asyncio.sleep(0.1 * rng.random())
+            self._ready += 1
+            while True:
+                rate = self.load(number)
+                await asyncio.sleep(TICK_S if rate else 0.1 * rng.random())
+                left = rate * TICK_S
+                while (left := left - rng.expovariate(1.0)) > 0:
+                    admission = guard.admit(PlainRequest(), {})
+                    if admission.ticket is None:
+                        self._record(admission)
+                    else:
+                        tasks.create_task(self._wait(admission))
+
+    async def _wait(self, admission: Admission) -> None:
+        began = self.world.now
+        await wait(admission)
+        self.waits.append(self.world.now - began)
+        self._record(admission)
+
+    def _record(self, admission: Admission) -> None:
+        (self.admitted if admission.refusal is None else self.rejected).append(self.world.now)
+
+    @property
+    def primary(self) -> Process | None:
+        shard = shard_of("default", "default", "orders")
+        for number, node in self._serving.items():
+            if self.nodes[number].alive and node.host.hosted[shard].serving:
+                return self.nodes[number]
+        return None
+
+    @property
+    def answers(self) -> int:
+        """The requests about limits that the nodes have answered."""
+        return sum(each.server.services["rules"].answers.total() for each in self._serving.values())
+
+    def wait(self, seconds: float) -> None:
+        self.world.run(self.world.now + seconds)
+
+    def begin(self, load: Load, settle_s: float = 2.0) -> float:
+        """Apply a load and let it settle; return the time."""
+        self.load = load
+        self.wait(settle_s)
+        return self.world.now
+
+    def fail_over(self, *, power: bool, late_s: float = 0.0) -> None:
+        """Kill the primary, and wait until its successor has recovered the shares."""
+        primary = self.primary
+        assert primary is not None
+        primary.kill(power=power)
+        assert self.world.run_until(lambda: self.primary is not None, self.world.now + 30.0)
+        # Half of the instances reach the successor later than the rest.
+        late = [each.name for each in self.instances[1::2]]
+        self.world.network.partition(late, [each.name for each in self.nodes.values()])
+        self.wait(late_s)
+        self.world.network.heal()
+        self.wait(limits.QUOTA_RECOVERY_MS / 1000 + 0.5)
+
+    def extremes(self, since: float) -> tuple[int, int]:
+        """Return the fewest and the most admitted calls in any second, in steps of 50 ms."""
+        starts = (since + step / 20 for step in range(int((self.world.now - since - 1) * 20) + 1))
+        at = partial(bisect_left, self.admitted)
+        counts = [at(start + 1.0) - at(start) for start in starts]
+        return min(counts), max(counts)
+
+
+@contextmanager
+def told(seed: int, rule: str = f"rate: {LIMIT}/s") -> Iterator[Story]:
+    with few_shards(8), World(seed) as world:
+        yield Story(world, rule)
+        assert world.errors == []
+
+
+def in_failover(seed: int, load: Load, *, power: bool) -> tuple[int, int]:
+    with told(seed) as story:
+        since = story.begin(load)
+        story.wait(1.0)
+        story.fail_over(power=power, late_s=1.0)
+        before = story.answers
+        story.wait(0.5)
+        assert story.answers - before >= 4 * INSTANCES, "all instances use the new primary"
+        assert not story.waits
+        return story.extremes(since)
+
+
+def after_jumps(seed: int) -> tuple[int, int]:
+    def pair(first: int) -> Load:
+        return lambda number: 0.6 * LIMIT if number in (first, first + 1) else 10.0 * (number % 2)
+
+    with told(seed) as story:
+        since = story.begin(pair(0))
+        story.wait(1.0)
+        for first in (2, 4, 6):
+            story.begin(pair(first), 1.53)
+        return story.extremes(since)
+
+
+def after_losing_instances(seed: int) -> tuple[int, int]:
+    with told(seed) as story:
+        story.begin(even(3), 1.0)
+        for process in story.instances[:4]:
+            process.kill()
+        since = story.begin(even(3), limits.QUOTA_LEASE_MS / 1000 + 0.3)
+        story.wait(1.5)
+        return story.extremes(since)
+
+
+def small_in_failover(seed: int) -> tuple[int, int]:
+    with told(seed, "rate: 50/s") as story:
+        since = story.begin(skewed(0.15), 3.0)
+        story.fail_over(power=True)
+        assert max(story.waits) <= limits.QUOTA_ASK_MS / 1000 + 0.001
+        return story.extremes(since)
+
+
+def holds(extremes: tuple[int, int], least: float = 0.95, most: float = 1.02) -> bool:
+    return least * LIMIT <= extremes[0] and extremes[1] <= most * LIMIT
+
+
+@pytest.mark.parametrize(("load", "power"), [(even(3), False), (skewed(2), True)])
+def test_overload_gets_the_limit_in_every_second_of_a_failover(load: Load, power: bool) -> None:
+    """Between 95 and 102 % are admitted, and no call waits."""
+    extremes = in_failover(0, load, power=power)
+    assert holds(extremes), extremes
+
+
+def test_shares_follow_a_jump_of_demand() -> None:
+    """At least 80 % are admitted in the worst second."""
+    extremes = after_jumps(0)
+    assert holds(extremes, 0.8, 1.1), extremes
+
+
+def test_the_shares_of_killed_instances_are_reassigned() -> None:
+    """One lease after half of the instances died, the rest use the whole limit."""
+    extremes = after_losing_instances(0)
+    assert holds(extremes), extremes
+
+
+def test_a_primary_that_was_paused_does_not_give_the_limit_away() -> None:
+    """The limit holds although every lease ended at the primary and none at the instances."""
+    with told(0) as story:
+        since = story.begin(skewed(2))
+        primary = story.primary
+        assert primary is not None
+        primary.pause()
+        story.wait(1.5)
+        primary.resume()
+        story.wait(2.0)
+        assert holds(story.extremes(since)), story.extremes(since)
+
+
+def test_light_load_is_admitted_and_idle_instances_are_silent() -> None:
+    """Calls below the limit pass, from the first on, and reports end with them."""
+    with told(0) as story:
+        assert story.answers == 0
+        story.begin(skewed(0.5))
+        story.begin(lambda _: 1.0, 4.0)
+        assert len(story.rejected) <= len(story.admitted) / 200
+        story.begin(even(0), 1.5)
+        before = story.answers
+        story.wait(3.0)
+        assert story.answers == before
+        assert not any(n.server.services["rules"].shares.holders for n in story._serving.values())
+
+
+def test_a_small_limit_holds_in_a_failover() -> None:
+    """No call waits longer than 20 ms, and the new primary gives no new burst."""
+    least, most = small_in_failover(0)
+    assert 50 - 2 * INSTANCES <= least <= most <= 50 + 2 * INSTANCES
+
+
+@pytest.mark.parametrize("rate", [f"{LIMIT}/s", "50/s"])
+@pytest.mark.parametrize("alone", ["open", "closed"])
+def test_without_a_primary_the_rule_decides(rate: str, alone: str) -> None:
+    """`open` admits and `closed` rejects every call, until a primary answers again."""
+    with told(0, f"rate: {rate}, alone: {alone}") as story:
+        story.begin(even(1.5 if rate != "50/s" else 0.15), 1.0)
+        for node in story.nodes.values():
+            node.pause()
+        story.wait(limits.QUOTA_LEASE_MS / 1000)
+        story.admitted.clear()
+        story.rejected.clear()
+        story.wait(0.5)
+        assert (bool(story.admitted), bool(story.rejected)) == (alone == "open", alone == "closed")
+        for node in story.nodes.values():
+            node.resume()
+        story.wait(2.0)
+        assert min(story.admitted[-1], story.rejected[-1]) > story.world.now - 0.5
+
+
+# --- planted bugs --------------------------------------------------------------------------
+
+
+def test_a_new_primary_that_forgets_absent_holders_is_found(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Planted bug: the first client that reports gets the whole limit."""
+    monkeypatch.setattr(shares, "_recovery_end", lambda _held, now_s, _took_over_s: now_s)
+    assert not holds(in_failover(0, even(3), power=False))
+
+
+def test_shares_that_never_expire_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Planted bug: a dead client keeps its share."""
+    monkeypatch.setattr(shares.ShareTable, "expire", lambda *_: None)
+    assert not holds(after_losing_instances(0))
+
+
+def test_a_demand_that_is_always_smoothed_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Planted bug: a jump of demand is treated as noise."""
+    monkeypatch.setattr(allowance, "_JUMP_DEVIATIONS", 1e9)
+    assert not holds(after_jumps(0), 0.8, 1.1)
+
+
+def test_a_counter_that_restarts_empty_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Planted bug: a new primary ignores the client's estimate."""
+    on_take = CounterTable.on_take
+    monkeypatch.setattr(
+        CounterTable, "on_take", lambda self, *given: on_take(self, *given[:3], Reading(), given[4])
+    )
+    assert small_in_failover(0)[1] > 50 + 2 * INSTANCES
