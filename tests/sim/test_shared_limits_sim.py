@@ -98,9 +98,8 @@ class Story:
                 await asyncio.sleep(0.1 * rng.random())
             self._ready += 1
             while True:
-                rate = self.load(number)
-                await asyncio.sleep(TICK_S if rate else 0.1 * rng.random())
-                left = rate * TICK_S
+                await asyncio.sleep(TICK_S)
+                left = self.load(number) * TICK_S
                 while (left := left - rng.expovariate(1.0)) > 0:
                     admission = guard.admit(PlainRequest(), {})
                     if admission.ticket is None:
