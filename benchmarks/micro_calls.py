@@ -21,12 +21,12 @@ from ssgovern.model import Instance
 CALLS = 2_000
 ROUNDS = 25
 SPLIT = [{"to": {"version": "v0"}, "weight": 90}, {"to": {"version": "v1"}, "weight": 10}]
-AT_CALLER = {
+AT_CALLER: dict[str, list[object]] = {
     "route": [{"split": SPLIT}],
     "call": [{"match": {"path": "/orders/*"}, "timeout": "800ms"}],
     "breaker": [{"level": "service"}],
 }
-AT_CALLEE = {
+AT_CALLEE: dict[str, list[object]] = {
     "limit": [
         {"concurrency": 100},
         {"match": {"caller": "web"}, "rate": "10000000/s"},
@@ -40,7 +40,7 @@ CARRIED = {
 }
 
 
-def _rules(by_kind: dict[str, list[dict[str, object]]]) -> RuleSet:
+def _rules(by_kind: dict[str, list[object]]) -> RuleSet:
     documents = [{"kind": k, "service": "orders", "rules": rules} for k, rules in by_kind.items()]
     return RuleSet.of(map(parse_document, documents), 0.0)
 

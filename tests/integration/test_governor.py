@@ -187,13 +187,15 @@ def test_an_http_probe_brings_an_instance_back(
 
 def test_threads_and_loops_share_a_blocking_client(node: NodeProcess) -> None:
     """Concurrent first calls from threads and from a foreign loop all get the same target."""
-    with ssgovern.blocking.connect(node.address) as registry, ThreadPoolExecutor(4) as pool:
+    registry = ssgovern.blocking.connect(node.address, client_name="batch")
+    with registry, ThreadPoolExecutor(4) as pool:
         registry.register("shared", port=1008)
         governor = governor_of(registry)
         lookups = [pool.submit(governor.find_blocking, "shared") for _ in range(8)]
         target = asyncio.run(governor.find("shared"))
         assert all(each.result() is target for each in lookups)
         wait_until(lambda: called(target) == 1008)
+        assert {each.caller for each in governor.counts.drain()} == {"batch"}
 
 
 def test_a_blocking_lookup_does_not_deadlock_its_own_loop(node: NodeProcess) -> None:

@@ -40,6 +40,7 @@ _logger = logging.getLogger("ssgovern.calls")
 READY_S = 10.0
 """The longest wait for a follower, which takes this long only if the client's loop is stuck."""
 _GROUP_SEPARATOR = "@@"
+_DEFAULT_CLIENT_NAME = "ssgovern-python/"
 
 
 class Governor:
@@ -240,6 +241,9 @@ class Governor:
         registry = link.open()
         surroundings = self._surroundings
         surroundings.zone = surroundings.zone or registry._zone
+        name = registry._client_name
+        if not surroundings.identity.name and not name.startswith(_DEFAULT_CLIENT_NAME):
+            surroundings.identity = CallerIdentity(name)
         return registry
 
     def _block_until_ready(self, follower: ServiceFollower) -> None:

@@ -27,7 +27,7 @@ from ssgovern.capabilities.rules.sdk.counts import (
     SeriesKey,
     template_of,
 )
-from ssgovern.capabilities.rules.sdk.limiting import RateLimiter
+from ssgovern.capabilities.rules.sdk.limiting import RateLimiter, Ticket
 from ssgovern.capabilities.rules.sdk.passage import GovernedFacts, Passage
 from ssgovern.capabilities.rules.sdk.plans import (
     EntrancePlan,
@@ -46,7 +46,16 @@ _TOO_LATE = CannedAnswer(status=504)
 class ServiceGuard:
     """Admits the requests of one service that this process serves."""
 
-    __slots__ = ("entrances", "identity", "limits", "name", "rules", "surroundings", "version")
+    __slots__ = (
+        "entrances",
+        "identity",
+        "limits",
+        "name",
+        "rules",
+        "surroundings",
+        "version",
+        "watches_lag",
+    )
 
     def __init__(self, identity: CallerIdentity, surroundings: Surroundings) -> None:
         self.name = identity.name
@@ -54,6 +63,7 @@ class ServiceGuard:
         self.rules = NO_RULES
         self.limits: tuple[LimitPlan, ...] = ()
         self.entrances: tuple[EntrancePlan, ...] = ()
+        self.watches_lag = False
         self.identify(identity)
 
     def __repr__(self) -> str:
@@ -71,6 +81,7 @@ class ServiceGuard:
         with self.surroundings.lock:
             self.limits = plan_limits(self.name, own, self.limits, self.surroundings, shared)
             self.rules, self.entrances = rules, entrances
+            self.watches_lag = any(rule.adaptive and rule.adaptive.loop_lag_s for rule in own)
 
     def admit(self, facts: GovernedFacts, carried: Mapping[str, str]) -> Admission:
         """Start a request. `carried` holds those of its headers that are in `context.CARRIED`."""
@@ -115,7 +126,8 @@ class Admission(Passage):
             try:
                 lock.acquire()
                 self._limits = iter(guard.limits)
-                self._pass_limits(self._limits, now_s)
+                if self._pass_limits(self._limits, now_s) and guard.watches_lag and self._taken:
+                    self._yield_once(now_s)
             finally:
                 lock.release()
 
@@ -165,6 +177,17 @@ class Admission(Passage):
             self.context.deadline.clear()
         if counts.span_sink is not None:
             self._maybe_send_span(key, status, now_s - self._started_s)
+
+    def _yield_once(self, now_s: float) -> None:
+        """Let the loop admit its other ready requests before this one's handler runs.
+
+        Handlers that never await would otherwise run one at a time, and reach no limit however
+        many requests queue up in the loop.
+        """
+        ticket = Ticket(0.0, granted=True)
+        ticket.settle(granted=True)
+        self._limits = None
+        self._wait_for(ticket, None, now_s)
 
     def _proceed(self, now_s: float) -> None:
         if now_s >= self._deadline_s:

@@ -6,6 +6,7 @@ cancelled while it waits, or ends.
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from math import ceil, inf
@@ -17,6 +18,8 @@ from ssgovern.capabilities.rules.sdk.limiting import Ticket
 from ssgovern.capabilities.rules.sdk.plans import LimitPlan
 from ssgovern.capabilities.rules.sdk.refusal import CallRefusal
 from ssgovern.capabilities.rules.sdk.surroundings import Surroundings
+
+LOG_EVERY_S = 60.0
 
 
 class GovernedFacts(RequestFacts, Protocol):
@@ -111,6 +114,10 @@ class Passage:
     def _reject(self, limit: LimitPlan, retry_after_s: float) -> None:
         limit.rejected += 1
         refusal, answer = limit.refusal, limit.rule.answer
+        if (now_s := self._surroundings.clock()) - limit.logged_s >= LOG_EVERY_S:
+            limit.logged_s = now_s
+            text = f"{refusal.service}: limit {refusal.rule} rejects calls, {limit.rejected} so far"
+            self._surroundings.log(logging.WARNING, text)
         if 0.0 < retry_after_s < inf and "retry-after" not in dict(answer.headers):
             headers = (*answer.headers, ("retry-after", str(ceil(retry_after_s))))
             refusal = refusal._replace(answer=replace(answer, headers=headers))

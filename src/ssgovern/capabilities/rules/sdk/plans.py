@@ -99,10 +99,18 @@ def lane_entered(
 class Destination:
     """The instances that one side of a route names."""
 
-    __slots__ = ("accepts", "refusal")
+    __slots__ = ("accepts", "crosses_lanes", "refusal")
 
-    def __init__(self, labels: model.Labels, refusal: CallRefusal | None = None) -> None:
+    def __init__(
+        self,
+        labels: model.Labels,
+        refusal: CallRefusal | None = None,
+        *,
+        crosses_lanes: bool = False,
+    ) -> None:
         self.accepts = compile_labels(labels)
+        self.crosses_lanes = crosses_lanes
+        """True for a mirror, whose instances are often kept from real calls by a lane."""
         self.refusal = refusal
         """Set if the call fails when none of these instances is available."""
 
@@ -125,7 +133,9 @@ class RoutePlan:
         self._sticky = compile_key(rule.sticky) if rule.sticky else None
         # The refusal keeps copies from falling back to the instances that serve real calls.
         self.mirror = (
-            Destination(rule.mirror.to, CallRefusal("route", service)) if rule.mirror else None
+            Destination(rule.mirror.to, CallRefusal("route", service), crosses_lanes=True)
+            if rule.mirror
+            else None
         )
         answer = rule.fault.answer if rule.fault else None
         self.fault_refusal = refusal_by("fault", service, rule, answer) if answer else None
@@ -173,12 +183,22 @@ def plan_switch(service: str, rule: model.SwitchRule) -> tuple[Predicate, CallRe
 class LimitPlan:
     """One limit, with its counters."""
 
-    __slots__ = ("bulkhead", "key_of", "limiter", "matches", "refusal", "rejected", "rule")
+    __slots__ = (
+        "bulkhead",
+        "key_of",
+        "limiter",
+        "logged_s",
+        "matches",
+        "refusal",
+        "rejected",
+        "rule",
+    )
 
     def __init__(self, limiter: Limiter) -> None:
         self.limiter = limiter
         self.bulkhead = limiter if isinstance(limiter, Bulkhead) else None
         self.rejected = 0
+        self.logged_s = -inf
 
     def configure(self, service: str, rule: model.LimitRule) -> None:
         """Adopt a version of the rule."""

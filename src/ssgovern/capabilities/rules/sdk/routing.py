@@ -62,7 +62,9 @@ class LaneMap:
         """Return the instances to balance over. `avoided` ones are used only as a last resort."""
         strict = self._strict.get(lane)
         scopes = [self.members.get(lane, [])]
-        if strict is None:
+        if destination.crosses_lanes:
+            scopes = [self._callable]
+        elif strict is None:
             scopes += [self._baseline, self._callable]
         healthy = [[each for each in scope if each.instance.healthy] for scope in scopes]
         preferred = [[each for each in scope if each.id not in avoided] for scope in healthy]

@@ -23,7 +23,7 @@ from ssgovern.capabilities.rules.sdk.counts import CALLER_SIDE, NO_ANSWER, STATU
 from ssgovern.capabilities.rules.sdk.limiting import RateLimiter
 from ssgovern.capabilities.rules.sdk.passage import GovernedFacts
 from ssgovern.capabilities.rules.sdk.plans import CallPlan, Destination
-from ssgovern.capabilities.rules.sdk.refusal import CallRefusal
+from ssgovern.capabilities.rules.sdk.refusal import CallRefusal, refusal_by
 from ssgovern.capabilities.rules.sdk.routing import LaneMap, Selection
 from ssgovern.capabilities.rules.sdk.surroundings import Surroundings
 from ssgovern.model import Instance
@@ -220,6 +220,10 @@ class CallTarget:
         owner_of = None
         if ejected and isinstance(wanted, list) and plan.balance.by == "hash":
             owner_of = self.pool_of(wanted, plan, now_s).pick
+        rule = group.rule
+        is_exhausted = isinstance(found, CallRefusal) or found[0].id in group.opened
+        if ejected and is_exhausted and (rule.fallback or rule.answer):
+            found = refusal_by("breaker", self.name, rule, rule.answer, rule.fallback)
         if isinstance(found, CallRefusal):
             return Selection(found, ejected, owner_of, inf)
         pool = self.pool_of(found, plan, now_s)

@@ -40,9 +40,12 @@ async def _settled(ticket: Ticket) -> None:
             loop.call_soon_threadsafe(settled.set)
 
     ticket.wake = wake
-    if not ticket.is_settled:
-        timer = loop.call_later(ticket.wait_s, settled.set)
-        try:
-            await settled.wait()
-        finally:
-            timer.cancel()
+    if ticket.is_settled:
+        # `Admission._yield_once` relies on a turn of the loop.
+        await asyncio.sleep(0)
+        return
+    timer = loop.call_later(ticket.wait_s, settled.set)
+    try:
+        await settled.wait()
+    finally:
+        timer.cancel()

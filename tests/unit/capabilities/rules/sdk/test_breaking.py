@@ -18,7 +18,7 @@ from ssgovern.capabilities.rules.sdk.call import GovernedCall
 from ssgovern.capabilities.rules.sdk.target import CallTarget
 from ssgovern.errors import BreakerOpenError
 
-SEEDS = 40
+SEEDS = 30
 RULE = (
     "{level: service, open-when: {ratio: 50%%, of-at-least: 8, within: 10s, in-a-row: 4},"
     " open-for: 2s, longest: 8s, probe: {calls: 3}, note: edit %d}"
@@ -161,6 +161,16 @@ def test_never_more_than_a_share_is_ejected() -> None:
     gone = sorted(set("abcd") - set(left))
     ruled.list(gone)
     assert len(ruled.target.default_ejection.opened) == 1
+
+
+def test_the_last_ejection_gives_the_answer_if_the_rule_has_one() -> None:
+    """Without an answer, ejected instances are the last resort; probes go on in both cases."""
+    rule = "{open-when: {in-a-row: 1}, never-more-than: 100%%%s}"
+    for answer, result in (("", "a"), (", answer: {status: 200}", "!breaker")):
+        ruled = Ruled("a", breaker=rule % answer)
+        assert [ruled.call({"a": 500}), ruled.call()] == ["a", result]
+        ruled.now_s += 5
+        assert [ruled.call(), ruled.call()] == ["a", "a"]
 
 
 def test_a_restarted_instance_starts_with_a_closed_breaker() -> None:

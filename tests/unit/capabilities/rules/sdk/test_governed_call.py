@@ -182,6 +182,20 @@ def test_calls_attempts_and_requests_are_counted() -> None:
     assert ruled.counts.drain() == []
 
 
+@pytest.mark.parametrize(
+    ("path", "template"),
+    [
+        ("/orders/17", "/orders/{id}"),
+        ("/v1/users/8d1f0c52-7b1e-4c1a/oauth2", "/v1/users/{id}/oauth2"),
+        ("/", "/"),
+        ("/health", "/health"),
+    ],
+)
+def test_ids_are_taken_out_of_paths(path: str, template: str) -> None:
+    """Segments with digits are ids, except for words with a short number."""
+    assert [counts.template_of(path) for _ in range(2)] == [template] * 2
+
+
 def test_series_are_bounded_and_lose_no_call(monkeypatch: pytest.MonkeyPatch) -> None:
     """Invented callers, lanes and routes end up in one series."""
     monkeypatch.setattr(limits, "CALL_SERIES_PER_CALLEE_MAX", 10)

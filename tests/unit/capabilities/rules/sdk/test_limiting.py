@@ -241,6 +241,8 @@ def test_loop_lag_shrinks_the_limit_down_to_least() -> None:
 
     def admitted() -> int:
         batch = [ruled.admit() for _ in range(30)]
+        for each in batch:
+            each.resume()
         ruled.now_s += 0.2
         for each in batch:
             each.end(200)
@@ -249,6 +251,22 @@ def test_loop_lag_shrinks_the_limit_down_to_least() -> None:
     assert [admitted() for _ in range(5)] == [12] * 5
     ruled.lag_s = 0.06
     assert [admitted() for _ in range(60)][-1] == 2
+
+
+def test_handlers_that_never_await_reach_a_limit_with_loop_lag() -> None:
+    """Requests that are ready in one turn of the loop count as concurrent."""
+    ruled = Ruled(limit="{name: lag, adaptive: {median: 1s, loop-lag: 50ms}}")
+
+    async def request() -> bool:
+        await wait(admission := ruled.admit())
+        admission.end(200)
+        return admission.refusal is None
+
+    async def program() -> int:
+        return sum([await task for task in [asyncio.create_task(request()) for _ in range(50)]])
+
+    assert asyncio.run(program()) == 20
+    assert ruled.log == ["orders: limit orders.limit#lag rejects calls, 1 so far"]
 
 
 def test_loop_lag_is_measured() -> None:

@@ -171,6 +171,8 @@ def test_mirrors_and_faults_hit_their_shares() -> None:
     )
     assert set(mirrors) == {None, "b"}
     assert 200 < mirrors["b"] < 300
+    ruled.list([VERSIONS[0], instance("s", version="v2", lane="shadow")])
+    assert any(ruled.begin().mirror for _ in range(50))
     ruled.list(VERSIONS[:1])
     assert not any(ruled.begin().mirror for _ in range(50))
 
