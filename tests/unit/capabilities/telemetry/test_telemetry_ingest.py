@@ -1,0 +1,224 @@
+"""Decoding of requests, the bounded queue, and the parameters of queries."""
+
+from __future__ import annotations
+
+import asyncio
+import gzip
+import json
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, suppress
+from pathlib import Path
+from typing import Any
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import ExportLogsServiceRequest
+from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import (
+    ExportMetricsServiceRequest,
+)
+
+from ssgovern import limits
+from ssgovern.capabilities.telemetry.collector.intake import Intake
+from ssgovern.capabilities.telemetry.ingest.addresses import AddressBook
+from ssgovern.capabilities.telemetry.ingest.batch import CallName, TelemetryBatch
+from ssgovern.capabilities.telemetry.ingest.deliveries import (
+    Signal,
+    TelemetryDelivery,
+    batch_of,
+    plain_body,
+)
+from ssgovern.capabilities.telemetry.queries import TopologyQuery
+from ssgovern.capabilities.telemetry.service import visible_in
+from ssgovern.errors import InvalidArgumentError, LimitExceededError, OverloadedError, SsGovernError
+from ssgovern.model import Reach, ServiceKey
+from ssgovern.runtime.tasks import cancelled
+from telemetry import CLIENT, NOW_MS, SERVER, Stores, calls, report, span, spans_of
+
+NS = NOW_MS * 10**6
+JSON_SPAN = {
+    "traceId": "5B8EFFF798038103d269b633813fc60c",
+    "spanId": "eee19b7ec3c1b174",
+    "parentSpanId": "",
+    "name": "订单",
+    "kind": 2,
+    "startTimeUnixNano": str(NS),
+    "endTimeUnixNano": NS + 10**7,
+    "attributes": [{"key": "http.status_code", "value": {"intValue": "503"}}],
+    "status": None,
+    "fromTheFuture": {"a": [1]},
+}
+_POINT = {"time_unix_nano": NS, "start_time_unix_nano": NS - 10**10}
+_METRICS = [
+    {"name": "jvm.memory.used", "sum": {"data_points": [{**_POINT, "as_int": 7}]}},
+    {"name": "jvm.gc.duration", "histogram": {"data_points": [{**_POINT, "count": 2, "sum": 1}]}},
+    {
+        "name": "system.network.io",
+        "sum": {"aggregation_temporality": 1, "data_points": [{**_POINT, "as_double": 50}]},
+    },
+    {"name": "orders.sold", "gauge": {"data_points": [{**_POINT, "as_int": 1}]}},
+]
+_LOG = {"severity_text": "WARN", "body": {"array_value": {"values": [{"bool_value": True}]}}}
+BODIES: dict[Signal, bytes] = {
+    "traces": spans_of("a", span(CLIENT, {"url.full": "http://b:1/", "server.port": 1})),
+    "report": report(
+        "a",
+        calls=[calls("b", [1])],
+        spans=[{"trace_id": bytes(16), "span_id": bytes(8), "attributes": {"a": "b"}}],
+        logs=[{"body": "x"}],
+        samples=[{"name": "x"}],
+    ),
+    "metrics": ExportMetricsServiceRequest(
+        resource_metrics=[{"scope_metrics": [{"metrics": _METRICS}]}]
+    ).SerializeToString(),
+    "logs": ExportLogsServiceRequest(
+        resource_logs=[{"scope_logs": [{"log_records": [_LOG]}]}]
+    ).SerializeToString(),
+}
+
+
+def decoded(signal: Signal, body: bytes, **options: Any) -> TelemetryBatch:
+    delivery = TelemetryDelivery(signal, body, **options)
+    return batch_of(delivery, plain_body(delivery), AddressBook(), NOW_MS)
+
+
+def json_of(one: object) -> str:
+    return json.dumps({"resourceSpans": [{"scopeSpans": [{"spans": [one]}]}]}, ensure_ascii=False)
+
+
+@pytest.mark.parametrize(
+    ("kind", "attributes", "wanted"),
+    [
+        (SERVER, {"http.method": "GET", "http.status_code": 404}, ("", "a", "", "GET", 4)),
+        (
+            SERVER,
+            {"http.request.method": "GET", "http.route": "/x", "http.response.status_code": "500"},
+            ("", "a", "/x", "GET", 5),
+        ),
+        (CLIENT, {"service.peer.name": "b", "peer.service": "old"}, ("a", "b", "", "", 2)),
+        (CLIENT, {"net.peer.name": "b", "net.peer.port": 443}, ("a", "b", "", "", 2)),
+        (CLIENT, {"http.url": "https://user:secret@b:8/x"}, ("a", "b:8", "", "", 2)),
+        (CLIENT, {"db.system": "redis", "server.address": "r"}, ("a", "redis@r", "", "", 2)),
+        (
+            SERVER,
+            {"rpc.service": "s.S", "rpc.method": "Get", "rpc.grpc.status_code": 14},
+            ("", "a", "/s.S/Get", "", 5),
+        ),
+        (5, {"messaging.system": "kafka", "messaging.destination": "t"}, ("kafka", "a", "t", "", 2)),
+    ],
+)
+def test_old_and_new_conventions_name_a_call(kind: int, attributes: Any, wanted: Any) -> None:
+    """Caller, callee, route, method and status come from either generation of attributes."""
+    [(name, _, _)] = decoded("traces", spans_of("a", span(kind, attributes))).calls
+    assert CallName(*name)[1:6] == wanted
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_json_is_read_as_senders_write_it(encoding: str) -> None:
+    """Hexadecimal ids, numbers in strings, nulls, unknown fields and gzip are all accepted."""
+    body = json_of(JSON_SPAN).encode(encoding)
+    batch = decoded("traces", gzip.compress(body), is_json=True, is_compressed=True)
+    [row], [(name, _, _)] = batch.spans, batch.calls
+    assert (row[1], row[6], row[8]) == (0x5B8EFFF798038103, "订单", 10_000)
+    assert CallName(*name).status_class == 5
+
+
+def test_metrics_of_machines_and_runtimes_are_kept() -> None:
+    """Levels, totals and deltas are told apart, and other metrics are counted as ignored."""
+    batch = decoded("metrics", BODIES["metrics"])
+    assert [(name.name, value, is_total) for name, _, value, is_total in batch.samples] == [
+        ("jvm.memory.used", 7, False),
+        ("jvm.gc.duration.count", 2, True),
+        ("jvm.gc.duration.sum", 1, True),
+        ("system.network.io", 5, False),
+    ]
+    assert [(name.why, count) for name, count in batch.losses.items()] == [("ignored", 1)]
+
+
+def test_a_log_without_time_or_number_is_kept() -> None:
+    """Its time is that of arrival, its level comes from the text, and its body becomes text."""
+    [row] = decoded("logs", BODIES["logs"]).logs
+    assert (row[0], row[6], row[8]) == (NOW_MS * 1000, 13, "[true]")
+
+
+def test_compressed_bodies_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A body that inflates beyond the limit, or is cut short, is refused."""
+    monkeypatch.setattr(limits, "TELEMETRY_BODY_BYTES_MAX", 1000)
+    with pytest.raises(LimitExceededError):
+        decoded("traces", gzip.compress(bytes(600)) * 2, is_compressed=True)
+    with pytest.raises(InvalidArgumentError, match="cut short"):
+        decoded("traces", gzip.compress(BODIES["traces"])[:-9], is_compressed=True)
+
+
+@pytest.mark.parametrize("signal", BODIES)
+def test_damaged_bodies_are_stored_or_refused(signal: Signal, tmp_path: Path) -> None:
+    """Whichever byte of a request is changed, it fails alone and with an error of ours."""
+    body = BODIES[signal]
+    damaged = [
+        TelemetryDelivery(signal, body[:at] + bytes([value]) + body[at + 1 :])
+        for at in range(len(body))
+        for value in (0, 0x7F, 0xFF, body[at] ^ 1)
+    ]
+    with closing(Stores(tmp_path)) as stores:
+        outcomes = stores.writer.write(damaged, NOW_MS)
+        assert not stores.writer.problem
+    assert len(outcomes) == len(damaged)
+    assert {type(each).__name__ for each in outcomes} == {"Stored", "InvalidArgumentError"}
+
+
+_JSON = st.recursive(
+    st.none() | st.booleans() | st.integers() | st.floats() | st.text(max_size=5),
+    lambda inner: st.lists(inner, max_size=2) | st.dictionaries(st.sampled_from(["key", "value", "code"]), inner),
+    max_leaves=4,
+)
+
+
+@given(st.sampled_from(list(JSON_SPAN)), _JSON)
+def test_any_json_value_is_read_or_refused(key: str, value: object) -> None:
+    """A field of the wrong type raises nothing but our own errors."""
+    with suppress(SsGovernError):
+        assert len(decoded("traces", json_of({**JSON_SPAN, key: value}).encode(), is_json=True)) <= 2
+
+
+def test_a_full_queue_refuses_otlp_before_reports(tmp_path: Path) -> None:
+    """Reports still find room when OTLP does not, and refusals are counted in the store."""
+
+    async def overload(intake: Intake) -> None:
+        with ExitStack() as held:
+            held.enter_context(intake.room("traces"))(limits.TELEMETRY_QUEUE_BYTES_MAX * 3 // 4)
+            with pytest.raises(OverloadedError):
+                held.enter_context(intake.room("traces"))(1)
+            held.enter_context(intake.room("report"))(1)
+            writing = asyncio.create_task(intake.run())
+            await intake.store(TelemetryDelivery("report", report("a")))
+        await cancelled(writing)
+
+    with closing(Stores(tmp_path)) as stores, ThreadPoolExecutor(1) as thread:
+        intake = Intake(stores.writer, thread, lambda: NOW_MS)
+        asyncio.run(overload(intake))
+        assert (intake.queued_bytes, stores.losses()) == (0, {("requests", "overload"): 1})
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        *("1h", "60M", "now-1h", " 3600s", "1799996400", "1799996400000"),
+        *("2027-01-15T07:00:00Z", "2027-01-15T15:00:00+08:00", "2027-01-15t15:00:00 08:00"),
+    ],
+)
+def test_times_are_understood_in_their_usual_forms(text: str) -> None:
+    """Each of these is one hour ago."""
+    assert TopologyQuery(since=text).question(NOW_MS, None).since_ms == NOW_MS - 3_600_000
+
+
+@given(st.text("0123456789²-+:TZ mh.", max_size=30))
+def test_any_other_time_is_refused_by_name(text: str) -> None:
+    """A time gives a range or an error that names the parameter."""
+    with suppress(InvalidArgumentError):
+        assert TopologyQuery(since=text).question(NOW_MS, None).since_ms <= NOW_MS
+
+
+def test_grants_apply_by_namespace_and_default_group() -> None:
+    """A grant for another namespace or only for another group shows nothing."""
+    patterns = [("p*", "*", "a*"), ("prod", "default", "b"), ("prod", "pay", "c"), ("x", "*", "d")]
+    assert visible_in(Reach(ServiceKey(*each) for each in patterns), "prod") == ["a*", "b"]
