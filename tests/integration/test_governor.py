@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import signal
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -122,6 +123,26 @@ def test_unknown_hosts_are_external_until_they_appear(
             assert len(state.external_hosts) == 8
             await until(lambda: len(own._companions) == 12)
             await own.close()
+
+    asyncio.run(program())
+
+
+def test_a_paused_node_delays_one_external_host_at_most(node: NodeProcess) -> None:
+    """After one lookup has timed out, the next needs only a few turns of the loop."""
+
+    async def program() -> None:
+        async with ssgovern.connect(node.address) as registry:
+            await registry.wait_connected(timeout=60.0)
+            governor = governor_of(registry)
+            node.send(signal.SIGSTOP)
+            try:
+                assert (await governor.find("first.example")).is_external
+                second = asyncio.create_task(governor.find("second.example"))
+                for _ in range(20):
+                    await asyncio.sleep(0)
+                assert second.result().is_external
+            finally:
+                node.send(signal.SIGCONT)
 
     asyncio.run(program())
 

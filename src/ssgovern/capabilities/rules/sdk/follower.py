@@ -35,6 +35,8 @@ FIRST_LIST_S = 5.0
 """How long the first call to a name waits for a node, unless connecting has already failed."""
 FIRST_LIST_DOTTED_S = 1.0
 """The same for a name with a dot, which is most likely a host on the internet."""
+SILENCE_S = 10.0
+"""While a lookup is unanswered, but at most this long, names with a dot do not wait at all."""
 RESUBSCRIBE_S = 30.0
 _POLL_S = 0.05
 
@@ -152,6 +154,10 @@ class ServiceFollower:
     async def _await_first_list(self, watch: Watch, is_dotted: bool) -> None:
         loop = asyncio.get_running_loop()
         started_s = loop.time()
+        if is_dotted and self._link.unanswered is not None:
+            answered, abandoned_s = self._link.unanswered
+            if not answered.is_set() and started_s - abandoned_s < SILENCE_S:
+                return
         while not watch.settled.is_set():
             if self._registry._watches.obstacle:
                 # For a bare name, allow for the next of several addresses.
@@ -161,6 +167,8 @@ class ServiceFollower:
             else:
                 patience_s = FIRST_LIST_DOTTED_S if is_dotted else FIRST_LIST_S
             if loop.time() - started_s >= patience_s:
+                if patience_s:
+                    self._link.unanswered = watch.settled, loop.time()
                 return
             try:
                 async with asyncio.timeout(_POLL_S):

@@ -36,6 +36,8 @@ class RegistryLink:
         self._opened: tuple[Registry, asyncio.AbstractEventLoop] | None = None
         self._opening: asyncio.Task[None] | None = None
         self._is_inherited = False
+        self.unanswered: tuple[asyncio.Event, float] | None = None
+        """The last lookup that timed out: the event of its answer, and when it was abandoned."""
 
     def note_fork(self) -> None:
         """Record that this process has just been forked."""
