@@ -24,7 +24,7 @@ from ssgovern.capabilities.rules.sdk.breaking import (
     Circuit,
     SlidingCount,
 )
-from ssgovern.capabilities.rules.sdk.context import CURRENT, CallContext
+from ssgovern.capabilities.rules.sdk.context import CURRENT, TraceParent
 from ssgovern.capabilities.rules.sdk.counts import (
     CALLER_SIDE,
     NO_ANSWER,
@@ -138,7 +138,7 @@ class GovernedCall(Passage):
     """The route whose injected delay the call waits for."""
     _tried: tuple[str, ...]
     """The instances of earlier attempts."""
-    _parent: CallContext | None
+    _parent: TraceParent | None
     """The span that the application gave as parent, in which case the call has none of its own."""
 
     def __init__(
@@ -371,8 +371,9 @@ class GovernedCall(Passage):
     def _rare_headers(self) -> list[tuple[str, str]]:
         context, lane = self._context, self._facts.lane
         headers = []
-        if tracestate := (self._parent or context).tracestate:
-            headers.append(("tracestate", tracestate))
+        parent = self._parent or (context.span() if context.identity else None)
+        if parent is not None and parent.tracestate:
+            headers.append(("tracestate", parent.tracestate))
         if lane or context.baggage:
             own = self._facts.header("baggage")
             headers.append(("baggage", contexts.join_baggage(lane, context.baggage, own)))
@@ -389,17 +390,22 @@ class GovernedCall(Passage):
     def _start_trace(self) -> str:
         context, surroundings = self._context, self._surroundings
         parent = contexts.opentelemetry_parent() if "opentelemetry.trace" in sys.modules else None
-        if parent is None and not context.trace_id and (own := self._facts.header("traceparent")):
+        if (
+            parent is None
+            and context.identity is None
+            and (own := self._facts.header("traceparent"))
+        ):
             parent = contexts.explicit_parent(own)
         self._parent = parent
         if parent is not None:
             self._has_rare_headers = True
-            traceparent = f"00-{parent.trace_id}-{parent.span_id:016x}-0{parent.is_sampled:d}"
-        elif context.trace_id:
-            if context.baggage or context.tracestate or context.attempt > 1:
+            traceparent = f"00-{parent.trace_id}-{parent.span_id}-0{parent.is_sampled:d}"
+        elif context.identity is not None:
+            served = context.span()
+            if context.baggage or served.tracestate or context.attempt > 1:
                 self._has_rare_headers = True
             span_id = surroundings.rng.getrandbits(64).to_bytes(8).hex()
-            traceparent = f"00-{context.trace_id}-{span_id}-{'01' if context.is_sampled else '00'}"
+            traceparent = f"00-{served.trace_id}-{span_id}-{'01' if context.is_sampled else '00'}"
         else:
             rng = surroundings.rng
             # 16 bytes for the trace, a dash, and 8 bytes for the span.
@@ -616,7 +622,7 @@ class GovernedCall(Passage):
         span = CallSpan(
             trace_id=trace_id,
             span_id=span_id,
-            parent_id=f"{self._context.span_id:016x}" if self._context.span_id else "",
+            parent_id=self._context.span().span_id if self._context.identity else "",
             side=CALLER_SIDE,
             caller=key[0],
             callee=key[1],

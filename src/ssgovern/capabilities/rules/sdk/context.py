@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from copy import copy
 from types import MappingProxyType
-from typing import ParamSpec, TypeVar
+from typing import NamedTuple, ParamSpec, TypeVar
 from urllib.parse import quote, unquote
 
 from ssgovern import limits
@@ -52,8 +52,9 @@ _traceparent = re.compile(
     re.DOTALL,
 ).match
 _INVALID_TRACE_ID, _INVALID_SPAN_ID = "0" * 32, "0" * 16
-_SAMPLED_AT = 54
-_ODD_DIGITS = "13579bdf"
+_SAMPLED_AT = slice(54, 55)
+_ODD_DIGITS = frozenset("13579bdf")
+_DIGITS_MAX = 9
 
 
 class CallerIdentity:
@@ -71,64 +72,85 @@ class CallerIdentity:
 ANONYMOUS = CallerIdentity("")
 
 
+class TraceParent(NamedTuple):
+    """The span under which calls are made. Ids are hex digits."""
+
+    trace_id: str
+    span_id: str
+    parent_id: str
+    is_sampled: bool
+    tracestate: str
+
+
 class CallContext:
     """The context of the request that is being served. Treat it as immutable once it is current."""
 
     __slots__ = (
+        "_carried",
+        "_seed",
+        "_span",
         "attempt",
         "baggage",
         "deadline",
         "identity",
         "is_sampled",
         "lane",
-        "parent_id",
-        "span_id",
-        "trace_id",
-        "tracestate",
     )
 
-    def __init__(self, identity: CallerIdentity | None = None) -> None:
+    def __init__(
+        self, identity: CallerIdentity | None, carried: Mapping[str, str], now_s: float, seed: int
+    ) -> None:
+        """`carried` holds the request's `CARRIED` headers, and `seed` is 192 random bits."""
         self.identity = identity
         """The service that serves the request; None outside a request."""
-        self.trace_id = ""
-        self.parent_id = ""
-        self.span_id = 0
+        self._carried = carried
+        self._seed = seed
+        self._span: TraceParent | None = None
         self.is_sampled = False
-        self.tracestate = ""
-        self.baggage = ""
-        """All members except the lane."""
-        self.lane = ""
+        self.lane = self.baggage = ""
+        """`baggage` holds all members except the lane."""
         self.attempt = 1
         self.deadline: list[float] | None = None
         """One monotonic time. Copies share the list, which is emptied when the response has been
         sent, so that background work is not bound by the deadline of a caller that has left.
         """
-
-    def __repr__(self) -> str:
-        return f"<CallContext trace={self.trace_id or '-'} lane={self.lane or '-'}>"
-
-    def read(self, carried: Mapping[str, str], now_s: float) -> None:
-        """Fill a new context from the `CARRIED` headers of a request."""
-        if "traceparent" in carried and (found := _traceparent(carried["traceparent"])):
-            trace_id, parent_id = found.groups()
-            if trace_id != _INVALID_TRACE_ID and parent_id != _INVALID_SPAN_ID:
-                self.trace_id, self.parent_id = trace_id, parent_id
-                self.is_sampled = carried["traceparent"][_SAMPLED_AT] in _ODD_DIGITS
-                if "tracestate" in carried:
-                    self.tracestate = _passable(carried["tracestate"], limits.TRACESTATE_CHARS_MAX)
+        if "traceparent" in carried:
+            self.is_sampled = carried["traceparent"][_SAMPLED_AT] in _ODD_DIGITS
+        if "ssg-timeout" in carried:
+            text = carried["ssg-timeout"]
+            if len(text) <= _DIGITS_MAX and text.isdecimal():
+                self.deadline = [now_s + int(text) / 1000.0]
         if "baggage" in carried:
             self.lane, self.baggage = split_baggage(carried["baggage"])
         if "service-lane" in carried and not self.lane:
             # Polaris writes `group/lane`.
             name = carried["service-lane"].rpartition("/")[2]
             self.lane = name if _is_lane(name) else ""
-        if "ssg-timeout" in carried and (left_ms := _number(carried["ssg-timeout"])) >= 0:
-            self.deadline = [now_s + left_ms / 1000.0]
         if "ssg-attempt" in carried:
-            self.attempt = max(1, _number(carried["ssg-attempt"]))
+            text = carried["ssg-attempt"]
+            self.attempt = int(text) if len(text) <= _DIGITS_MAX and text.isdecimal() else 1
+
+    def __repr__(self) -> str:
+        return f"<CallContext lane={self.lane or '-'} {self._span}>"
+
+    def span(self) -> TraceParent:
+        """Return the request's own span.
+
+        Many requests make no call and are not sampled, so it is built when first needed. It
+        depends only on the seed, so that threads and copies agree.
+        """
+        if self._span is None:
+            ids = self._seed.to_bytes(24).hex()
+            trace_id, parent_id, tracestate = ids[:32], "", ""
+            if (sent := explicit_parent(self._carried.get("traceparent", ""))) is not None:
+                trace_id, parent_id = sent.trace_id, sent.span_id
+                tracestate = self._carried.get("tracestate", "")
+                tracestate = tracestate and _passable(tracestate, limits.TRACESTATE_CHARS_MAX)
+            self._span = TraceParent(trace_id, ids[32:], parent_id, self.is_sampled, tracestate)
+        return self._span
 
 
-NO_CONTEXT = CallContext()
+NO_CONTEXT = CallContext(None, {}, 0.0, 0)
 CURRENT = contextvars.ContextVar("ssgovern", default=NO_CONTEXT)
 
 
@@ -174,8 +196,10 @@ def current_lane() -> str:
 
 def current_trace_id() -> str:
     """Return the trace id of the request that is being served, as 32 hex digits; else ""."""
-    foreign = opentelemetry_parent()
-    return CURRENT.get().trace_id if foreign is None else foreign.trace_id
+    if (foreign := opentelemetry_parent()) is not None:
+        return foreign.trace_id
+    context = CURRENT.get()
+    return "" if context.identity is None else context.span().trace_id
 
 
 def time_left() -> float | None:
@@ -188,28 +212,22 @@ def time_left() -> float | None:
 # --- headers -------------------------------------------------------------------------------
 
 
-def opentelemetry_parent() -> CallContext | None:
+def opentelemetry_parent() -> TraceParent | None:
     """Return the trace of OpenTelemetry's current span, if the application uses that library."""
     # Another thread may be in the middle of importing the module.
     current_span = getattr(sys.modules.get("opentelemetry.trace"), "get_current_span", None)
     if current_span is None or not (span := current_span().get_span_context()).is_valid:
         return None
-    context = CallContext()
-    context.trace_id = f"{span.trace_id:032x}"
-    context.span_id = span.span_id
-    context.is_sampled = span.trace_flags.sampled
-    context.tracestate = span.trace_state.to_header()
-    return context
+    ids = f"{span.trace_id:032x}", f"{span.span_id:016x}"
+    return TraceParent(*ids, "", span.trace_flags.sampled, span.trace_state.to_header())
 
 
-def explicit_parent(traceparent: str) -> CallContext | None:
-    """Return the trace of a `traceparent` that the application put on its own request."""
-    context = CallContext()
-    context.read({"traceparent": traceparent}, 0.0)
-    if not context.trace_id:
+def explicit_parent(traceparent: str) -> TraceParent | None:
+    """Return the span that a `traceparent` header names; None if the header is invalid."""
+    found = _traceparent(traceparent)
+    if found is None or found[1] == _INVALID_TRACE_ID or found[2] == _INVALID_SPAN_ID:
         return None
-    context.span_id = int(context.parent_id, 16)
-    return context
+    return TraceParent(found[1], found[2], "", traceparent[_SAMPLED_AT] in _ODD_DIGITS, "")
 
 
 def split_baggage(header: str) -> tuple[str, str]:
@@ -276,7 +294,3 @@ def _passable(header: str, chars_max: int) -> str:
         return ""
     header = header.replace("\t", " ").strip(" ")
     return header if header.isprintable() else ""
-
-
-def _number(header: str) -> int:
-    return int(header) if len(header) <= 9 and header.isascii() and header.isdigit() else -1

@@ -104,13 +104,9 @@ class Admission(Passage):
         self._taken = []
         self.ticket = self.refusal = None
 
-        self.context = context = CallContext(guard.identity)
-        if carried:
-            context.read(carried, now_s)
         rng = surroundings.rng
-        context.span_id = rng.getrandbits(64) or 1
-        if not context.trace_id:
-            context.trace_id = (rng.getrandbits(128) or 1).to_bytes(16).hex()
+        self.context = context = CallContext(guard.identity, carried, now_s, rng.getrandbits(192))
+        if "traceparent" not in carried:
             context.is_sampled = rng.random() < surroundings.counts.sample_share
         facts.caller = read_caller(carried["ssg-caller"]) if "ssg-caller" in carried else ""
         facts.caller_labels = (
@@ -200,10 +196,11 @@ class Admission(Passage):
         kept = counts.why_kept(key, duration_s, context.is_sampled)
         if not kept or counts.span_sink is None or opentelemetry_parent() is not None:
             return
+        own = context.span()
         span = CallSpan(
-            trace_id=context.trace_id,
-            span_id=f"{context.span_id:016x}",
-            parent_id=context.parent_id,
+            trace_id=own.trace_id,
+            span_id=own.span_id,
+            parent_id=own.parent_id,
             side=CALLEE_SIDE,
             caller=key[0],
             callee=key[1],
