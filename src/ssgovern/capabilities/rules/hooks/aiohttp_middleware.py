@@ -10,7 +10,8 @@ import asyncio
 import functools
 import http.client
 import inspect
-from collections.abc import Mapping
+from collections.abc import Awaitable, Mapping
+from math import inf
 from typing import Any, cast
 
 import aiohttp
@@ -21,6 +22,7 @@ from multidict import CIMultiDict, CIMultiDictProxy
 from yarl import URL
 
 from ssgovern.capabilities.rules.hooks.attempts import AsyncAttempts
+from ssgovern.capabilities.rules.hooks.deadlines import TaskDeadlines
 from ssgovern.capabilities.rules.hooks.exchange import (
     MIRROR_TIMEOUT_S,
     SMALL_BODY_BYTES,
@@ -35,6 +37,8 @@ from ssgovern.capabilities.rules.sdk.balancing import Upstream
 from ssgovern.capabilities.rules.sdk.call import GovernedCall
 from ssgovern.errors import DeadlineExceededError, SsGovernError
 
+_REPEATED = (aiohttp.ClientOSError, aiohttp.ServerDisconnectedError)
+"""The session would repeat a request after these errors, outside the retry budget."""
 _NEEDS_WRITER = "stream_writer" in inspect.signature(ClientResponse.__init__).parameters
 
 
@@ -43,34 +47,37 @@ class GoverningMiddleware:
 
     def __init__(self, registry: AnyRegistry | None, services: Mapping[str, str] | None) -> None:
         self._attempts = AsyncAttempts(registry, services)
+        self._deadlines: TaskDeadlines | None = None
 
-    async def __call__(self, request: ClientRequest, handler: ClientHandlerType) -> ClientResponse:
+    def __call__(
+        self, request: ClientRequest, handler: ClientHandlerType
+    ) -> Awaitable[ClientResponse]:
+        deadlines = self._deadlines
+        if deadlines is None or deadlines.loop is not request.loop:
+            deadlines = self._deadlines = TaskDeadlines(request.loop)
         url = request.url
         host = url.raw_host or ""
-        if not url.is_default_port():
+        if url.explicit_port is not None and not url.is_default_port():
             host = f"{host}:{url.port}"
-        exchange = _AiohttpExchange(request, handler)
-        try:
-            return await self._attempts.run(host, exchange)
-        except (aiohttp.ClientOSError, aiohttp.ServerDisconnectedError) as error:
-            if exchange.target.is_external or isinstance(error, aiohttp.ClientConnectorError):
-                raise
-            # The session repeats requests after these two errors, outside the retry budget.
-            raise aiohttp.ClientConnectionResetError(str(error)) from error
+        return self._attempts.run(host, _AiohttpExchange(request, handler, deadlines))
 
 
 class _AiohttpExchange(AsyncExchange[ClientResponse]):
-    def __init__(self, request: ClientRequest, handler: ClientHandlerType) -> None:
+    def __init__(
+        self, request: ClientRequest, handler: ClientHandlerType, deadlines: TaskDeadlines
+    ) -> None:
         self._request = request
         self._handler = handler
-        self._url = request.url
+        self._deadlines = deadlines
+        self._url = url = request.url
         self.method = request.method
-        self.path = request.url.path
+        self.path = url.path
         body = request.body
-        self.replayable = isinstance(body, (bytes, aiohttp.BytesPayload))
+        self.replayable = type(body) is bytes or isinstance(body, aiohttp.BytesPayload)
 
     def header(self, name: str, /) -> str | None:
-        return joined(name, self._request.headers.getall(name, ()))
+        values = self._request.headers.getall(name, None)
+        return None if values is None else values[0] if len(values) == 1 else joined(name, values)
 
     def query_string(self) -> str:
         return self._url.raw_query_string
@@ -80,21 +87,29 @@ class _AiohttpExchange(AsyncExchange[ClientResponse]):
         request.headers.update(call.headers())
         request.url = self._at(call.upstream)
         request.proxy = None
-        request.server_hostname = self._tls_name()
-        limit = asyncio.timeout(call.timeout_s)
+        if self._url.scheme != "http":
+            request.server_hostname = self._tls_name()
+        task = asyncio.current_task(request.loop)
+        assert task is not None, "aiohttp sends requests only from tasks"
+        earlier_cancels = task.cancelling()
+        self._deadlines.add(task, inf if call.timeout_s is None else call.timeout_s)
         try:
-            async with limit:
-                response = await self._handler(request)
-                if not response.content.is_eof():
-                    await _receive_if_small(response)
-        except TimeoutError as error:
-            if not limit.expired():
-                raise
-            raise aiohttp.ServerTimeoutError(
-                f"{self._url.host} at {call.upstream.address} did not answer in time"
-            ) from error
+            response = await self._handler(request)
+            if not response.content.is_eof():
+                await _receive_if_small(response)
+        except BaseException as error:
+            is_late = self._deadlines.remove(task) and task.uncancel() <= earlier_cancels
+            if is_late and isinstance(error, asyncio.CancelledError):
+                raise aiohttp.ServerTimeoutError(
+                    f"{self._url.host} at {call.upstream.address} did not answer in time"
+                ) from None
+            if isinstance(error, _REPEATED) and not isinstance(error, aiohttp.ClientConnectorError):
+                raise aiohttp.ClientConnectionResetError(str(error)) from error
+            raise
         finally:
             request.url = self._url
+        if self._deadlines.remove(task):
+            task.uncancel()
         self.status = response.status
         return response
 

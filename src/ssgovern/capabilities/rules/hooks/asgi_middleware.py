@@ -37,18 +37,18 @@ class _AsgiRequest(LazyFacts):
     """The facts of one request, and the observer of its response."""
 
     admission: Admission
-    status = 0
-    is_ended = False
 
     def __init__(self, scope: Scope, send: Send) -> None:
         self._scope = scope
         self._send = send
-        self._root_path = scope.get("root_path", "")
+        self.status = 0
+        self.is_ended = False
+        self._root_path = root_path = scope.get("root_path", "")
         self.method = scope.get("method", "GET")
         self.path = path = scope["path"]
-        if self._root_path and path.startswith(f"{self._root_path}/"):
+        if root_path and path.startswith(f"{root_path}/"):
             # Callers and their rules do not see the prefix that a proxy is said to have removed.
-            self.path = path.removeprefix(self._root_path)
+            self.path = path.removeprefix(root_path)
 
     @property
     def ip(self) -> str:  # type: ignore[override]
@@ -70,10 +70,10 @@ class _AsgiRequest(LazyFacts):
             elif self.admission.context.deadline:
                 # The caller's time-out covered only the head of a streamed response.
                 self.admission.context.deadline.clear()
-        elif kind in _HANDSHAKES:
-            self.end(_HANDSHAKES[kind])
         elif "status" in message:
             self.status = message["status"]
+        elif kind in _HANDSHAKES:
+            self.end(_HANDSHAKES[kind])
         await self._send(message)
 
     def end(self, status: int) -> None:

@@ -9,6 +9,7 @@ from typing import Any, Self
 
 from ssgovern.capabilities.rules.hooks.attempts import AsyncAttempts, BlockingAttempts
 from ssgovern.capabilities.rules.hooks.exchange import AnyRegistry
+from ssgovern.capabilities.rules.hooks.httpcore_sockets import AsyncioBackend, InstanceBackend
 from ssgovern.capabilities.rules.hooks.httpx_exchange import (
     AsyncHttpxExchange,
     BlockingHttpxExchange,
@@ -34,7 +35,8 @@ def async_client(
 ) -> Any:
     """Return the library's `AsyncClient`, governed."""
     core = family_of(library).core
-    setup = _setup(library.AsyncClient, core.AsyncConnectionPool, core.AnyIOBackend(), options)
+    backends = AsyncioBackend(core), core.AnyIOBackend()
+    setup = _setup(library, library.AsyncClient, core.AsyncConnectionPool, backends, options)
     transport = _AsyncHttpxTransport(AsyncAttempts(registry, services), setup)
     return library.AsyncClient(transport=transport, **options)
 
@@ -47,7 +49,8 @@ def blocking_client(
 ) -> Any:
     """Return the library's `Client`, governed."""
     core = family_of(library).core
-    setup = _setup(library.Client, core.ConnectionPool, core.SyncBackend(), options)
+    backends = core.SyncBackend(), core.SyncBackend()
+    setup = _setup(library, library.Client, core.ConnectionPool, backends, options)
     transport = _BlockingHttpxTransport(BlockingAttempts(registry, services), setup)
     return library.Client(transport=transport, **options)
 
@@ -61,9 +64,17 @@ def library_of(client: object) -> ModuleType:
     raise TypeError(f"a client of httpx or httpx2 is needed, not {client!r}")
 
 
-def _setup(client_class: Any, pool_class: Any, backend: Any, options: dict[str, Any]) -> HttpxSetup:
-    """Remove the options about connections from `options` and apply them."""
-    library = sys.modules[client_class.__module__.partition(".")[0]]
+def _setup(
+    library: ModuleType,
+    client_class: Any,
+    pool_class: Any,
+    backends: tuple[Any, Any],
+    options: dict[str, Any],
+) -> HttpxSetup:
+    """Remove the options about connections from `options` and apply them.
+
+    `backends` make the connections without TLS and with it.
+    """
     trust_env = options.get("trust_env", True)
     tls = library.create_ssl_context(
         verify=options.pop("verify", True), cert=options.pop("cert", None), trust_env=trust_env
@@ -71,30 +82,19 @@ def _setup(client_class: Any, pool_class: Any, backend: Any, options: dict[str, 
     connecting = {name: options.pop(name) for name in _OF_OTHER_HOSTS if name in options}
     plain = client_class(verify=tls, trust_env=trust_env, **connecting)
 
-    def make_pool(_host: str, upstream: Upstream, policy: ConnectionPolicy) -> Any:
+    def make_pool(origin: str, upstream: Upstream, policy: ConnectionPolicy) -> Any:
+        backend = backends[origin.startswith(("https:", "wss:"))]
         return pool_class(
             ssl_context=tls,
             max_connections=policy.max,
             keepalive_expiry=policy.idle_s,
             http1=connecting.get("http1", True),
             http2=connecting.get("http2", False),
-            network_backend=_ToInstance(backend, upstream.host, upstream.port),
+            network_backend=InstanceBackend(backend, upstream.host, upstream.port),
         )
 
     unset = None if "timeout" in options else plain.timeout.as_dict()
     return HttpxSetup(family_of(library), plain, InstancePools(make_pool), unset)
-
-
-class _ToInstance:
-    """A network backend that connects to one instance, whatever host the URL names."""
-
-    def __init__(self, backend: Any, host: str, port: int) -> None:
-        self._backend = backend
-        self._host = host
-        self._port = port
-
-    def connect_tcp(self, host: str, port: int, **options: Any) -> Any:
-        return self._backend.connect_tcp(self._host, self._port, **options)
 
 
 def _name(request: Any) -> str:

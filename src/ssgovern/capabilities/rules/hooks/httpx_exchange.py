@@ -114,7 +114,7 @@ class _HttpxExchange(Exchange[Any]):
     def __init__(self, setup: HttpxSetup, request: Any, host: str) -> None:
         self._setup = setup
         self._request = request
-        self._host = host
+        self._origin = f"{request.url.scheme}://{host}"
         self._headers: list[tuple[bytes, bytes]] = request.headers.raw
         self.method = request.method
         self.path = request.url.path
@@ -204,7 +204,7 @@ class AsyncHttpxExchange(_HttpxExchange, AsyncExchange[Any]):
         family, pools = self._setup.family, self._setup.pools
         deadline = self._deadline(call.timeout_s)
         outgoing = self._core_request(call.raw_headers(), deadline)
-        lease = pools.lease(self._host, self.target, call.upstream, call.connections, outgoing)
+        lease = pools.lease(self._origin, self.target, call.upstream, call.connections, outgoing)
         is_streaming = False
         try:
             if pools.retired:
@@ -235,7 +235,9 @@ class AsyncHttpxExchange(_HttpxExchange, AsyncExchange[Any]):
 
     async def send_copy(self, upstream: Upstream, headers: HeaderPairs) -> None:
         outgoing = self._core_request(_encoded(headers), self._deadline(MIRROR_TIMEOUT_S))
-        lease = self._setup.pools.lease(self._host, self.target, upstream, DEFAULT_POLICY, outgoing)
+        lease = self._setup.pools.lease(
+            self._origin, self.target, upstream, DEFAULT_POLICY, outgoing
+        )
         try:
             incoming = await lease.pool.handle_async_request(outgoing)
             try:
@@ -260,7 +262,7 @@ class BlockingHttpxExchange(_HttpxExchange, BlockingExchange[Any]):
         family, pools = self._setup.family, self._setup.pools
         deadline = self._deadline(call.timeout_s)
         outgoing = self._core_request(call.raw_headers(), deadline)
-        lease = pools.lease(self._host, self.target, call.upstream, call.connections, outgoing)
+        lease = pools.lease(self._origin, self.target, call.upstream, call.connections, outgoing)
         is_streaming = False
         try:
             if pools.retired:
@@ -291,7 +293,9 @@ class BlockingHttpxExchange(_HttpxExchange, BlockingExchange[Any]):
 
     def send_copy(self, upstream: Upstream, headers: HeaderPairs) -> None:
         outgoing = self._core_request(_encoded(headers), self._deadline(MIRROR_TIMEOUT_S))
-        lease = self._setup.pools.lease(self._host, self.target, upstream, DEFAULT_POLICY, outgoing)
+        lease = self._setup.pools.lease(
+            self._origin, self.target, upstream, DEFAULT_POLICY, outgoing
+        )
         try:
             incoming = lease.pool.handle_request(outgoing)
             try:

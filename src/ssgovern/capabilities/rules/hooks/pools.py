@@ -55,17 +55,17 @@ class InstancePools(Generic[Pool]):
 
     def lease(
         self,
-        host: str,
+        origin: str,
         target: CallTarget,
         upstream: Upstream,
         policy: ConnectionPolicy,
         user: object,
     ) -> InstancePool[Pool]:
-        """Return the pool for an instance of the service at `host`, with `user` added."""
+        """Return the pool for an instance of the service at `origin`, with `user` added."""
         with self._lock:
-            service = self._services.get(host)
+            service = self._services.get(origin)
             if service is None:
-                service = self._services[host] = _ServicePools()
+                service = self._services[origin] = _ServicePools()
             if service.instances is not target.instances:
                 service.instances = instances = target.instances
                 listed = {instance.address for instance in instances}
@@ -76,7 +76,7 @@ class InstancePools(Generic[Pool]):
                 if found.policy is policy or found.policy == policy:
                     break
             else:
-                found = InstancePool(self._make(host, upstream, policy), policy)
+                found = InstancePool(self._make(origin, upstream, policy), policy)
                 pools.append(found)
                 if len(pools) > _POLICIES_MAX:
                     self.retired.append(pools.pop(0))

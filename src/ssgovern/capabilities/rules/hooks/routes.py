@@ -18,7 +18,8 @@ def asgi_route(scope: Mapping[str, Any], root_path: str) -> str:
     """Return the template after the application ran; `root_path` is the scope's from before."""
     route = scope.get("route")
     if route is None:
-        return _django_route(scope["path"].removeprefix(root_path))
+        has_django = "django.urls" in sys.modules
+        return _django_route(scope["path"].removeprefix(root_path)) if has_django else ""
     if "fastapi" in scope:
         # The route of an included router does not know the prefix under which it was included.
         route = scope["fastapi"].get("effective_route_context") or route
@@ -37,15 +38,11 @@ def wsgi_route(environ: Mapping[str, Any]) -> str:
     rule = getattr(environ.get("werkzeug.request"), "url_rule", None)
     if rule is not None:
         return str(rule.rule)
-    return _django_route(environ.get("PATH_INFO", ""))
-
-
-def _django_route(path: str) -> str:
-    return _resolved_by_django(path) if "django.urls" in sys.modules else ""
+    return _django_route(environ.get("PATH_INFO", "")) if "django.urls" in sys.modules else ""
 
 
 @functools.lru_cache(_DJANGO_PATHS_MAX)
-def _resolved_by_django(path: str) -> str:
+def _django_route(path: str) -> str:
     # Django keeps the match on its request object, which a middleware outside Django never sees.
     settings, urls = sys.modules["django.conf"].settings, sys.modules["django.urls"]
     if not settings.configured or not getattr(settings, "ROOT_URLCONF", None):
