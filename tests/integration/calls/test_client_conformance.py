@@ -5,13 +5,18 @@ from __future__ import annotations
 import asyncio
 import gc
 import json
+import socket
+import ssl
 import threading
 from collections import Counter
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
+import grpc
 import pytest
 from callees import FACES, Callee, Face, HttpCallee, RpcCallee, publish_rules
+from certificates import Papers, node_certificate
 from processes import free_port
 from waiting import wait_until
 
@@ -313,3 +318,87 @@ def test_services_bypass_the_proxy_and_may_have_aliases(
         face.close()
         callee.stop()
         proxy.stop()
+
+
+@pytest.mark.parametrize("name", ["httpx", "httpx2-blocking", "aiohttp", "requests"])
+def test_tls_verifies_the_services_name(
+    name: str, registry: ssgovern.blocking.Registry, service: str, tmp_path: Path
+) -> None:
+    """An instance's certificate must name the service, not the instance's address."""
+    papers = Papers(tmp_path)
+    papers.replace(node_certificate(hosts=(service, "127.0.0.1")))
+    callee = HttpCallee("secure", 200, papers.listening())
+    for each in (service, f"{service}-other"):
+        registry.register(each, host="127.0.0.1", port=callee.port)
+    trusted = str(papers.ca) if name == "requests" else ssl.create_default_context(cafile=papers.ca)
+    face = FACES[name](registry, verify=trusted)
+    try:
+        assert face.call(f"https://{service}") == (200, b"secure")
+        with pytest.raises(face.connection_error, match="mismatch"):
+            face.call(f"https://{service}-other")
+    finally:
+        face.close()
+        callee.stop()
+
+
+@only(["grpc-blocking"])
+def test_grpc_futures_are_governed_and_can_be_cancelled(scene: Scene) -> None:
+    """`future` and `with_call` behave as the library's, and a cancellation frees the place."""
+    callee = scene.callee("a")
+    scene.rules(limit=BULKHEAD)
+    channel = scene.face.channel(scene.service)
+    grpc.channel_ready_future(channel).result(60.0)
+    get = channel.unary_unary("/get")
+    message, rpc = get.with_call(b"")
+    assert (message, rpc.code(), get.future(b"").result()) == (b"a", grpc.StatusCode.OK, b"a")
+    callee.mode = "hang"
+    future = get.future(b"")
+    wait_until(lambda: len(callee.seen) == 3)
+    with pytest.raises(grpc.FutureTimeoutError):
+        future.result(0.0)
+    assert future.cancel()
+    with pytest.raises(grpc.FutureCancelledError):
+        future.result()
+    wait_until(lambda: scene.in_flight() == 0)
+
+
+@only(["httpx"])
+def test_a_declared_client_is_governed(scene: Scene) -> None:
+    """An `Api` retries a POST only if it is declared idempotent, and is counted by its template."""
+    scene.service = scene.service.upper()
+    callee = scene.callee("a", 503)
+
+    class Orders(ssgovern.Api, service=scene.service):
+        @ssgovern.post("/once/{name}", fallback=lambda name: f"no {name}")
+        def once(self, name: str) -> str: ...
+
+        @ssgovern.post("/again/{name}", fallback=lambda name: f"no {name}", idempotent=True)
+        async def again(self, name: str) -> str: ...
+
+    orders = Orders(scene.registry)
+    assert (orders.once("tea"), scene.face.run(orders.again("tea"))) == ("no tea", "no tea")
+    scene.face.run(orders.aclose())
+    assert [each.path for each in callee.seen] == ["/once/tea", "/again/tea", "/again/tea"]
+    routes = {each.route for each in scene.governor.counts.drain()}
+    assert routes == {"/once/{name}", "/again/{name}"}
+
+
+def test_large_bodies_arrive_whole(scene: Scene) -> None:
+    """Bodies beyond every buffer pass in both directions, twice on one connection."""
+    large = "0123456789" * 100_000
+    callee = scene.callee(large, is_registered=False)
+    scene.register(callee.port)
+    for _ in range(2):
+        assert scene.call("/post", body=large.encode()) == (200, large.encode())
+    assert callee.seen[1].body == large.encode()
+
+
+@only(HTTP)
+def test_a_connection_that_the_server_closed_is_not_used(scene: Scene) -> None:
+    """After a server has closed an idle connection, a POST goes out on a new one."""
+    callee = scene.callee("a")
+    scene.call()
+    for connection in list(callee.connections):
+        connection.shutdown(socket.SHUT_RDWR)
+    wait_until(lambda: not callee.connections)
+    assert scene.call("/post", body=b"17") == (200, b"a")
