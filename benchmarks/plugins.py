@@ -21,6 +21,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from benchmarks import (
+    call_cases,
     cases,
     client_cases,
     cluster_cases,
@@ -62,6 +63,7 @@ NODE = Section(
         *nacos_cases.CASES,
         *protocol_cases.CASES,
         *dns_cases.CASES,
+        *call_cases.CASES,
     ],
     [OurNode(), Etcd(), ZooKeeper()],
 )
