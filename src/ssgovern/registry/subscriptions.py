@@ -64,7 +64,7 @@ class SubscriptionTable(Generic[S]):
     def __init__(self) -> None:
         # The inner numbers count a subscriber's subscriptions to the same target.
         self._exact: dict[ServiceKey, dict[S, int]] = {}
-        self._exact_of_shard: list[dict[ServiceKey, None]] = [{} for _ in range(SHARDS)]
+        self._exact_of_shard: list[dict[ServiceKey, ServiceKey]] = [{} for _ in range(SHARDS)]
         self._patterns: _Patterns[S, int] = {}
         self._masked: _Patterns[S, list[int]] = {}
         """Each inner list holds a subscriber's shard masks, followed by their union."""
@@ -86,7 +86,7 @@ class SubscriptionTable(Generic[S]):
             audience = self._exact.get(target)
             if audience is None:
                 audience = self._exact[target] = {}
-                self._exact_of_shard[shard_of(*target)][target] = None
+                self._exact_of_shard[shard_of(*target)][target] = target
             audience[subscriber] = audience.get(subscriber, 0) + 1
         elif isinstance(target, Pattern):
             audience = _with_prefix(self._patterns, target)
@@ -160,6 +160,10 @@ class SubscriptionTable(Generic[S]):
         if in_parts:
             everyone.update(in_parts)
         return list(everyone)
+
+    def shared_key(self, key: ServiceKey) -> ServiceKey:
+        """Return this table's equal key if it has one, so that callers need not keep a copy."""
+        return self._exact_of_shard[shard_of(*key)][key] if key in self._exact else key
 
     def exact_in(self, shard: ShardId) -> list[ServiceKey]:
         """Return the services of a shard that have a subscription by exact key."""

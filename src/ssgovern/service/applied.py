@@ -176,6 +176,7 @@ class AppliedPositions:
             key = ServiceKey(service.namespace, service.group, service.service)
             if not self._follows(subscriber, key):
                 continue
+            key = self._push.subscriptions.shared_key(key)
             position = LogPosition(each.epoch, each.revision)
             pushed = self._recent.get(key)
             if pushed is not None and pushed[-1][0] == position:

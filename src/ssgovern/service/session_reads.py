@@ -101,7 +101,7 @@ class SessionReads:
         )
         summary.is_protected = session.held_since_ms is not None
         summary.lease = session.is_lease
-        summary.ttl_ms = int(session.ttl_ms)
+        summary.ttl_ms = int(session.ttl_ms + session.quiet_ms)
         if session.closed_at_ms is not None:
             summary.closed_ms = int(table.age_ms(session.closed_at_ms, now_ms))
         if client is not None:

@@ -173,7 +173,7 @@ class Nodes:
             node for node in self.map.nodes if self.map.is_live(node) and node not in connected
         ]
         if others:
-            self._consulted = self.links.of(self._runtime.rng.choice(others))
+            self._consulted = self.links.of(others[self._runtime.rng.randrange(len(others))])
             self.links.ensure(self._consulted)
 
     def _map_order(self, link: NodeLink) -> tuple[int, bool]:
