@@ -171,14 +171,12 @@ def template_of(path: str) -> str:
     """Guess the route of a path for which none is declared: `/orders/17` is `/orders/{id}`."""
     template = _templates.get(path)
     if template is None:
-        # Most ids are final numbers, which should not each miss the cache.
-        parent, _, last = path.rpartition("/")
-        if last.isdigit():
-            path = f"{parent}/0"
-            if (template := _templates.get(path)) is not None:
-                return template
-        path = path[: limits.ROUTE_CHARS_MAX]
         if len(_templates) >= _TEMPLATES_MAX:
             _templates.clear()
-        template = _templates[path] = _without_ids("/{id}", path)
+        path = path[: limits.ROUTE_CHARS_MAX]
+        # Most ids are final numbers, and each new one should not need the expression.
+        parent, _, last = path.rpartition("/")
+        shape = f"{parent}/0" if last.isdigit() else path
+        template = _templates.get(shape) or _without_ids("/{id}", shape)
+        _templates[path] = _templates[shape] = template
     return template

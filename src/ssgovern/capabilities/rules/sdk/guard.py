@@ -130,14 +130,6 @@ class Admission(Passage):
     def __repr__(self) -> str:
         return f"<Admission {self._guard.name} refusal={self.refusal} ticket={self.ticket}>"
 
-    def release(self) -> None:
-        """Free the request's places now, without a sample of latency, as for a websocket."""
-        with self._surroundings.lock:
-            self._taken = [each for each in self._taken if each[0].bulkhead is not None]
-            self._give_back()
-        if self.context.deadline:
-            self.context.deadline.clear()
-
     def end(self, status: int, route: str = "") -> None:
         """Count the request; status 0 means that it got no answer. Later calls do nothing."""
         surroundings, guard, facts = self._surroundings, self._guard, self._facts

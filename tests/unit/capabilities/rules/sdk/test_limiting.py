@@ -167,10 +167,10 @@ def test_keys_and_queues_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_removing_a_bulkhead_lets_its_queue_through() -> None:
-    """Waiting requests go on at once, and `release` frees a place before the end."""
+    """Waiting requests go on at once."""
     ruled = Ruled(limit=PLACES % 1)
     first, second, third = (ruled.admit() for _ in range(3))
-    first.release()
+    first.end(200)
     assert [bool(each.ticket and each.ticket.granted) for each in (second, third)] == [True, False]
     ruled.publish()
     third.resume()
