@@ -24,7 +24,13 @@ def test_a_cluster_upgrades_from_the_first_release(tmp_path: Path) -> None:
         archive.extractall(tmp_path / "first", filter="data")
     cluster = Cluster(tmp_path, 3)
     for node in cluster.nodes.values():
-        node.launcher = ("env", f"PYTHONPATH={tmp_path / 'first' / 'src'}")
+        # The first release rejects the setting with which all tests keep the collector off.
+        node.launcher = (
+            "env",
+            "-u",
+            "SS_GOVERN_TELEMETRY_START",
+            f"PYTHONPATH={tmp_path / 'first' / 'src'}",
+        )
 
     async def program() -> None:
         load = Load()
