@@ -32,6 +32,7 @@ from benchmarks import (
     http_cases,
     nacos_cases,
     protocol_cases,
+    telemetry_cases,
 )
 from benchmarks.bench import Case
 from benchmarks.contender import Contender
@@ -64,6 +65,7 @@ NODE = Section(
         *protocol_cases.CASES,
         *dns_cases.CASES,
         *call_cases.CASES,
+        *telemetry_cases.CASES,
     ],
     [OurNode(), Etcd(), ZooKeeper()],
 )

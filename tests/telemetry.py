@@ -2,27 +2,33 @@
 
 from __future__ import annotations
 
+import atexit
 import itertools
 import math
 import os
+import shutil
 import signal
 import subprocess
 import sys
+import tempfile
 import time
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
+from functools import cache
 from pathlib import Path
 from typing import Any
 
 import httpx
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
+from processes import EXIT_S_MAX, free_port
 
 from ssgovern.capabilities.telemetry.answers import CollectorState
+from ssgovern.capabilities.telemetry.collector.federation import parse_question
 from ssgovern.capabilities.telemetry.collector.merging import merged
 from ssgovern.capabilities.telemetry.collector.parts import AnswerPart, read_part
 from ssgovern.capabilities.telemetry.collector.writer import Stored, TelemetryWriter
 from ssgovern.capabilities.telemetry.ingest.deliveries import Signal, TelemetryDelivery
-from ssgovern.capabilities.telemetry.queries import CollectorsQuery, TelemetryQuery
+from ssgovern.capabilities.telemetry.queries import CollectorsQuery, Question, TelemetryQuery
 from ssgovern.capabilities.telemetry.sdk.collectors import PROTOBUF, REPORT_PATH
 from ssgovern.capabilities.telemetry.settings import TelemetrySettings
 from ssgovern.capabilities.telemetry.store.counts import CountStore
@@ -30,7 +36,6 @@ from ssgovern.capabilities.telemetry.store.database import QueryScope
 from ssgovern.capabilities.telemetry.store.segments import DuckRecords
 from ssgovern.errors import SsGovernError
 from ssgovern.wire.pb import telemetry_pb2 as pb
-from processes import EXIT_S_MAX, free_port
 
 NOW_MS = 1_800_000_000_000
 """A whole hour."""
@@ -120,10 +125,9 @@ class Stores:
             raise outcome
         return outcome
 
-    def part(self, query: TelemetryQuery[Any], visible: list[str] | None = None) -> AnswerPart:
+    def part(self, query: TelemetryQuery[Any], question: Question) -> AnswerPart:
         """Return this collector's part as another collector receives it."""
-        question = query.question(self.now_ms, visible)
-        scope = QueryScope(query.namespace, question.since_ms, question.until_ms, visible)
+        scope = QueryScope(query.namespace, question.since_ms, question.until_ms, question.visible)
         state = CollectorState(
             **dict.fromkeys(("id", "version", "http_address", "grpc_address", "problem"), ""),
             **dict.fromkeys(("started_ms", "queued_bytes", "disk_bytes", "resident_bytes"), 0),
@@ -136,7 +140,14 @@ class Stores:
 
     def ask(self, query: TelemetryQuery[Any], *others: Stores, visible: Any = None) -> Any:
         """Answer a query for this collector and others."""
-        return merged(query, [e.part(query, visible) for e in (self, *others)], [], self.now_ms)
+        question = query.question(self.now_ms, visible)
+        return merged(query, [e.part(query, question) for e in (self, *others)], [], self.now_ms)
+
+    def answer(self, encoded: bytes) -> bytes:
+        """Answer a node's question."""
+        query, question = parse_question(encoded)
+        answer = merged(query, [self.part(query, question)], [], self.now_ms)
+        return answer.model_dump_json().encode()
 
     def losses(self) -> dict[tuple[str, str], int]:
         """Return the counted losses by what and why."""
@@ -144,6 +155,25 @@ class Stores:
         for each in self.ask(CollectorsQuery()).collectors[0].losses:
             found[each.what, each.why] += each.count
         return dict(found)
+
+
+@cache
+def sample_stores() -> Stores:
+    """Return stores with a little of everything from now, in the trace 111…1. Do not write."""
+    directory = tempfile.mkdtemp()
+    atexit.register(shutil.rmtree, directory)
+    stores = Stores(Path(directory))
+    stores.now_ms = at_ms = now_ms() - 1000
+    one = {"trace_id": b"\x11" * 16, "span_id": b"\x01" * 8}
+    body = report(
+        "web",
+        calls=[calls("orders", [0.01], at_ms)],
+        spans=[{**one, "start_us": at_ms * 1000}],
+        logs=[{**one, "time_us": at_ms * 1000}],
+        samples=[{"time_ms": at_ms, "name": name} for name in ("system.load", "process.threads")],
+    )
+    stores.send("report", body)
+    return stores
 
 
 class CollectorProcess:

@@ -20,6 +20,7 @@ from ssgovern.api.remote_changes import RemoteChanges
 from ssgovern.capabilities.configuration.native import encoded_changes, published, step_response
 from ssgovern.capabilities.configuration.service import ConfigService
 from ssgovern.capabilities.configuration.validation import validate
+from ssgovern.capabilities.telemetry.service import TelemetryService
 from ssgovern.client.capability import CapabilityClient
 from ssgovern.client.connecting.retries import RetrySchedule
 from ssgovern.client.following.watch import Reader, Target, Watch
@@ -365,6 +366,16 @@ class FarClient:
         return Delivery(key, position, complete, 3, lacking, len(lacking), (), 0, ())
 
 
+class NearCollector(TelemetryService):
+    """Answers queries from the stores of `telemetry.sample_stores`, without a collector."""
+
+    async def send(self, gateway: Any, question: bytes) -> bytes:
+        # Imported here, because most tests of a site do not need DuckDB.
+        from telemetry import sample_stores
+
+        return sample_stores().answer(question)
+
+
 class Site:
     """A backend whose registry is a rig's; `why_not` keeps it from being ready."""
 
@@ -374,6 +385,8 @@ class Site:
         self.why_not = ""
         self.gateway = FarNodes(self.rig)
         self.runtime = RealRuntime()
+        self.telemetry = NearCollector(self.rig.registry)
+        self.telemetry.runtime = self.runtime
         self.front = HttpApp(self, hosts=("site.example",))
         self._session, _, _ = self.rig.hello("app", Wire("app"))
 
@@ -415,7 +428,7 @@ class Site:
 
     @property
     def services(self) -> Mapping[str, Any]:
-        return {"config": self.rig.configuration}
+        return {"config": self.rig.configuration, "telemetry": self.telemetry}
 
     def not_ready(self) -> str:
         return self.why_not

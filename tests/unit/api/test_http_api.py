@@ -532,7 +532,7 @@ def test_responses_match_their_schemas(operation: Operation, site: Site) -> None
     site.rig.configuration.is_protected = lambda _: True
     site.publish("y")
     names = {"namespace": "prod", "group": "default", "service": "orders", "item": "orders"}
-    target = operation.path.format(**names, id="a")
+    target = operation.path.format(**names, id="a", trace="1" * 32)
     operation.answer.model_validate_json(site.ask(target).content, strict=True)
 
 

@@ -128,11 +128,12 @@ class TelemetryService:
             raise OverloadedError(f"{self._queries} telemetry queries are waiting: try again")
         self._queries += 1
         try:
-            return await self._send(gateway, question.model_dump_json().encode())
+            return await self.send(gateway, question.model_dump_json().encode())
         finally:
             self._queries -= 1
 
-    async def _send(self, gateway: Gateway, question: bytes) -> bytes:
+    async def send(self, gateway: Gateway, question: bytes) -> bytes:
+        """Return the answer of the first collector that can be reached."""
         collectors = await self.collectors(gateway)
         down = ", ".join(each.id for each in collectors)
         why = (

@@ -17,6 +17,7 @@ from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import ExportLogsSer
 from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import (
     ExportMetricsServiceRequest,
 )
+from telemetry import CLIENT, NOW_MS, SERVER, Stores, calls, report, span, spans_of
 
 from ssgovern import limits
 from ssgovern.capabilities.telemetry.collector.intake import Intake
@@ -33,7 +34,6 @@ from ssgovern.capabilities.telemetry.service import visible_in
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, OverloadedError, SsGovernError
 from ssgovern.model import Reach, ServiceKey
 from ssgovern.runtime.tasks import cancelled
-from telemetry import CLIENT, NOW_MS, SERVER, Stores, calls, report, span, spans_of
 
 NS = NOW_MS * 10**6
 JSON_SPAN = {
@@ -104,7 +104,11 @@ def json_of(one: object) -> str:
             {"rpc.service": "s.S", "rpc.method": "Get", "rpc.grpc.status_code": 14},
             ("", "a", "/s.S/Get", "", 5),
         ),
-        (5, {"messaging.system": "kafka", "messaging.destination": "t"}, ("kafka", "a", "t", "", 2)),
+        (
+            5,
+            {"messaging.system": "kafka", "messaging.destination": "t"},
+            ("kafka", "a", "t", "", 2),
+        ),
     ],
 )
 def test_old_and_new_conventions_name_a_call(kind: int, attributes: Any, wanted: Any) -> None:
@@ -168,7 +172,10 @@ def test_damaged_bodies_are_stored_or_refused(signal: Signal, tmp_path: Path) ->
 
 _JSON = st.recursive(
     st.none() | st.booleans() | st.integers() | st.floats() | st.text(max_size=5),
-    lambda inner: st.lists(inner, max_size=2) | st.dictionaries(st.sampled_from(["key", "value", "code"]), inner),
+    lambda inner: (
+        st.lists(inner, max_size=2)
+        | st.dictionaries(st.sampled_from(["key", "value", "code"]), inner)
+    ),
     max_leaves=4,
 )
 
@@ -177,7 +184,9 @@ _JSON = st.recursive(
 def test_any_json_value_is_read_or_refused(key: str, value: object) -> None:
     """A field of the wrong type raises nothing but our own errors."""
     with suppress(SsGovernError):
-        assert len(decoded("traces", json_of({**JSON_SPAN, key: value}).encode(), is_json=True)) <= 2
+        assert (
+            len(decoded("traces", json_of({**JSON_SPAN, key: value}).encode(), is_json=True)) <= 2
+        )
 
 
 def test_a_full_queue_refuses_otlp_before_reports(tmp_path: Path) -> None:

@@ -9,6 +9,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
+from telemetry import CLIENT, NOW_MS, SERVER, Stores, calls, edges_in, report, span, spans_of
 
 from ssgovern import limits
 from ssgovern.capabilities.telemetry import queries as q
@@ -19,7 +20,6 @@ from ssgovern.errors import (
     UnavailableError,
 )
 from ssgovern.model import Reach, ServiceKey
-from telemetry import CLIENT, NOW_MS, SERVER, Stores, calls, edges_in, report, span, spans_of
 
 
 @pytest.fixture
@@ -69,7 +69,9 @@ def test_a_call_seen_by_everybody_counts_once(stores: Stores) -> None:
     """Both ends report a call through the SDK and through OpenTelemetry, and it is one call."""
     stores.send("report", report("web", calls=[calls("orders", [0.02] * 4)]))
     stores.send("report", report("orders", calls=[calls("web", [0.01] * 4, is_incoming=True)]))
-    stores.send("traces", spans_of("web", *(span(CLIENT, {"peer.service": "orders"}) for _ in "1234")))
+    stores.send(
+        "traces", spans_of("web", *(span(CLIENT, {"peer.service": "orders"}) for _ in "1234"))
+    )
     served = [span(parent_span_id=b"elsewher") for _ in "1234"]
     stores.send("traces", spans_of("orders", *served))
     graph = stores.ask(q.TopologyQuery())
@@ -77,6 +79,8 @@ def test_a_call_seen_by_everybody_counts_once(stores: Stores) -> None:
     assert (graph.edges[0].side, graph.edges[0].from_spans) == ("caller", False)
     assert [(each.service, each.calls) for each in graph.services] == [("orders", 4), ("web", 0)]
     assert stores.ask(q.CallSeriesQuery(service="orders")).series[0].total.calls == 4
+    stores.send("traces", spans_of("orders", span(), span(), span()))
+    assert edges_in(stores.ask(q.TopologyQuery())) == {("web", "orders"): 4, ("", "orders"): 3}
 
 
 def test_a_dead_callee_shows_its_callers_errors(stores: Stores) -> None:
@@ -95,7 +99,10 @@ def test_an_address_becomes_the_service_that_answers_there(
     stores: Stores, server_first: bool
 ) -> None:
     """A client span's address is resolved by its child, also for calls that were already stored."""
-    old, new = {"http.url": "http://10.1.1.1:81/a?b"}, {"server.address": "10.1.1.1", "server.port": 81}
+    old, new = (
+        {"http.url": "http://10.1.1.1:81/a?b"},
+        {"server.address": "10.1.1.1", "server.port": 81},
+    )
     stores.send("traces", spans_of("web", span(CLIENT, old)))
     client = span(CLIENT, new)
     bodies = [spans_of("web", client), spans_of("pay", span(parent_span_id=client["span_id"]))]
@@ -260,8 +267,12 @@ def test_rights_limit_what_is_written_and_seen(stores: Stores) -> None:
     mixed = spans_of("shop.web", span(CLIENT, {"peer.service": "bank"})) + spans_of("bank", span())
     assert stores.send("traces", mixed, writable=mine).dropped == {"denied": 1}
     stores.send("traces", spans_of("shopXweb", span()))
-    assert list(edges_in(stores.ask(q.TopologyQuery(), visible=["shop.*"]))) == [("shop.web", "bank")]
-    assert [e.service for e in stores.ask(q.TracesQuery(), visible=["shop.*"]).traces] == ["shop.web"]
+    assert list(edges_in(stores.ask(q.TopologyQuery(), visible=["shop.*"]))) == [
+        ("shop.web", "bank")
+    ]
+    assert [e.service for e in stores.ask(q.TracesQuery(), visible=["shop.*"]).traces] == [
+        "shop.web"
+    ]
     assert not stores.ask(q.TopologyQuery(), visible=[]).edges
     assert not stores.ask(q.TracesQuery(namespace="prod")).traces
 
@@ -294,6 +305,9 @@ def test_a_query_that_runs_too_long_is_ended(
     endless = "select sum(hash(range)) from range(1000000000000)"
     with monkeypatch.context() as patched:
         patched.setattr(limits, "TELEMETRY_QUERY_MS", 20)
-        with pytest.raises(DeadlineExceededError), stores.writer.counts.database.reading() as reader:
+        with (
+            pytest.raises(DeadlineExceededError),
+            stores.writer.counts.database.reading() as reader,
+        ):
             reader.execute(endless).fetchall()
     assert stores.ask(q.TopologyQuery()).edges == []

@@ -555,13 +555,15 @@ OWN_TEXTS: dict[str, tuple[str, str]] = {
         (
             "read: view services. register: manage own instances. write: change any instance. "
             "config-…: configuration; enter an item name in the service field. Items covered by a"
-            " role with config-approve need a second person's approval to publish. admin: manage "
+            " role with config-approve need a second person's approval to publish. "
+            "telemetry-…: read traces and logs, send telemetry, run a collector. admin: manage "
             "the cluster and access. In patterns, * matches anything."
         ),
         (
             "read：查看服务。register：注册自己的实例。write：更改他人的实例。"
             "config-…：配置，配置项的名称写在服务名的位置。"
             "某个角色拥有 config-approve 之处，发布须经他人批准。"
+            "telemetry-…：读取调用链和日志、发送遥测数据、运行采集器。"
             "admin：管理集群与访问控制。模式中的 * 匹配任意内容。"
         ),
     ),

@@ -67,35 +67,50 @@ def graph_fields(calls: MergedCalls, query: queries.TopologyQuery) -> dict[str, 
     """Return the fields of a `CallGraph`."""
     pairs = grouped(calls.tallies, lambda each: (each.caller, each.callee))
     edges = {pair: one_view(some, CALLERS_FIRST) for pair, some in pairs.items()}
-    for pair in _explained(pairs, edges):
-        del edges[pair]
+    named = _named_elsewhere(pairs, edges)
+    for pair, tallies in named.items():
+        if calls_in(tallies) >= NEARLY_ALL * calls_in(edges[pair]):
+            del edges[pair]
+    weights = {pair: calls_in(some) - calls_in(named.get(pair, ())) for pair, some in edges.items()}
     hops = _hops(edges, query.around, query.depth) if query.around else dict.fromkeys(edges, 0)
-    order = sorted(hops, key=lambda pair: (hops[pair], -calls_in(edges[pair]), pair))
+    order = sorted(hops, key=lambda pair: (hops[pair], -weights[pair], pair))
     shown = order[: query.top]
     return {
-        "edges": [_edge(calls, pair, edges[pair], layers=query.layers) for pair in shown],
+        "edges": [
+            _less(_edge(calls, pair, edges[pair], layers=query.layers), named.get(pair, ()))
+            for pair in shown
+        ],
         "services": _services(calls, {name for pair in shown for name in pair}),
         "more": len(order) > len(shown),
     }
 
 
-def _explained(
+def _named_elsewhere(
     pairs: dict[Pair, list[CallTally]], edges: dict[Pair, list[CallTally]]
-) -> list[Pair]:
-    """Return the edges from unknown callers whose calls other edges already show.
+) -> dict[Pair, list[CallTally]]:
+    """Return, for each edge from unknown callers, the calls in it that other edges already show.
 
-    A callee does not learn the name of a caller that has only OpenTelemetry, but the caller's own
-    spans name both.
+    A callee's spans never name the caller, and a caller with only OpenTelemetry does not name
+    itself to the SDK. The caller's own measurements name both ends.
     """
-    only_callers: dict[str, int] = {}
+    named: dict[Pair, list[CallTally]] = {}
     for pair, tallies in pairs.items():
-        if pair[0] and all(CallView(each.view).is_callers for each in tallies):
-            only_callers[pair[1]] = only_callers.get(pair[1], 0) + calls_in(edges[pair])
-    return [
-        ("", callee)
-        for callee, named in only_callers.items()
-        if ("", callee) in edges and named >= NEARLY_ALL * calls_in(edges["", callee])
-    ]
+        unknown = "", pair[1]
+        if pair[0] and unknown in edges:
+            view = edges[unknown][0].view
+            if all(each.view != view for each in tallies):
+                named.setdefault(unknown, []).extend(edges[pair])
+    return named
+
+
+def _less(edge: answers.CallEdge, named: Sequence[CallTally]) -> answers.CallEdge:
+    """Subtract calls from an edge. Its percentiles stay those of all its calls."""
+    if not named:
+        return edge
+    calls = edge.calls - calls_in(named)
+    errors = min(max(edge.errors - sum(each.errors for each in named), 0), calls)
+    less = {"calls": calls, "errors": errors, "rate": edge.rate * calls / edge.calls}
+    return edge.model_copy(update={**less, "layers": [], "cells": None})
 
 
 def _hops(pairs: Collection[Pair], start: str, depth: int) -> dict[Pair, int]:

@@ -65,12 +65,12 @@ class Federation:
 
     async def answer_json(self, body: bytes) -> bytes:
         """Answer a node's question."""
-        answer = await self._answer(*_parsed(body))
+        answer = await self._answer(*parse_question(body))
         return await self._in_thread(_json_of, answer)
 
     async def part_json(self, body: bytes) -> bytes:
         """Answer another collector's question from the own stores."""
-        return await self._in_thread(_json_of, await self._own_part(*_parsed(body)))
+        return await self._in_thread(_json_of, await self._own_part(*parse_question(body)))
 
     async def _answer(self, query: TelemetryQuery[A], question: Question) -> A:
         outcomes: dict[str, AnswerPart | SsGovernError] = {}
@@ -130,7 +130,8 @@ class Federation:
             self._waiting -= 1
 
 
-def _parsed(body: bytes) -> tuple[TelemetryQuery[Any], Question]:
+def parse_question(body: bytes) -> tuple[TelemetryQuery[Any], Question]:
+    """Return a question and its query. Raises InvalidArgumentError, UnsupportedTypeError."""
     try:
         question = Question.model_validate_json(body)
         if question.kind not in QUERIES:
