@@ -19,6 +19,7 @@ from ssgovern.wire.frames import FrameReader, Kind, MessageType, encode_frame
 from ssgovern.wire.pb import model_pb2, native_pb2
 
 _PROBE_S_MAX = 5.0
+_QUIET_S = 1.5
 _SESSIONS_END_S_MAX = 60.0
 _OUR_OWN_SESSIONS = 5
 """Allowance for our status probes, whose sessions linger for a second."""
@@ -148,6 +149,7 @@ class OurServer:
             while status.sessions > _OUR_OWN_SESSIONS:
                 await asyncio.sleep(0.5)
                 status = await self.status()
+            await until_quiet(self.address)
         instances = status.instances
         held = instances - self._instances
         self._instances = instances
@@ -157,6 +159,14 @@ class OurServer:
     async def status(self) -> native_pb2.StatusResponse:
         """Fetch the node's status."""
         return await status(self.address)
+
+
+async def until_quiet(address: Address) -> None:
+    """Wait until a node commits nothing any more: it ends large sessions a few at a time."""
+    before = -1
+    while (committed := (await status(address)).entries_committed) != before:
+        before = committed
+        await asyncio.sleep(_QUIET_S)
 
 
 async def status(address: Address) -> native_pb2.StatusResponse:

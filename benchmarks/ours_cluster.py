@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Sequence
 from benchmarks.contender import Address, Place
 from benchmarks.load import ClosedLoop, LoadError, Tally
 from benchmarks.nodes import NODES, Names, Nodes, cluster
-from benchmarks.ours import Registering, status
+from benchmarks.ours import Registering, status, until_quiet
 from ssgovern.version import __version__
 
 _SESSIONS_END_S_MAX = 90.0
@@ -79,6 +79,7 @@ class OurClusterServer:
                     while reported.sessions > _OUR_OWN_SESSIONS or reported.instances != wanted:
                         await asyncio.sleep(0.5)
                         reported = await status(address)
+                    await until_quiet(address)
         except TimeoutError:
             raise LoadError(
                 f"{acked} registrations were acknowledged; the node at {address[1]} holds"
