@@ -26,8 +26,8 @@ class ReplicaProgress:
 
     __slots__ = (
         "answered",
-        "commit_sent",
         "commit_repeat_ticks",
+        "commit_sent",
         "confirmed",
         "goal",
         "goal_ms",
