@@ -13,6 +13,7 @@ from importlib import resources
 
 from starlette.responses import Response
 
+from ssgovern.api.http.console.extensions import extensions
 from ssgovern.errors import NotFoundError
 
 PATH = "/static/{hash}/{name}"
@@ -40,8 +41,9 @@ class Assets:
 
     def __init__(self) -> None:
         self._by_name: dict[str, Asset] = {}
-        folder = resources.files(__package__) / "static"
-        for file in sorted(folder.iterdir(), key=lambda each: each.name):
+        packages = (__package__, *(each.package for _, each in extensions()))
+        folders = (resources.files(each) / "static" for each in packages)
+        for file in (file for each in folders if each.is_dir() for file in each.iterdir()):
             media_type = _TYPES.get("." + file.name.rpartition(".")[2])
             if media_type is None:
                 continue

@@ -251,9 +251,8 @@ class Console:
         return html(text, problem.status)
 
     async def _page(self, page: Page, call: ConsoleCall) -> Response:
-        timeout_s = limits.CONSOLE_RENDER_WAIT_MS / 1000.0
-        await self._summary.collect(self._wall_ms(), timeout_s)
-        view = await page.make(call._replace(queries=self._queries.within(timeout_s)))
+        await self._summary.collect(self._wall_ms(), limits.CONSOLE_RENDER_WAIT_MS / 1000.0)
+        view = await page.make(call._replace(queries=self._queries.within(page.wait_ms / 1000.0)))
         query = dict(call.query)
         query.pop("lang", None)
         address = f"/live{call.path}?"
@@ -380,7 +379,9 @@ class Console:
         return view
 
     def _of_service(self, call: ConsoleCall) -> dict[str, object]:
-        return {"key": key_of(call), "filters": table_query_of(call)}
+        key = key_of(call)
+        links = [(e.menu, e.service_link(key)) for _, e in extensions() if e.service_link]
+        return {"key": key, "filters": table_query_of(call), "links": links}
 
     async def _cluster(self, call: ConsoleCall) -> View:
         self._check_everywhere(call, "read")

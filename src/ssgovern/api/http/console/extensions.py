@@ -6,12 +6,13 @@ time.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from functools import cache
 from typing import NamedTuple
 
 from ssgovern import limits
 from ssgovern.capability import Capability, with_piece
+from ssgovern.model import ServiceKey
 
 
 class ConsoleExtension(NamedTuple):
@@ -24,7 +25,7 @@ class ConsoleExtension(NamedTuple):
     texts: Mapping[str, tuple[str, str]]
     """Texts by key, as (English, Chinese)."""
     package: str
-    """The package that contains the capability's `templates` folder.
+    """The package that contains the capability's `templates` folder, and its `static` if any.
 
     Macros in the folder's `*_pieces.html` files can be rendered as page fragments.
     """
@@ -32,6 +33,8 @@ class ConsoleExtension(NamedTuple):
     """The `module:function` that takes a `Renderer` and returns extra template globals."""
     form_bytes_max: int = limits.HTTP_BODY_BYTES_MAX
     """Size limit for its form submissions."""
+    service_link: Callable[[ServiceKey], str] | None = None
+    """Returns the URL of its page about a service. The link's text is `MENU_of_service`."""
 
 
 @cache

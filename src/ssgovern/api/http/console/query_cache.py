@@ -209,10 +209,12 @@ class QueryCache:
         ask: Callable[[], Awaitable[T]],
         *,
         lasts: bool = False,
+        fresh_s: float = _FRESH_S,
     ) -> T | SsGovernError:
         """Return a query's cached or fresh result, or its error.
 
-        With `lasts`, a successful result is reused until it is evicted or invalidated.
+        A result is reused for `fresh_s`. With `lasts`, a successful one is reused until it is
+        evicted or invalidated.
         """
         loop = asyncio.get_running_loop()
         cached = self._results.setdefault(cache_key, _CachedResult())
@@ -222,7 +224,7 @@ class QueryCache:
         try:
             async with asyncio.timeout(self._timeout_s), cached.lock:
                 is_for_ever = lasts and not isinstance(cached.answer, SsGovernError | None)
-                if loop.time() - cached.answered_s >= _FRESH_S and not is_for_ever:
+                if loop.time() - cached.answered_s >= fresh_s and not is_for_ever:
                     try:
                         cached.answer = await ask()
                     except SsGovernError as error:

@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from starlette.responses import Response
 
+from ssgovern import limits
 from ssgovern.api.http.backend import Backend
 from ssgovern.api.http.console.calls import ConsoleCall
 from ssgovern.api.http.console.rendering import View
@@ -30,6 +31,8 @@ class Page(NamedTuple):
     also: Callable[[ConsoleCall], dict[str, object]] = _nothing
     menu: str = ""
     """The menu entry to highlight; defaults to the template's name."""
+    wait_ms: int = limits.CONSOLE_RENDER_WAIT_MS
+    """How long loading the page waits for a query. A later result arrives as a live update."""
 
 
 class Site:
