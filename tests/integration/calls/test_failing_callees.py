@@ -46,8 +46,8 @@ GUNICORN = "gunicorn app:app --bind 127.0.0.1:{port}"
 SERVERS = {
     "uvicorn": ("asgi", "uvicorn app:app --port {port} --no-access-log"),
     "hypercorn": ("asgi", "hypercorn app:app --bind 127.0.0.1:{port}"),
-    "gunicorn": ("wsgi", GUNICORN + " --threads 2"),
-    "gunicorn with preload": ("wsgi", GUNICORN + " --preload"),
+    "gunicorn": ("wsgi", GUNICORN),
+    "gunicorn with preload": ("wsgi", GUNICORN + " --preload --threads 2"),
 }
 WAIT_S = 120.0
 
@@ -124,7 +124,7 @@ def test_no_call_fails_that_a_retry_may_repair(
     service: str,
     tmp_path: Path,
 ) -> None:
-    """A restart fails no POST, and neither a pause nor a kill fails a GET."""
+    """A restart drains and fails no POST, and neither a pause nor a kill fails a GET."""
     (tmp_path / "app.py").write_text(APPS)
     environ = {"SERVICE": service, "SS_GOVERN_SERVER": rules_node.address}
     first, second = Server(tmp_path, name, environ), Server(tmp_path, name, environ)
@@ -139,6 +139,9 @@ def test_no_call_fails_that_a_retry_may_repair(
         load.method = "POST"
         first.process.terminate()
         await until(lambda: first.process.poll() is not None, WAIT_S)
+        events = registry.events(service).events
+        drained = [each.address for each in events if each.kind in ("updated", "out_of_service")]
+        assert drained == [f"127.0.0.1:{first.port}"], events
         first.start()
         await load.until_called(first, second)
         load.method = "GET"
@@ -151,9 +154,11 @@ def test_no_call_fails_that_a_retry_may_repair(
         await load.until_called(first)
 
     async def program() -> None:
-        with registry.subscribe(service) as listed:
+        with (
+            registry.subscribe(service) as listed,
+            ssgovern.requests.session(registry) as blocking,
+        ):
             await until(lambda: len(listed.instances) == 2, WAIT_S)
-        with ssgovern.requests.session(registry) as blocking:
             async with (
                 ssgovern.httpx.client(registry, timeout=WAIT_S) as httpx,
                 ssgovern.aiohttp.session(registry) as aiohttp,

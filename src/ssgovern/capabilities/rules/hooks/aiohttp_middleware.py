@@ -72,7 +72,7 @@ class _AiohttpExchange(AsyncExchange[ClientResponse]):
         self._url = url = request.url
         self.method = request.method
         self.path = url.path
-        body = request.body
+        body: object = request.body
         self.replayable = type(body) is bytes or isinstance(body, aiohttp.BytesPayload)
 
     def header(self, name: str, /) -> str | None:
@@ -86,7 +86,7 @@ class _AiohttpExchange(AsyncExchange[ClientResponse]):
         request = self._request
         request.headers.update(call.headers())
         request.url = self._at(call.upstream)
-        request.proxy = None
+        request.proxy = request.response = None
         if self._url.scheme != "http":
             request.server_hostname = self._tls_name()
         task = asyncio.current_task(request.loop)
@@ -100,7 +100,9 @@ class _AiohttpExchange(AsyncExchange[ClientResponse]):
         except BaseException as error:
             is_late = self._deadlines.remove(task) and task.uncancel() <= earlier_cancels
             if is_late and isinstance(error, asyncio.CancelledError):
-                raise aiohttp.ServerTimeoutError(
+                # Without a response object, the request was still waiting for a connection.
+                is_sent = getattr(request, "response", None) is not None
+                raise (aiohttp.ServerTimeoutError if is_sent else aiohttp.ConnectionTimeoutError)(
                     f"{self._url.host} at {call.upstream.address} did not answer in time"
                 ) from None
             if isinstance(error, _REPEATED) and not isinstance(error, aiohttp.ClientConnectorError):

@@ -132,7 +132,8 @@ class _AsyncioStream(asyncio.Protocol):
 
     async def _wait(self, direction: str, timeout_s: float | None) -> bool:
         """Return False if the time ran out."""
-        self._waiters[direction] = waiter = self._loop.create_future()
+        waiter: asyncio.Future[bool] = self._loop.create_future()
+        self._waiters[direction] = waiter
         if timeout_s is None:
             return await waiter
         timer = self._loop.call_later(timeout_s, self._wake, direction, False)  # noqa: FBT003

@@ -172,6 +172,8 @@ class _RequestsExchange(BlockingExchange[requests.Response]):
         outgoing = self._request.copy()
         outgoing.headers.setdefault("Host", self.host)
         outgoing.headers.update(headers)
+        # A session adds it after a redirect, for a proxy that this request does not pass.
+        outgoing.headers.pop("Proxy-Authorization", None)
         total_s = None if timeout_s is None else max(timeout_s, _LEAST_S)
         timeout = urllib3.Timeout(total_s, sooner(self._connect_s, total_s), self._read_s)
         pools = self._adapter.pools

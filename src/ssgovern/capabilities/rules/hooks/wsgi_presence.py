@@ -32,6 +32,10 @@ _LOOK_S = 60.0
 _ECHO_S = 1.0
 """Signals within this time count as one: systemd and the master may both send it."""
 _EXIT_S = 3.0
+_NUDGE = signal.SIGURG
+"""Only the main thread may set a handler, and a preloaded worker may run none of our code there.
+This signal, which is ignored by default, makes it do so once the worker has set its own.
+"""
 
 
 class WsgiPresence:
@@ -84,6 +88,8 @@ class WsgiPresence:
         self._is_serving = False
         self._wake: Callable[[], object] = lambda: None
         self._handler: Any = None
+        self._inherited: Any = None
+        """The master's handler, which the worker is going to replace."""
         self._signalled_s: float | None = None
         self._is_drained = False
 
@@ -104,12 +110,19 @@ class WsgiPresence:
             signal.signal(signal.SIGTERM, self._handler)
         self._reset()
         if is_worker:
+            self._inherited = signal.getsignal(signal.SIGTERM)
+            if signal.getsignal(_NUDGE) is signal.SIG_DFL:
+                signal.signal(_NUDGE, self._on_nudge)
             self._start()
+
+    def _on_nudge(self, _number: int, _frame: FrameType | None) -> None:
+        signal.signal(_NUDGE, signal.SIG_DFL)
+        self._maybe_hold_signal()
 
     def _maybe_hold_signal(self) -> None:
         handler = signal.getsignal(signal.SIGTERM)
         is_main = threading.current_thread() is threading.main_thread()
-        if is_main and callable(handler) and self._handler is None:
+        if is_main and callable(handler) and self._handler is None and handler != self._inherited:
             self._handler = handler
             signal.signal(signal.SIGTERM, self._on_signal)
 
@@ -146,6 +159,8 @@ class WsgiPresence:
         served = self._served
         try:
             served.governor.load_guard_blocking(served.name, group=served.group)
+            if signal.getsignal(_NUDGE) == self._on_nudge:
+                _signal_main_thread(_NUDGE)
             asyncio.run(self._stay_registered(address))
         except Exception:
             # A bug in the SDK must not crash the application.
@@ -172,9 +187,7 @@ class WsgiPresence:
     def _pass_signal_on(self) -> None:
         was_drained, self._is_drained = self._is_drained, True
         if self._signalled_s is not None and not was_drained:
-            main = threading.main_thread().ident
-            assert main is not None, "the main thread has been started"
-            signal.pthread_kill(main, signal.SIGTERM)
+            _signal_main_thread(signal.SIGTERM)
 
     def _presence(self, address: str) -> Presence:
         async def listens_at(host: str) -> bool:
@@ -184,3 +197,9 @@ class WsgiPresence:
         return Presence(
             self._connect(), served.name, self._port, _logger.log, listens_at, **served.place
         )
+
+
+def _signal_main_thread(number: int) -> None:
+    main = threading.main_thread().ident
+    assert main is not None, "the main thread has been started"
+    signal.pthread_kill(main, number)

@@ -1,0 +1,61 @@
+"""The small parts of the hooks: parsing of requests, and the shared timer."""
+
+from __future__ import annotations
+
+import asyncio
+from urllib.parse import parse_qsl, urlencode
+
+from hypothesis import given
+from hypothesis import strategies as st
+from waiting import until
+
+from ssgovern.capabilities.rules.hooks.deadlines import TaskDeadlines
+from ssgovern.capabilities.rules.hooks.facts import LazyFacts, raw_header
+
+
+class RawRequest(LazyFacts):
+    def __init__(self, query: str, headers: list[tuple[bytes, bytes]]) -> None:
+        self._query, self._headers = query, headers
+
+    def header(self, name: str, /) -> str | None:
+        return raw_header(self._headers, name)
+
+    def query_string(self) -> str:
+        return self._query
+
+
+@given(
+    st.text("ab=&%+2Cä;", max_size=20)
+    | st.builds(urlencode, st.lists(st.tuples(st.text(), st.text())))
+)
+def test_any_query_is_read_as_the_standard_library_does(query: str) -> None:
+    """The first value of each name equals `parse_qsl`'s, also in a malformed query."""
+    first = dict(reversed(parse_qsl(query, keep_blank_values=True)))
+    for name in filter(None, [*first, "a"]):
+        assert RawRequest(query, []).query(name) == first.get(name)
+
+
+@given(st.binary())
+def test_no_cookie_hides_the_next_header(junk: bytes) -> None:
+    """A cookie is found behind any bytes in an earlier header, in any letter case."""
+    request = RawRequest("", [(b"Cookie", b"x" + junk), (b"COOKIE", b'a=1; the-uid="7"')])
+    assert request.cookie("the-uid") == "7"
+
+
+def test_deadlines_cancel_only_the_late() -> None:
+    """An earlier deadline moves the timer, later ones survive it, and a removed one never fires."""
+
+    async def program() -> None:
+        deadlines = TaskDeadlines(asyncio.get_running_loop())
+        tasks = [asyncio.create_task(asyncio.Event().wait()) for _ in range(4)]
+        for task, timeout_s in zip(tasks, (3600.0, 0.03, 0.0, 0.01), strict=True):
+            deadlines.add(task, timeout_s)
+        patient, second, removed, first = tasks
+        assert not deadlines.remove(removed)
+        await until(lambda: first.cancelled() and second.cancelled())
+        assert (deadlines.remove(first), deadlines.remove(patient)) == (True, False)
+        assert patient.cancel()
+        assert removed.cancel()
+        await until(lambda: patient.done() and removed.done())
+
+    asyncio.run(program())
