@@ -9,6 +9,7 @@ import subprocess
 import sys
 import uuid
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Annotated, Any
 from urllib.parse import unquote
 
@@ -189,3 +190,15 @@ for use in "ssgovern.httpx ssgovern.httpx2 ssgovern.aiohttp ssgovern.requests ss
     assert said.stdout.split() == ["httpx", "httpx2", "aiohttp", "requests", "grpcio", "httpx"], (
         said
     )
+
+
+@pytest.mark.parametrize("page", ["calls.md", "calls.zh-CN.md"])
+def test_the_manuals_example_works(page: str) -> None:
+    """The declared client in the manual can be defined and called as written."""
+    text = (Path(__file__).parents[5] / "docs" / page).read_text("utf-8")
+    [example] = [each for each in text.split("```") if "class Orders(Api" in each]
+    names: dict[str, Any] = {"__name__": __name__}
+    exec(example.removeprefix("python"), names)
+    server = Server(body=b'[{"id": 1}]')
+    orders = names["Orders"](client=httpx.Client(transport=httpx.MockTransport(server)))
+    assert orders.search(paid=True, x_user="7") == [names["Order"](1)]
