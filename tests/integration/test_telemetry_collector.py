@@ -45,7 +45,6 @@ from waiting import wait_until
 import ssgovern
 from ssgovern.capabilities.telemetry.sdk.collectors import COLLECTORS, find_collectors
 from ssgovern.client.operating.access import AccessAdministration
-from ssgovern.service.access import new_token
 
 pytestmark = pytest.mark.slow
 
@@ -88,11 +87,12 @@ class Watched:
         [child] = psutil.Process(self.node._process.pid).children()
         return child
 
-    def command(self, *arguments: str) -> str:
-        command = [sys.executable, "-m", "ssgovern.cli.main", *arguments]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
-        assert done.returncode == 0, done.stderr
-        return done.stdout
+
+def run(*arguments: str) -> str:
+    command = [sys.executable, "-m", "ssgovern.cli.main", *arguments]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
 
 
 @pytest.fixture
@@ -174,7 +174,7 @@ def test_a_node_runs_a_collector_for_opentelemetry(
     first.kill()
     wait_until(lambda: not first.is_running())
     watched.collectors(1)
-    shown = watched.command("telemetry", "trace", trace_id, "-s", watched.node.address)
+    shown = run("telemetry", "trace", trace_id, "-s", watched.node.address)
     assert ". GET /orders" in shown
     second = watched.child()
     assert watched.node._process is not None
@@ -188,7 +188,7 @@ def test_a_node_runs_a_collector_for_opentelemetry(
         return True
 
     wait_until(has_ended)
-    watched.command("fsck", "-d", str(watched.node.data_dir))
+    run("fsck", "-d", str(watched.node.data_dir))
 
 
 def test_counts_are_exact_over_kills_and_a_full_disk(stack: ExitStack, tmp_path: Path) -> None:
@@ -263,18 +263,18 @@ def test_counts_are_exact_over_kills_and_a_full_disk(stack: ExitStack, tmp_path:
 
 def test_tokens_and_tls_guard_both_ways(stack: ExitStack, tmp_path: Path) -> None:
     """Senders and readers are held to their rights, and a false collector is not listed."""
-    papers, admin = Papers(tmp_path / "tls"), new_token(os.urandom)
-    options = ("--access-admin-token-hash", f"{admin.id}:{admin.hash.hex()}")
+    papers = Papers(tmp_path / "tls")
+    admin = json.loads(run("access", "init", "-d", str(tmp_path / "data"), "--json"))["token"]
     free = ("--telemetry-http-port", "0", "--telemetry-grpc-port", "0")
     tls = papers.dialler(shown=True).trust("127.0.0.1", 0).context
-    arguments = (*CHILD, *free, *options, *papers.arguments("required"))
+    arguments = (*CHILD, *free, *papers.arguments("required"))
     watched = Watched(stack, tmp_path, *arguments, verify=tls)
-    watched.headers = {"authorization": f"Bearer {admin.text}"}
+    watched.headers = {"authorization": f"Bearer {admin}"}
     [own] = watched.collectors(1)
 
     async def set_up() -> tuple[str, str]:
         address = watched.node.address
-        async with ssgovern.connect(address, tls=tls, token=admin.text) as registry:
+        async with ssgovern.connect(address, tls=tls, token=admin) as registry:
             await AccessAdministration(registry).set_role(
                 "shop", [("default", "shop-*", ["read", "register"])]
             )
@@ -284,7 +284,7 @@ def test_tokens_and_tls_guard_both_ways(stack: ExitStack, tmp_path: Path) -> Non
             ]
         system = {"namespace": COLLECTORS.namespace, "tls": tls}
         async with (
-            ssgovern.connect(address, token=admin.text, **system) as impostor,
+            ssgovern.connect(address, token=admin, **system) as impostor,
             ssgovern.connect(address, token=made[0], tls=tls) as shop,
         ):
             await impostor.register(COLLECTORS.service, port=free_port(), metadata={"proof": "0"})
@@ -303,7 +303,7 @@ def test_tokens_and_tls_guard_both_ways(stack: ExitStack, tmp_path: Path) -> Non
         return post_report(watched.http, f"https://127.0.0.1:{other.port}", body, token)
 
     assert [send("shop-a", token) for token in ("", shop + "0", shop)] == [401, 401, 200]
-    assert [send("bank", token) for token in (shop, admin.text)] == [403, 200]
+    assert [send("bank", token) for token in (shop, admin)] == [403, 200]
     files = (papers.ca, papers.client_key, papers.client_cert)
     credentials = grpc.ssl_channel_credentials(*(each.read_bytes() for each in files))
     with grpc.secure_channel(own["grpc_address"], credentials) as channel:

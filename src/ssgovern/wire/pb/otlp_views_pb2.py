@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1cssgovern/v1/otlp_views.proto\x12\x0bssgovern.v1\"\xa6\x01\n\x10\x45ncodedSpansView\x12\x39\n\tresources\x18\x01 \x03(\x0b\x32&.ssgovern.v1.EncodedSpansView.Resource\x1a\x16\n\x05Scope\x12\r\n\x05spans\x18\x02 \x03(\x0c\x1a?\n\x08Resource\x12\x33\n\x06scopes\x18\x02 \x03(\x0b\x32#.ssgovern.v1.EncodedSpansView.Scope\"\x9f\x03\n\x0eSpanFieldsView\x12\x37\n\tresources\x18\x01 \x03(\x0b\x32$.ssgovern.v1.SpanFieldsView.Resource\x1a\x16\n\x06Status\x12\x0c\n\x04\x63ode\x18\x03 \x01(\x05\x1a\xc2\x01\n\x04Span\x12\x10\n\x08trace_id\x18\x01 \x01(\x0c\x12\x0f\n\x07span_id\x18\x02 \x01(\x0c\x12\x11\n\tparent_id\x18\x04 \x01(\x0c\x12\x0c\n\x04name\x18\x05 \x01(\t\x12\x0c\n\x04kind\x18\x06 \x01(\x05\x12\x10\n\x08start_ns\x18\x07 \x01(\x06\x12\x0e\n\x06\x65nd_ns\x18\x08 \x01(\x06\x12\x12\n\nattributes\x18\t \x03(\x0c\x12\x32\n\x06status\x18\x0f \x01(\x0b\x32\".ssgovern.v1.SpanFieldsView.Status\x1a\x38\n\x05Scope\x12/\n\x05spans\x18\x02 \x03(\x0b\x32 .ssgovern.v1.SpanFieldsView.Span\x1a=\n\x08Resource\x12\x31\n\x06scopes\x18\x02 \x03(\x0b\x32!.ssgovern.v1.SpanFieldsView.Scope\".\n\rRpcStatusView\x12\x0c\n\x04\x63ode\x18\x01 \x01(\x05\x12\x0f\n\x07message\x18\x02 \x01(\tb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1cssgovern/v1/otlp_views.proto\x12\x0bssgovern.v1\"\xa6\x01\n\x10\x45ncodedSpansView\x12\x39\n\tresources\x18\x01 \x03(\x0b\x32&.ssgovern.v1.EncodedSpansView.Resource\x1a\x16\n\x05Scope\x12\r\n\x05spans\x18\x02 \x03(\x0c\x1a?\n\x08Resource\x12\x33\n\x06scopes\x18\x02 \x03(\x0b\x32#.ssgovern.v1.EncodedSpansView.Scope\"\xe3\x02\n\x0eSpanFieldsView\x12\x37\n\tresources\x18\x01 \x03(\x0b\x32$.ssgovern.v1.SpanFieldsView.Resource\x1a\x9e\x01\n\x04Span\x12\x10\n\x08trace_id\x18\x01 \x01(\x0c\x12\x0f\n\x07span_id\x18\x02 \x01(\x0c\x12\x11\n\tparent_id\x18\x04 \x01(\x0c\x12\x0c\n\x04name\x18\x05 \x01(\t\x12\x0c\n\x04kind\x18\x06 \x01(\x05\x12\x10\n\x08start_ns\x18\x07 \x01(\x06\x12\x0e\n\x06\x65nd_ns\x18\x08 \x01(\x06\x12\x12\n\nattributes\x18\t \x03(\x0c\x12\x0e\n\x06status\x18\x0f \x01(\x0c\x1a\x38\n\x05Scope\x12/\n\x05spans\x18\x02 \x03(\x0b\x32 .ssgovern.v1.SpanFieldsView.Span\x1a=\n\x08Resource\x12\x31\n\x06scopes\x18\x02 \x03(\x0b\x32!.ssgovern.v1.SpanFieldsView.Scope\".\n\rRpcStatusView\x12\x0c\n\x04\x63ode\x18\x01 \x01(\x05\x12\x0f\n\x07message\x18\x02 \x01(\tb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -38,15 +38,13 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_ENCODEDSPANSVIEW_RESOURCE']._serialized_start=149
   _globals['_ENCODEDSPANSVIEW_RESOURCE']._serialized_end=212
   _globals['_SPANFIELDSVIEW']._serialized_start=215
-  _globals['_SPANFIELDSVIEW']._serialized_end=630
-  _globals['_SPANFIELDSVIEW_STATUS']._serialized_start=290
-  _globals['_SPANFIELDSVIEW_STATUS']._serialized_end=312
-  _globals['_SPANFIELDSVIEW_SPAN']._serialized_start=315
-  _globals['_SPANFIELDSVIEW_SPAN']._serialized_end=509
-  _globals['_SPANFIELDSVIEW_SCOPE']._serialized_start=511
-  _globals['_SPANFIELDSVIEW_SCOPE']._serialized_end=567
-  _globals['_SPANFIELDSVIEW_RESOURCE']._serialized_start=569
-  _globals['_SPANFIELDSVIEW_RESOURCE']._serialized_end=630
-  _globals['_RPCSTATUSVIEW']._serialized_start=632
-  _globals['_RPCSTATUSVIEW']._serialized_end=678
+  _globals['_SPANFIELDSVIEW']._serialized_end=570
+  _globals['_SPANFIELDSVIEW_SPAN']._serialized_start=291
+  _globals['_SPANFIELDSVIEW_SPAN']._serialized_end=449
+  _globals['_SPANFIELDSVIEW_SCOPE']._serialized_start=451
+  _globals['_SPANFIELDSVIEW_SCOPE']._serialized_end=507
+  _globals['_SPANFIELDSVIEW_RESOURCE']._serialized_start=509
+  _globals['_SPANFIELDSVIEW_RESOURCE']._serialized_end=570
+  _globals['_RPCSTATUSVIEW']._serialized_start=572
+  _globals['_RPCSTATUSVIEW']._serialized_end=618
 # @@protoc_insertion_point(module_scope)

@@ -24,11 +24,6 @@ class EncodedSpansView(_message.Message):
 
 class SpanFieldsView(_message.Message):
     __slots__ = ("resources",)
-    class Status(_message.Message):
-        __slots__ = ("code",)
-        CODE_FIELD_NUMBER: _ClassVar[int]
-        code: int
-        def __init__(self, code: _Optional[int] = ...) -> None: ...
     class Span(_message.Message):
         __slots__ = ("trace_id", "span_id", "parent_id", "name", "kind", "start_ns", "end_ns", "attributes", "status")
         TRACE_ID_FIELD_NUMBER: _ClassVar[int]
@@ -48,8 +43,8 @@ class SpanFieldsView(_message.Message):
         start_ns: int
         end_ns: int
         attributes: _containers.RepeatedScalarFieldContainer[bytes]
-        status: SpanFieldsView.Status
-        def __init__(self, trace_id: _Optional[bytes] = ..., span_id: _Optional[bytes] = ..., parent_id: _Optional[bytes] = ..., name: _Optional[str] = ..., kind: _Optional[int] = ..., start_ns: _Optional[int] = ..., end_ns: _Optional[int] = ..., attributes: _Optional[_Iterable[bytes]] = ..., status: _Optional[_Union[SpanFieldsView.Status, _Mapping]] = ...) -> None: ...
+        status: bytes
+        def __init__(self, trace_id: _Optional[bytes] = ..., span_id: _Optional[bytes] = ..., parent_id: _Optional[bytes] = ..., name: _Optional[str] = ..., kind: _Optional[int] = ..., start_ns: _Optional[int] = ..., end_ns: _Optional[int] = ..., attributes: _Optional[_Iterable[bytes]] = ..., status: _Optional[bytes] = ...) -> None: ...
     class Scope(_message.Message):
         __slots__ = ("spans",)
         SPANS_FIELD_NUMBER: _ClassVar[int]

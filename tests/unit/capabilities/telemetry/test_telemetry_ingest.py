@@ -113,7 +113,7 @@ def json_of(one: object) -> str:
 )
 def test_old_and_new_conventions_name_a_call(kind: int, attributes: Any, wanted: Any) -> None:
     """Caller, callee, route, method and status come from either generation of attributes."""
-    [(name, _, _)] = decoded("traces", spans_of("a", span(kind, attributes))).calls
+    [name] = decoded("traces", spans_of("a", span(kind, attributes))).calls
     assert CallName(*name)[1:6] == wanted
 
 
@@ -122,7 +122,7 @@ def test_json_is_read_as_senders_write_it(encoding: str) -> None:
     """Hexadecimal ids, numbers in strings, nulls, unknown fields and gzip are all accepted."""
     body = json_of(JSON_SPAN).encode(encoding)
     batch = decoded("traces", gzip.compress(body), is_json=True, is_compressed=True)
-    [row], [(name, _, _)] = batch.spans, batch.calls
+    [row], [name] = batch.spans, batch.calls
     assert (row[1], row[6], row[8]) == (0x5B8EFFF798038103, "订单", 10_000)
     assert CallName(*name).status_class == 5
 

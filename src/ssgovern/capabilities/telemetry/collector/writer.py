@@ -121,7 +121,7 @@ class TelemetryWriter:
         self._write_records(new, now_s)
         self._write_counts(new, now_s)
         for batch in new:
-            self.stored["calls"] += sum(batch.calls.values())
+            self.stored["calls"] += sum(sum(each.values()) for each in batch.calls.values())
             self.stored["spans"] += len(batch.spans)
             self.stored["logs"] += len(batch.logs)
             self.stored["samples"] += len(batch.samples)

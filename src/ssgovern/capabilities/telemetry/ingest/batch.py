@@ -97,6 +97,8 @@ LogRow = tuple[int, int, int, int, int, int, int, str, str, str]
 """time_us, trace_hi, trace_lo, span, id, emitter, severity, lane, body, attributes as JSON."""
 CallKey = tuple[str, str, str, str, str, int, str, str, int]
 """The fields of a `CallName`."""
+CallHistogram = dict[tuple[int, int], int]
+"""Counts by the interval's start in seconds and the cell."""
 
 _KEPT = ("cut", "clock", "sender", "ignored")
 
@@ -112,8 +114,7 @@ class TelemetryBatch:
     emitters: dict[int, Emitter] = field(default_factory=dict)
     spans: list[SpanRow] = field(default_factory=list)
     logs: list[LogRow] = field(default_factory=list)
-    calls: dict[tuple[CallKey, int, int], int] = field(default_factory=dict)
-    """Counts by name, the interval's start in seconds, and cell."""
+    calls: dict[CallKey, CallHistogram] = field(default_factory=dict)
     samples: list[tuple[SampleName, int, float, bool]] = field(default_factory=list)
     """Name, time in milliseconds, value, and whether the value is a running total."""
     losses: Counter[LossName] = field(default_factory=Counter)
@@ -122,7 +123,12 @@ class TelemetryBatch:
     _items: int = 0
 
     def __len__(self) -> int:
-        return len(self.spans) + len(self.logs) + len(self.calls) + len(self.samples)
+        return (
+            len(self.spans)
+            + len(self.logs)
+            + sum(map(len, self.calls.values()))
+            + len(self.samples)
+        )
 
     @property
     def dropped(self) -> Counter[str]:
@@ -153,6 +159,10 @@ class TelemetryBatch:
         self.losses[LossName("", "", what, "denied")] += count
         self.denied = f"{emitter.namespace}/{emitter.service}"
         return False
+
+    def histogram(self, name: CallKey) -> CallHistogram:
+        """Return the counts of a kind of call, for the caller to add to."""
+        return self.calls.setdefault(name, {})
 
     def note_emitter(self, emitter: Emitter) -> int:
         """Return the id by which rows refer to an emitter."""

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import re
+from collections.abc import Callable, Iterable
 from functools import lru_cache
 from typing import NamedTuple
 from urllib.parse import urlsplit
@@ -27,15 +28,16 @@ _URL = ("url.full", "http.url")
 _ALWAYS = (*_METHOD, *_ROUTE, *_STATUS, *_RPC_STATUS, "rpc.service", "rpc.method", "ssg.lane")
 
 
-def _heads(*keys: str) -> frozenset[bytes]:
-    """Return how the encoded attributes with these keys begin."""
-    return frozenset(KeyValue(key=key).SerializeToString() for key in keys)
+def _has_key(*keys: str) -> Callable[[bytes], object]:
+    """Return a test of whether an encoded attribute has one of the keys, which come first in it."""
+    heads = (KeyValue(key=key).SerializeToString() for key in keys)
+    return re.compile(b"|".join(map(re.escape, heads))).match
 
 
-INCOMING_HEADS = _heads(*_ALWAYS)
-OUTGOING_HEADS = _heads(*_ALWAYS, *_PEER, *_SYSTEM, *_HOST, *_PORT)
-"""The attributes that `call_of` reads. They have few distinct values, so its result is cached."""
-_URL_HEADS = tuple(_heads(*_URL))
+NAMES_INCOMING = _has_key(*_ALWAYS)
+NAMES_OUTGOING = _has_key(*_ALWAYS, *_PEER, *_SYSTEM, *_HOST, *_PORT)
+"""Select the attributes that `call_of` reads. They have few distinct values, so its result is cached."""
+_is_url = _has_key(*_URL)
 
 _RPC_CLIENT_FAULTS = (
     *("1", "CANCELLED", "3", "INVALID_ARGUMENT", "5", "NOT_FOUND", "6", "ALREADY_EXISTS"),
@@ -99,7 +101,7 @@ def _address(host: str, port: int | None) -> str:
 def address_in_url(attributes: Iterable[bytes]) -> str:
     """Return the address in a span's URL, which is all that old HTTP clients record of it."""
     for each in attributes:
-        if each.startswith(_URL_HEADS):
+        if _is_url(each):
             url = short(KeyValue.FromString(each).value.string_value)
             return _address_of_origin("/".join(url.split("/", 3)[:3]))
     return ""

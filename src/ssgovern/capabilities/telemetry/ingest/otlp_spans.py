@@ -7,8 +7,11 @@ its call are decoded.
 from __future__ import annotations
 
 import hashlib
+import struct
 from collections.abc import Iterable
+from itertools import chain
 from math import floor, log2
+from typing import Any
 
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 
@@ -19,8 +22,7 @@ from ssgovern.capabilities.telemetry.ingest.batch import (
     CELLS_PER_DOUBLING,
     DURATION_US_MAX,
     INTERVAL_S,
-    SPAN_ID,
-    TRACE_ID,
+    CallHistogram,
     CallKey,
     CallView,
     Emitter,
@@ -29,8 +31,8 @@ from ssgovern.capabilities.telemetry.ingest.batch import (
 from ssgovern.capabilities.telemetry.ingest.conventions import (
     CLIENT,
     CONSUMER,
-    INCOMING_HEADS,
-    OUTGOING_HEADS,
+    NAMES_INCOMING,
+    NAMES_OUTGOING,
     PRODUCER,
     SERVER,
     address_in_url,
@@ -39,7 +41,14 @@ from ssgovern.capabilities.telemetry.ingest.conventions import (
 from ssgovern.wire.codec import decode
 from ssgovern.wire.pb.otlp_views_pb2 import EncodedSpansView, SpanFieldsView
 
-_ERROR = 2
+_KnownCall = tuple[str, str, str, str, CallKey, CallHistogram | None]
+"""Peer, address, route, lane, name and histogram. There is no histogram while the peer is unknown."""
+
+_ERROR = b"\x18\x02"
+"""How an encoded `Status` with the code ERROR ends."""
+_INTERVAL_US = INTERVAL_S * 1_000_000
+_NO_PARENT = bytes(8)
+_unpack_ids = struct.Struct(">qqqq").unpack_from
 _CALLER, _CALLEE = int(CallView.CALLER_SPANS), int(CallView.CALLEE_SPANS)
 
 
@@ -56,10 +65,9 @@ def read_spans(body: bytes, namespace: str, batch: TelemetryBatch, book: Address
             continue
         emitter, lane = emitter_of(resource.resource, namespace)
         if batch.admits(emitter, "spans", count):
-            spans = (
-                pair
+            spans = chain.from_iterable(
+                zip(scope.spans[:], same.spans[:], strict=True)
                 for scope, same in zip(fields.scopes, encoded.scopes, strict=True)
-                for pair in zip(scope.spans, same.spans, strict=True)
             )
             _add_spans(spans, emitter, lane, batch, book)
 
@@ -72,17 +80,15 @@ def _add_spans(
     book: AddressBook,
 ) -> None:
     emitter_id = batch.note_emitter(emitter)
-    namespace, service = own = emitter.namespace, emitter.service
-    now_ms, calls, rows = batch.now_ms, batch.calls, batch.spans
+    own, now_ms, add_row = (emitter.namespace, emitter.service), batch.now_ms, batch.spans.append
     earliest_us, latest_us = batch.plausible_us.start, batch.plausible_us.stop
+    known: dict[tuple[object, ...], _KnownCall] = {}
     for span, encoded in spans:
         trace_id, span_id, parent_id = span.trace_id, span.span_id, span.parent_id
         if len(trace_id) != 16 or len(span_id) != 8:
             batch.lose(emitter, "spans", "invalid")
             continue
-        hi, lo = TRACE_ID.unpack(trace_id)
-        [id_] = SPAN_ID.unpack(span_id)
-        parent = SPAN_ID.unpack(parent_id)[0] if len(parent_id) == 8 else 0
+        hi, lo, id_, parent = _unpack_ids(trace_id + span_id + parent_id + _NO_PARENT)
         start_us = span.start_ns // 1000
         duration_us = span.end_ns // 1000 - start_us
         if not (earliest_us <= start_us < latest_us and 0 <= duration_us <= DURATION_US_MAX):
@@ -94,45 +100,67 @@ def _add_spans(
             batch.lose(emitter, "spans", "cut")
             encoded = cut_span(encoded)
 
-        kind, failed = span.kind, span.status.code == _ERROR
+        kind, failed = span.kind, span.status.endswith(_ERROR)
         peer, route, lane = "", "", default_lane
         if SERVER <= kind <= CONSUMER:
-            is_outgoing = kind in (CLIENT, PRODUCER)
-            heads = INCOMING_HEADS if kind == SERVER else OUTGOING_HEADS
             attributes = span.attributes[:]
-            # An encoded attribute begins with a tag, the length of its key, and the key.
-            wanted = tuple([each for each in attributes if each and each[: each[1] + 2] in heads])
-            peer, address, route, method, status_class, lane = call_of(wanted)
-            lane = lane or default_lane
-            if not status_class:
-                status_class = 2 if not failed else 0 if is_outgoing else 5
-            name: CallKey
-            if is_outgoing:
-                if not peer and (address := address or address_in_url(attributes)):
-                    peer = book.on_client_span(id_, namespace, address, now_ms)
-                name = (namespace, service, peer, route, method, status_class, lane, "", _CALLER)
-            else:
-                if parent and kind == SERVER:
-                    book.on_server_span(parent, own, now_ms)
-                version = emitter.version
-                name = (
-                    namespace,
-                    peer,
-                    service,
-                    route,
-                    method,
-                    status_class,
-                    lane,
-                    version,
-                    _CALLEE,
+            wanted = NAMES_INCOMING if kind == SERVER else NAMES_OUTGOING
+            key = (kind, failed, *filter(wanted, attributes))
+            if (call := known.get(key)) is None:
+                call = known[key] = _known_call(key, emitter, default_lane, batch)
+            peer, address, route, lane, name, histogram = call
+            if histogram is None:
+                if address := address or address_in_url(attributes):
+                    peer = book.on_client_span(id_, own[0], address, now_ms)
+                    histogram = batch.histogram((*own, peer, *name[3:]))
+            elif parent and kind == SERVER:
+                book.on_server_span(parent, own, now_ms)
+            if histogram is not None:
+                slot = (
+                    (start_us + duration_us) // _INTERVAL_US * INTERVAL_S,
+                    floor(CELLS_PER_DOUBLING * log2((duration_us or 1) / 1e6)),
                 )
-            if peer or not is_outgoing:
-                interval_s = (start_us + duration_us) // (INTERVAL_S * 1_000_000) * INTERVAL_S
-                cell = floor(CELLS_PER_DOUBLING * log2((duration_us or 1) / 1e6))
-                key = name, interval_s, cell
-                calls[key] = calls.get(key, 0) + 1
+                histogram[slot] = histogram.get(slot, 0) + 1
         title = span.name[: limits.TELEMETRY_NAME_CHARS_MAX]
-        rows.append((
+        add_row((
             start_us, hi, lo, id_, parent, emitter_id, title, kind, duration_us, failed,
             peer, route, lane, encoded,
         ))  # fmt: skip
+
+
+def _known_call(
+    key: tuple[Any, ...], emitter: Emitter, default_lane: str, batch: TelemetryBatch
+) -> _KnownCall:
+    """Describe the calls of spans with one kind, outcome and set of naming attributes."""
+    kind, failed = key[:2]
+    peer, address, route, method, status_class, lane = call_of(key[2:])
+    lane, is_outgoing = lane or default_lane, kind in (CLIENT, PRODUCER)
+    status_class = status_class or (2 if not failed else 0 if is_outgoing else 5)
+    name: CallKey
+    if is_outgoing:
+        name = (
+            emitter.namespace,
+            emitter.service,
+            peer,
+            route,
+            method,
+            status_class,
+            lane,
+            "",
+            _CALLER,
+        )
+    else:
+        version = emitter.version
+        name = (
+            emitter.namespace,
+            peer,
+            emitter.service,
+            route,
+            method,
+            status_class,
+            lane,
+            version,
+            _CALLEE,
+        )
+    histogram = batch.histogram(name) if peer or not is_outgoing else None
+    return peer, address, route, lane, name, histogram

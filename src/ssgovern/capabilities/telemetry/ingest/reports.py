@@ -105,10 +105,11 @@ def _add_calls(
     )
     time_us = batch.time_us(emitter, "calls", (calls.time_ms + skew_ms) * 1000, sum(calls.counts))
     interval_s = time_us // (INTERVAL_S * 1_000_000) * INTERVAL_S
+    histogram = batch.histogram(name)
     for cell, count in zip(calls.cells, calls.counts, strict=True):
         if count:
-            key = name, interval_s, min(max(cell, CELL_MIN), CELL_MAX)
-            batch.calls[key] = batch.calls.get(key, 0) + count
+            slot = interval_s, min(max(cell, CELL_MIN), CELL_MAX)
+            histogram[slot] = histogram.get(slot, 0) + count
 
 
 def _add_span(

@@ -14,7 +14,7 @@ from pathlib import Path
 from ssgovern import limits
 from ssgovern.capabilities.telemetry.ingest.addresses import RecentTable
 from ssgovern.capabilities.telemetry.ingest.batch import (
-    CallKey,
+    CallHistogram,
     CallName,
     CallView,
     LossName,
@@ -153,18 +153,23 @@ class CountStore:
             self._receipts_like(sequence).put(sender, sequence)
 
     def _call_rows(self, batches: Sequence[TelemetryBatch]) -> list[Row]:
-        merged: dict[tuple[int, int, int], int] = {}
+        merged: dict[int, CallHistogram] = {}
         for batch in batches:
-            numbers: dict[CallKey, int] = {}
-            for (name, time_s, cell), count in batch.calls.items():
-                if name not in numbers:
-                    numbers[name] = self._names.of_call(name)
-                if id_ := numbers[name]:
-                    merged[time_s, id_, cell] = merged.get((time_s, id_, cell), 0) + count
+            for name, histogram in batch.calls.items():
+                id_ = self._names.of_call(name)
+                if not id_:
+                    loss = LossName(name[0], own_service(CallName(*name)), "calls", "cardinality")
+                    batch.losses[loss] += sum(histogram.values())
+                elif (earlier := merged.get(id_)) is None:
+                    merged[id_] = dict(histogram)
                 else:
-                    service = own_service(CallName(*name))
-                    batch.losses[LossName(name[0], service, "calls", "cardinality")] += count
-        return [(self._serial, *key, count) for key, count in merged.items()]
+                    for slot, count in histogram.items():
+                        earlier[slot] = earlier.get(slot, 0) + count
+        return [
+            (self._serial, time_s, id_, cell, count)
+            for id_, histogram in merged.items()
+            for (time_s, cell), count in histogram.items()
+        ]
 
     def _sample_rows(self, batch: TelemetryBatch) -> list[Row]:
         rows = []
