@@ -329,7 +329,7 @@ def test_services_bypass_the_proxy_and_may_have_aliases(
 def test_tls_verifies_the_services_name(
     name: str, registry: ssgovern.blocking.Registry, service: str, tmp_path: Path
 ) -> None:
-    """An instance's certificate must name the service, not the instance's address."""
+    """An instance's certificate must name the service, not its address; probes use TLS too."""
     papers = Papers(tmp_path)
     papers.replace(node_certificate(hosts=(service, "127.0.0.1")))
     callee = HttpCallee("secure", 200, papers.listening())
@@ -337,10 +337,19 @@ def test_tls_verifies_the_services_name(
         registry.register(each, host="127.0.0.1", port=callee.port)
     trusted = str(papers.ca) if name == "requests" else ssl.create_default_context(cafile=papers.ca)
     face = FACES[name](registry, verify=trusted)
+    breaker = "{open-when: {in-a-row: 1}, open-for: 100ms, probe: {http: /well, every: 100ms}}"
+    publish_rules(registry, f"kind: breaker\nservice: {service}\nrules: [{breaker}]")
     try:
         assert face.call(f"https://{service}") == (200, b"secure")
         with pytest.raises(face.connection_error, match="mismatch"):
             face.call(f"https://{service}-other")
+        callee.mode = 500
+        registry.register(service, host="127.0.0.1", port=callee.port, instance_id="twin")
+        wait_until(lambda: len(governor_of(registry).target(service).instances) == 2)
+        assert face.call(f"https://{service}")[0] == 500
+        callee.mode = 200
+        wait_until(lambda: any(each.path == "/well" for each in callee.seen))
+        wait_until(lambda: not governor_of(registry).state().ejected)
     finally:
         face.close()
         callee.stop()

@@ -12,6 +12,7 @@ import http.client
 import inspect
 from collections.abc import Awaitable, Mapping
 from math import inf
+from ssl import SSLContext
 from typing import Any, cast
 
 import aiohttp
@@ -32,6 +33,7 @@ from ssgovern.capabilities.rules.hooks.exchange import (
     HeaderPairs,
 )
 from ssgovern.capabilities.rules.hooks.facts import joined
+from ssgovern.capabilities.rules.hooks.probe_tls import probe_context
 from ssgovern.capabilities.rules.language.model import CannedAnswer
 from ssgovern.capabilities.rules.sdk.balancing import Upstream
 from ssgovern.capabilities.rules.sdk.call import GovernedCall
@@ -89,6 +91,8 @@ class _AiohttpExchange(AsyncExchange[ClientResponse]):
         request.proxy = request.response = None
         if self._url.scheme != "http":
             request.server_hostname = self._tls_name()
+            if request.is_ssl() and self.target.probe_tls is None:
+                self.target.probe_tls = self._probe_tls()
         task = asyncio.current_task(request.loop)
         assert task is not None, "aiohttp sends requests only from tasks"
         earlier_cancels = task.cancelling()
@@ -205,6 +209,12 @@ class _AiohttpExchange(AsyncExchange[ClientResponse]):
             query_string=url.raw_query_string,
             encoded=True,
         )
+
+    def _probe_tls(self) -> SSLContext:
+        chosen = self._request.ssl
+        if chosen is True:
+            chosen = getattr(self._request.session.connector, "_ssl", True)
+        return chosen if isinstance(chosen, SSLContext) else probe_context(chosen is True)
 
     def _tls_name(self) -> str | None:
         is_tls = self._url.scheme in ("https", "wss")

@@ -76,9 +76,11 @@ def _setup(
     `backends` make the connections without TLS and with it.
     """
     trust_env = options.get("trust_env", True)
-    tls = library.create_ssl_context(
-        verify=options.pop("verify", True), cert=options.pop("cert", None), trust_env=trust_env
-    )
+    trust = {"verify": options.pop("verify", True), "cert": options.pop("cert", None)}
+    tls = probe_tls = library.create_ssl_context(trust_env=trust_env, **trust)
+    if options.get("http2"):
+        # httpcore makes its context offer HTTP/2, which probes do not speak.
+        probe_tls = library.create_ssl_context(trust_env=trust_env, **trust)
     connecting = {name: options.pop(name) for name in _OF_OTHER_HOSTS if name in options}
     plain = client_class(verify=tls, trust_env=trust_env, **connecting)
 
@@ -94,7 +96,7 @@ def _setup(
         )
 
     unset = None if "timeout" in options else plain.timeout.as_dict()
-    return HttpxSetup(family_of(library), plain, InstancePools(make_pool), unset)
+    return HttpxSetup(family_of(library), plain, InstancePools(make_pool), unset, probe_tls)
 
 
 def _name(request: Any) -> str:

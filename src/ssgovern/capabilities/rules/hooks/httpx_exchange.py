@@ -9,6 +9,7 @@ from __future__ import annotations
 import functools
 from collections.abc import AsyncIterator, Iterator, Mapping
 from importlib import import_module
+from ssl import SSLContext
 from time import monotonic
 from types import ModuleType
 from typing import Any
@@ -81,12 +82,18 @@ class HttpxSetup:
     """
 
     def __init__(
-        self, family: HttpxFamily, plain: Any, pools: InstancePools[Any], unset: object
+        self,
+        family: HttpxFamily,
+        plain: Any,
+        pools: InstancePools[Any],
+        unset: object,
+        probe_tls: SSLContext,
     ) -> None:
         self.family = family
         self.plain = plain
         self.pools = pools
         self.unset = unset
+        self.probe_tls = probe_tls
 
 
 class _Deadline:
@@ -174,6 +181,8 @@ class _HttpxExchange(Exchange[Any]):
     def _core_request(self, added: list[tuple[bytes, bytes]], deadline: _Deadline) -> Any:
         request, core = self._request, self._setup.family.core
         url = request.url
+        if url.scheme == "https":
+            self.target.probe_tls = self._setup.probe_tls
         outgoing = core.Request(
             request.method,
             core.URL(scheme=url.raw_scheme, host=url.raw_host, target=url.raw_path),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import http.client
 import io
+import os
 from collections.abc import Mapping
 from typing import Any
 from urllib.parse import unquote, urlsplit
@@ -11,6 +12,7 @@ from urllib.parse import unquote, urlsplit
 import requests
 import urllib3
 from requests.adapters import HTTPAdapter
+from requests.utils import DEFAULT_CA_BUNDLE_PATH
 from urllib3.exceptions import ConnectTimeoutError, ReadTimeoutError
 
 from ssgovern.capabilities.rules.hooks.attempts import BlockingAttempts
@@ -24,6 +26,7 @@ from ssgovern.capabilities.rules.hooks.exchange import (
 )
 from ssgovern.capabilities.rules.hooks.facts import header_text
 from ssgovern.capabilities.rules.hooks.pools import DEFAULT_POLICY, InstancePools
+from ssgovern.capabilities.rules.hooks.probe_tls import probe_context
 from ssgovern.capabilities.rules.language.model import CannedAnswer, ConnectionPolicy
 from ssgovern.capabilities.rules.sdk.balancing import Upstream
 from ssgovern.capabilities.rules.sdk.call import GovernedCall
@@ -100,6 +103,10 @@ class _RequestsExchange(BlockingExchange[requests.Response]):
         return self._url.query
 
     def send(self, call: GovernedCall) -> requests.Response:
+        if self._url.scheme == "https" and self.target.probe_tls is None:
+            verify, cert = self._options.get("verify", True), self._options.get("cert")
+            trust = DEFAULT_CA_BUNDLE_PATH if verify is True else bool(verify) and os.fspath(verify)
+            self.target.probe_tls = probe_context(trust, cert)
         response = self._send_to(
             call.upstream,
             call.connections,

@@ -1,0 +1,23 @@
+"""The TLS settings of a client, as a context for the probes of its ejected instances."""
+
+from __future__ import annotations
+
+import functools
+import os
+import ssl
+
+
+@functools.lru_cache(16)
+def probe_context(trust: bool | str, cert: str | tuple[str, str] | None = None) -> ssl.SSLContext:
+    """`trust` is True for the system's CAs, False for no check, or a file or folder of CAs."""
+    if isinstance(trust, bool):
+        context = ssl.create_default_context()
+        if not trust:
+            context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    elif os.path.isdir(trust):
+        context = ssl.create_default_context(capath=trust)
+    else:
+        context = ssl.create_default_context(cafile=trust)
+    if cert:
+        context.load_cert_chain(*(cert if isinstance(cert, tuple) else (cert,)))
+    return context
