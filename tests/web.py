@@ -36,7 +36,7 @@ from ssgovern.service.registry import RegistryService
 from ssgovern.service.search import find
 from ssgovern.transport.shares import Shares
 from ssgovern.wire.capability import request_to
-from ssgovern.wire.codec import error_from_message, key_from_wire, key_to_wire
+from ssgovern.wire.codec import error_from_message, instance_from_wire, key_from_wire, key_to_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import configuration_pb2, native_pb2
 
@@ -325,6 +325,16 @@ class FarCapability(CapabilityClient):
         wanted = request_to(self.name, operation, request)
         return await self._nodes.call(MessageType.CAPABILITY, wanted, answer, repeatable=True)
 
+    @property
+    def namespace(self) -> str:
+        return self._namespace
+
+    async def ask_for_all(
+        self, operation: str, request: Any, answer: Any, *more: Any, **_: Any
+    ) -> Any:
+        lines, _key = more
+        return list(lines(await self.ask(operation, request("", b""), answer)))
+
     async def followers(self, key: ServiceKey, **_: Any) -> ServiceSubscribers:
         return ServiceSubscribers(key, None, self._nodes.subscribers, ())
 
@@ -337,7 +347,14 @@ class FarClient:
 
     def __init__(self, nodes: FarNodes, namespace: str) -> None:
         self._nodes = nodes
-        self._namespace = namespace
+        self._namespace = self.namespace = namespace
+
+    async def get(self, service: str, *, group: str) -> tuple[ssgovern.Instance, ...]:
+        key = valid_key(self._namespace, group, service)
+        request = native_pb2.GetRequest(service=key_to_wire(key))
+        kind = native_pb2.GetResponse
+        found = await self._nodes.call(MessageType.GET, request, kind, repeatable=True)
+        return tuple(map(instance_from_wire, found.instances))
 
     @property
     def configuration(self) -> ssgovern.Configuration:
@@ -352,7 +369,9 @@ class FarClient:
     async def events(self, service: str = "", **query: Any) -> EventPage:
         return self._nodes.events
 
-    async def subscribers(self, service: str, *, group: str, timeout: float) -> ServiceSubscribers:
+    async def subscribers(
+        self, service: str, *, group: str, timeout: float = 0.0
+    ) -> ServiceSubscribers:
         key = ServiceKey(self._namespace, group, service)
         return ServiceSubscribers(key, None, self._nodes.subscribers, ())
 

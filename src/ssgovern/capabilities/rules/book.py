@@ -1,24 +1,31 @@
 """The operations on stored rules that the command line, the HTTP API and the console share.
 
 They are built from the configuration centre's own calls, so rights, approval and audit apply as to
-any item. A node's gateway has all rights: whoever passes it in checks the caller's rights first.
+any item. A node's gateway has all rights: whoever passes it in checks the caller's right to read
+the service, and passes the caller's right to publish.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
-from typing import NamedTuple
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any, NamedTuple
 
 from ssgovern.capabilities.configuration.sdk.documents import audience_to_wire
 from ssgovern.capabilities.configuration.sdk.values import Audience, ConfigVersion
-from ssgovern.capabilities.rules.checking.documents import CheckedDocument, check_text
+from ssgovern.capabilities.rules.checking.documents import FORMAT, CheckedDocument, check_text
 from ssgovern.capabilities.rules.checking.switching import with_switch
 from ssgovern.capabilities.rules.explaining import Explanation, explain
 from ssgovern.capabilities.rules.language.features import features_of
-from ssgovern.capabilities.rules.language.items import DocumentName, item_group, item_prefix
+from ssgovern.capabilities.rules.language.items import (
+    DocumentName,
+    check_service,
+    item_group,
+    item_prefix,
+)
 from ssgovern.capabilities.rules.language.model import (
     EVERY_SERVICE,
     LimitRule,
+    Rule,
     RuleDocument,
     RuleSet,
 )
@@ -27,8 +34,14 @@ from ssgovern.capabilities.rules.language.request import PlainRequest
 from ssgovern.capabilities.rules.language.values import suggestion
 from ssgovern.client.operating.subscribers import Delivery, Subscriber
 from ssgovern.client.registry import Registry
-from ssgovern.errors import InvalidArgumentError, NotFoundError, RevisionConflictError
-from ssgovern.model import DEFAULT_GROUP
+from ssgovern.errors import (
+    InvalidArgumentError,
+    NotFoundError,
+    PermissionDeniedError,
+    RevisionConflictError,
+)
+from ssgovern.model import DEFAULT_GROUP, Reach, ServiceKey, check_name
+from ssgovern.runtime import Runtime
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 _SWITCH_TRIES = 5
@@ -70,6 +83,7 @@ class ThrownSwitch(NamedTuple):
     """The result of setting a switch."""
 
     checked: CheckedDocument
+    rule: Rule
     version: ConfigVersion
     is_changed: bool
 
@@ -87,8 +101,23 @@ class RuleFollower(NamedTuple):
 class RuleBook:
     """The rules of one namespace and group."""
 
-    def __init__(self, registry: Registry, group: str = DEFAULT_GROUP, *, author: str = "") -> None:
-        """Nodes accept `author` only from a gateway; otherwise it is the token's owner."""
+    def __init__(
+        self,
+        registry: Registry,
+        group: str = DEFAULT_GROUP,
+        *,
+        author: str = "",
+        publishable: Reach | None = None,
+        worker: Runtime | None = None,
+    ) -> None:
+        """The keywords are for a node that acts for a caller.
+
+        `publishable` holds the items for which that caller has the right `config-publish`, and
+        `worker` keeps long checks off the node's event loop.
+        """
+        check_name("group", group)
+        self._publishable = publishable
+        self._worker = worker
         self._registry = registry
         self._items = registry.configuration
         self._group = group
@@ -98,10 +127,16 @@ class RuleBook:
         """Return the group that stores a document."""
         return item_group(name.service, self._group)
 
+    def is_own(self, name: DocumentName) -> bool:
+        """Whether this group stores a document, rather than sharing it with all groups."""
+        return self.group_of(name) == self._group
+
     # --- reading ---------------------------------------------------------------------------
 
     async def listed(self, *services: str) -> list[ListedDocument]:
         """List the documents for the named services, which may include `*`, or else for all."""
+        for each in services:
+            check_service(each)
         if services:
             places = [(item_group(each, self._group), item_prefix(each)) for each in services]
         else:
@@ -132,21 +167,28 @@ class RuleBook:
         self,
         service: str,
         request: PlainRequest,
+        now_s: float,
         *,
         instead: Iterable[RuleDocument] = (),
     ) -> Explanation:
         """Explain a call by the present rules, or as if the documents `instead` were published."""
         documents = {each.name: each.document for each in await self.stored(service, EVERY_SERVICE)}
         documents |= {DocumentName.of(each): each for each in instead}
-        now_s = self._registry._runtime.wall_ms() / 1000.0
         rules = rules_for(service, filter(None, documents.values()), now_s)
-        try:
-            instances = (await self._registry.get(service, group=self._group)).instances
-        except NotFoundError:
-            instances = ()
+        instances = await self._registry.get(service, group=self._group)
         return explain(rules, service, request, instances)
 
     # --- writing ---------------------------------------------------------------------------
+
+    async def check(self, text: str) -> CheckedDocument:
+        """Check a document by itself. Raises InvalidArgumentError."""
+        return await self._compute(check_text, text.removeprefix("\ufeff"))
+
+    async def try_publish(self, checked: CheckedDocument) -> None:
+        """Raise if a node would reject a document, which it also compares with the other parts."""
+        name = checked.name
+        self._check_right(name)
+        await self._items.check(name.item, checked.text, group=self.group_of(name))
 
     async def publish(
         self,
@@ -175,38 +217,45 @@ class RuleBook:
         version = pb.ConfigVersion(deleted=True)
         return await self._write(name, version, comment, if_version, force=False)
 
-    async def find_switch(self, service: str, switch: str) -> StoredDocument:
-        """Return the document with a service's switch, named `NAME` or `DOCUMENT#NAME`."""
+    async def restore(
+        self, name: DocumentName, version: int, *, comment: str = ""
+    ) -> ConfigVersion:
+        """Publish an earlier version again, as a new one."""
+        wanted = pb.ConfigVersion(restores=version)
+        return await self._write(name, wanted, comment, None, force=False)
+
+    async def _find_switch(self, service: str, switch: str) -> tuple[StoredDocument, Rule]:
         switches = [
             (stored, rule)
             for stored in await self.stored(service)
-            if stored.document is not None and stored.document.kind == "switch"
+            if stored.document and stored.name.kind == "switch" and self._may_publish(stored.name)
             for rule in stored.document.rules
         ]
         found = [(stored, rule) for stored, rule in switches if switch in (rule.name, rule.id)]
         if not found:
+            if not switches:
+                self._check_right(DocumentName(service, "switch"))
             names = [rule.name for _, rule in switches]
             hint = suggestion(switch, names) if names else "publish a document of kind switch"
             raise NotFoundError(f"{service} has no switch {switch!r}: {hint}", name=switch)
         if len(found) > 1:
             ids = " or ".join(repr(rule.id) for _, rule in found)
             raise InvalidArgumentError(f"several parts have that switch: name {ids}", field="name")
-        return found[0][0]
+        return found[0]
 
     async def set_switch(
         self, service: str, switch: str, *, on: bool, comment: str = ""
     ) -> ThrownSwitch:
         """Turn a switch on or off for all clients, keeping the rest of its document's text.
 
-        This ends any trial of that document.
+        `switch` is its name, or `DOCUMENT#NAME`. This ends any trial of that document.
         """
         for tries_left in reversed(range(_SWITCH_TRIES)):
-            stored = await self.find_switch(service, switch)
-            before = check_text(stored.text)
-            rule = next(each for each in before.document.rules if switch in (each.name, each.id))
-            after = with_switch(before, rule, on=on)
-            if after is before and not stored.trial:
-                return ThrownSwitch(before, stored.version, is_changed=False)
+            stored, before = await self._find_switch(service, switch)
+            after = await self._compute(with_switch, stored.text, before.position, on)
+            rule = after.document.rules[before.position - 1]
+            if rule == before and not stored.trial:
+                return ThrownSwitch(after, rule, stored.version, is_changed=False)
             try:
                 version = await self.publish(
                     after,
@@ -218,8 +267,27 @@ class RuleBook:
                 if not tries_left:
                     raise
             else:
-                return ThrownSwitch(after, version, is_changed=True)
+                return ThrownSwitch(after, rule, version, is_changed=True)
         raise AssertionError("the last try returns or raises")
+
+    async def _compute(
+        self, function: Callable[..., CheckedDocument], text: str, *more: Any
+    ) -> CheckedDocument:
+        if self._worker is None or not FORMAT.is_long(text.encode(errors="replace"), ()):
+            return function(text, *more)
+        return await self._worker.run_in_worker(function, text, *more)
+
+    def _may_publish(self, name: DocumentName) -> bool:
+        key = ServiceKey(self._registry.namespace, self.group_of(name), name.item)
+        return self._publishable is None or self._publishable.matches(key)
+
+    def _check_right(self, name: DocumentName) -> None:
+        if not self._may_publish(name):
+            raise PermissionDeniedError(
+                f"the right 'config-publish' for {self.group_of(name)}/{name.item} is missing: an "
+                "admin can give a role that has it",
+                action="config-publish",
+            )
 
     async def _write(
         self,
@@ -230,6 +298,7 @@ class RuleBook:
         *,
         force: bool,
     ) -> ConfigVersion:
+        self._check_right(name)
         version.comment, version.author = comment, self._author
         return await self._items.publish_version(
             name.item, version, group=self.group_of(name), if_version=if_version, force=force
@@ -246,7 +315,8 @@ class RuleBook:
     async def unable(self, document: RuleDocument) -> list[UnableClient]:
         """Name the live clients that would ignore rules of a document.
 
-        Clients that follow no rules at all are found only for a service's own documents.
+        Clients that follow no rules at all are found only for a service's own documents, and only
+        with the right to read that service.
         """
         needed, name = features_of(document), DocumentName.of(document)
         if not needed:
@@ -265,6 +335,7 @@ class RuleBook:
 
     async def followers(self, service: str) -> list[RuleFollower]:
         """List a service's clients with the versions that they use, which may be a second old."""
+        check_service(service)
         following = await self._following(DocumentName(service, "route"))
         versions: dict[str, dict[str, int]] = {each.session_id: {} for each in following}
         problems: dict[str, str] = {}
@@ -289,7 +360,11 @@ class RuleBook:
         if service == EVERY_SERVICE:
             return []
         governed = {each.session_id for each in following}
-        found = await self._registry.subscribers(service, group=self._group)
+        try:
+            found = await self._registry.subscribers(service, group=self._group)
+        except PermissionDeniedError:
+            # The right to publish does not include the right to see a service's clients.
+            return []
         return [each for each in found.subscribers if each.session_id not in governed]
 
 

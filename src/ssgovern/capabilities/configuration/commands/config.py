@@ -187,7 +187,7 @@ def audience_options(function: Callable[P, T]) -> Callable[P, T]:
     return function
 
 
-def _audience(
+def audience_of(
     names: tuple[str, ...], zones: tuple[str, ...], labels: dict[str, str], percent: int | None
 ) -> Audience | None:
     """Return the audience that the options select, or None for all programs."""
@@ -270,7 +270,7 @@ async def publish(
             description=description,
             labels=labels,
             if_version=if_version,
-            audience=_audience(names, zones, audience_labels, percent),
+            audience=audience_of(names, zones, audience_labels, percent),
             force=force,
             secret=secret,
         )
@@ -328,7 +328,7 @@ async def promote(
             name,
             group=target.group_name,
             comment=comment,
-            audience=_audience(names, zones, audience_labels, percent),
+            audience=audience_of(names, zones, audience_labels, percent),
         )
     print_published(target, name, version, None)
     return EXIT_OK

@@ -189,7 +189,7 @@ def _most_ways(automaton: _Automaton, *, ignores_case: bool) -> int:
                     onward[following] += ways * count
             steps += len(onward) * (len(kinds) + len(source))
             for places in {kind.intersection(onward) for kind in kinds}:
-                before = reached.get(places, {})
+                before = reached.get(places, Counter())
                 if any(onward[each] > before.get(each, 0) for each in places):
                     merged = Counter({p: max(onward[p], before.get(p, 0)) for p in places})
                     reached[places] = grown[places] = merged
@@ -235,10 +235,12 @@ def _accepts(operation: str, argument: Any, code: int) -> bool:
             return bool(argument[0] <= code <= argument[1])
         case "CATEGORY":
             fits = re.fullmatch(_CLASSES[argument.name.rpartition("_")[2]], chr(code), re.ASCII)
-            return (fits is None) == ("NOT" in argument.name)
+            return (fits is None) == ("NOT" in str(argument.name))
         case "IN":
             is_negated = argument[0][0].name == "NEGATE"
             members = argument[1:] if is_negated else argument
-            return any(_accepts(kind.name, each, code) for kind, each in members) != is_negated
+            return any(_accepts(kind.name, each, code) for kind, each in members) != bool(
+                is_negated
+            )
         case _:
             return True

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-import yaml
+import yaml  # type: ignore[import-untyped]
 
 from ssgovern import limits
 from ssgovern.capabilities.rules.language.values import DataPath
@@ -86,10 +86,12 @@ def fault_at(spot: Spot, problem: str) -> InvalidArgumentError:
     )
 
 
-def read_yaml(text: str, first_line: int = 1) -> list[SourceNode]:
+def read_yaml(
+    text: str, first_line: int = 1, *, size_max: int = limits.RULE_DOCUMENT_BYTES_MAX
+) -> list[SourceNode]:
     """Return the documents of a text, except empty ones. Raises InvalidArgumentError."""
     try:
-        reader = _EventReader(text, first_line)
+        reader = _EventReader(text, first_line, size_max)
         return [each for each in reader.documents() if each.scalar != "" or not each.is_plain]
     except yaml.MarkedYAMLError as error:
         mark = error.problem_mark or error.context_mark
@@ -125,10 +127,11 @@ def _spot(mark: Any, first_line: int) -> Spot:
 class _EventReader:
     """Builds nodes from the events of one text."""
 
-    def __init__(self, text: str, first_line: int) -> None:
+    def __init__(self, text: str, first_line: int, size_max: int) -> None:
         # The parser written in Python counts characters, which editing a text relies on.
         self._events: Iterator[Any] = yaml.parse(text, yaml.SafeLoader)
         self._first_line = first_line
+        self._size_max = size_max
         self._anchors: dict[str, SourceNode] = {}
 
     def documents(self) -> Iterator[SourceNode]:
@@ -167,7 +170,7 @@ class _EventReader:
             child = self._node(event, level + 1)
             children.append(child)
             node.size, node.depth = node.size + child.size, max(node.depth, child.depth + 1)
-            if node.size > limits.RULE_DOCUMENT_BYTES_MAX:
+            if node.size > self._size_max:
                 raise fault_at(node.start, "too long with each alias (*name) written out")
         node.end = _spot(event.end_mark, self._first_line)
         if isinstance(opening, yaml.SequenceStartEvent):

@@ -11,16 +11,18 @@ from ssgovern.capabilities.rules.language.model import Rule
 from ssgovern.errors import InvalidArgumentError
 
 
-def with_switch(checked: CheckedDocument, rule: Rule, *, on: bool) -> CheckedDocument:
-    """Return the document with one rule's `on` set. Raises InvalidArgumentError."""
+def with_switch(text: str, position: int, on: bool) -> CheckedDocument:
+    """Return the document with `on` set in the rule at a position. Raises InvalidArgumentError."""
+    checked = check_text(text)
     document = checked.document
+    rule = document.rules[position - 1]
     rules = tuple(replace(each, on=on) if each == rule else each for each in document.rules)
     if rules == document.rules:
         return checked
-    for text in _edits(checked, rule, str(on).lower()):
+    for edit in _edits(checked, rule, str(on).lower()):
         # An edit fails, or changes other rules too, if the value is shared through an anchor.
         with suppress(InvalidArgumentError):
-            if (edited := check_text(text)).document.rules == rules:
+            if (edited := check_text(edit)).document.rules == rules:
                 return edited
     raise InvalidArgumentError(
         f"{rule.id} shares 'on' with other rules through a YAML anchor: edit {document.title}",

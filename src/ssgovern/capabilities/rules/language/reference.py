@@ -8,7 +8,7 @@ states and load belong to each running process.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from ipaddress import ip_network
 from typing import TypeVar
@@ -198,7 +198,8 @@ def _scope(
         in_lanes = (has_labels(each.members, labels) for each in rules.lanes)
         return not labels.get("lane") and not any(in_lanes)
 
-    tests = {"lane": is_member, "baseline": is_baseline, "all": lambda _labels: True}
+    tests: dict[str, Callable[[Mapping[str, str]], bool]]
+    tests = {"lane": is_member, "baseline": is_baseline, "all": matching.always}
     available = [each for each in instances if each.available]
     if lane is not None and lane.otherwise == "fail":
         return "lane", tuple(each for each in available if is_member(matching.labels_of(each)))

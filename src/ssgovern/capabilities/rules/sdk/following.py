@@ -177,7 +177,11 @@ class RuleFeed:
     def on_change(self, _change: Change) -> None:
         """Apply the held rules once the instances have caught up."""
         # Wait for the next turn of the loop, so that the other readers see the instances first.
-        asyncio.get_running_loop().call_soon(lambda: self._held and self._on_versions())
+        asyncio.get_running_loop().call_soon(self._retry_held)
+
+    def _retry_held(self) -> None:
+        if self._held is not None:
+            self._on_versions()
 
     def on_ended(self) -> None:
         """Leave the held rules to their timer."""

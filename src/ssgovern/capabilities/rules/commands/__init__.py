@@ -1,0 +1,1 @@
+"""`ss-govern rules` and `ss-govern switch`."""

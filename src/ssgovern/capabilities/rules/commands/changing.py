@@ -1,0 +1,315 @@
+"""The commands that compare or change stored rules: apply, diff, delete, restore and switch."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import ParamSpec, TypeVar
+
+import click
+
+from ssgovern.capabilities.configuration.commands.config import audience_of, audience_options
+from ssgovern.capabilities.configuration.commands.output import audience_text
+from ssgovern.capabilities.configuration.commands.text import show_difference
+from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
+from ssgovern.capabilities.rules.book import RuleBook, StoredDocument, UnableClient
+from ssgovern.capabilities.rules.commands.files import LocalDocument, check_together, read_documents
+from ssgovern.capabilities.rules.language.items import DocumentName
+from ssgovern.capabilities.rules.language.model import RuleDocument
+from ssgovern.cli.connection import connected
+from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
+from ssgovern.cli.options import Target, client_command
+from ssgovern.cli.output import counted, print_json, visible
+from ssgovern.cli.services.drain import missing
+from ssgovern.errors import NotFoundError
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+_NAMED_MAX = 10
+
+paths_argument = click.argument(
+    "paths",
+    metavar="PATH...",
+    nargs=-1,
+    required=True,
+    type=click.Path(exists=True, allow_dash=True),
+)
+_prune_option = click.option(
+    "--prune", is_flag=True, help="Also delete the group's documents that are in no file."
+)
+
+
+def _change_options(function: Callable[P, T]) -> Callable[P, T]:
+    function = click.option(
+        "--wait",
+        "wait_s",
+        type=click.FloatRange(min=0.0, min_open=True),
+        is_flag=False,
+        flag_value=30.0,
+        metavar="[SECONDS]",
+        help="Wait until every client obeys it, 30 s at most by default; exit code 1 otherwise.",
+    )(function)
+    return click.option("-c", "--comment", default="", help="Comment for the history.")(function)
+
+
+@dataclass(slots=True)
+class _RuleChange:
+    """A planned change of one document, and what became of it."""
+
+    name: DocumentName
+    action: str
+    version: ConfigVersion | None = None
+    unable: Sequence[UnableClient] = field(default_factory=list)
+
+
+async def _plan(
+    book: RuleBook, local: Mapping[DocumentName, LocalDocument], *, prune: bool
+) -> tuple[list[_RuleChange], dict[DocumentName, StoredDocument]]:
+    """Compare files with the stored documents, and check the state that would result."""
+    services = () if prune else dict.fromkeys(name.service for name in local)
+    stored = {each.name: each for each in await book.stored(*services)}
+    changes = [
+        _RuleChange(name, "change" if name in stored else "add")
+        for name, (_, checked) in local.items()
+        if name not in stored or stored[name].text.strip() != checked.text.strip()
+    ]
+    # Lanes and `*` are shared by all groups, so only the default group's files own them.
+    gone = [name for name in stored if prune and name not in local and book.is_own(name)]
+    kept = [each.document for name, each in stored.items() if name not in (*local, *gone)]
+    check_together(local.values(), list(filter(None, kept)))
+    return [*changes, *(_RuleChange(name, "delete") for name in gone)], stored
+
+
+def _texts(
+    name: DocumentName,
+    local: Mapping[DocumentName, LocalDocument],
+    stored: Mapping[DocumentName, StoredDocument],
+) -> tuple[str, str]:
+    return (
+        stored[name].text if name in stored else "",
+        local[name].checked.text if name in local else "",
+    )
+
+
+@click.command()
+@paths_argument
+@_prune_option
+@client_command
+async def diff(target: Target, paths: tuple[str, ...], prune: bool) -> int:
+    """Show what `apply` would change. The exit code is 1 if there is a difference."""
+    local = read_documents(paths)
+    async with connected(target) as registry:
+        changes, stored = await _plan(RuleBook(registry, target.group_name), local, prune=prune)
+    rows = []
+    for change in changes:
+        before, after = _texts(change.name, local, stored)
+        title = change.name.title
+        rows.append({"document": title, "action": change.action, "before": before, "after": after})
+        if not target.json:
+            show_difference(before, after, title, "stored", "local")
+    if target.json:
+        print_json({"changes": rows})
+    return EXIT_FAILED if changes else EXIT_OK
+
+
+@click.command(
+    epilog="""\b
+Examples:
+  ss-govern rules apply rules/ --dry-run
+  ss-govern rules apply rules/ -n prod --prune --wait
+  ss-govern rules apply orders.yaml --percent 10    a trial; apply it again to give it to all
+"""
+)
+@paths_argument
+@click.option("--dry-run", is_flag=True, help="Show what would change, and change nothing.")
+@_prune_option
+@audience_options
+@_change_options
+@client_command
+async def apply(
+    target: Target,
+    paths: tuple[str, ...],
+    dry_run: bool,
+    prune: bool,
+    names: tuple[str, ...],
+    zones: tuple[str, ...],
+    audience_labels: dict[str, str],
+    percent: int | None,
+    comment: str,
+    wait_s: float | None,
+) -> int:
+    """Publish the documents in files and folders that differ from the stored ones.
+
+    All are checked before the first is published.
+    """
+    local = read_documents(paths)
+    audience = audience_of(names, zones, audience_labels, percent)
+    async with connected(target) as registry:
+        book = RuleBook(registry, target.group_name)
+        changes, stored = await _plan(book, local, prune=prune)
+        if audience is not None and (new := [c for c in changes if c.action != "change"]):
+            raise click.UsageError(
+                f"a trial can only change a document, not {new[0].action} {new[0].name.title}: "
+                "apply it with `rules: []` first"
+            )
+        for change in changes:
+            name, before = change.name, stored.get(change.name)
+            newest = 0 if before is None else before.trial or before.version.version
+            if name in local:
+                change.unable = await book.unable(local[name].checked.document)
+            if dry_run and not target.json:
+                show_difference(*_texts(name, local, stored), name.title, "stored", "local")
+            elif not dry_run and name in local:
+                change.version = await book.publish(
+                    local[name].checked,
+                    comment=comment,
+                    if_version=newest,
+                    audience=audience,
+                    # The final state has been checked; the states on the way to it may not pass.
+                    force=sum(each.name[:2] == name[:2] for each in changes) > 1,
+                )
+            elif not dry_run:
+                change.version = await book.delete(name, comment=comment, if_version=newest)
+            _print_change(target, book, change)
+        if not (changes or target.json):
+            click.echo(f"nothing to change in {counted(len(local), 'document')}")
+        # A repeated apply waits too, so that a pipeline can be run again after a time-out.
+        same = [name for name in local if all(name != each.name for each in changes)]
+        return await _finish(target, book, changes, None if dry_run else wait_s, also=same)
+
+
+@click.command()
+@click.argument("documents", metavar="DOCUMENT...", nargs=-1, required=True)
+@_change_options
+@client_command
+async def delete(
+    target: Target, documents: tuple[str, ...], comment: str, wait_s: float | None
+) -> int:
+    """Delete documents, such as orders.route or lane.gray. `restore` brings one back."""
+    changes = [_RuleChange(DocumentName.from_title(each), "delete") for each in documents]
+    async with connected(target) as registry:
+        book = RuleBook(registry, target.group_name)
+        for change in changes:
+            await book.get(change.name)
+        for change in changes:
+            change.version = await book.delete(change.name, comment=comment)
+            _print_change(target, book, change)
+        return await _finish(target, book, changes, wait_s)
+
+
+@click.command()
+@click.argument("document")
+@click.argument("version", type=click.IntRange(min=1))
+@_change_options
+@client_command
+async def restore(
+    target: Target, document: str, version: int, comment: str, wait_s: float | None
+) -> int:
+    """Roll back: publish an earlier VERSION of a document again. This also ends a trial."""
+    change = _RuleChange(DocumentName.from_title(document), "restore")
+    async with connected(target) as registry:
+        book = RuleBook(registry, target.group_name)
+        change.version = await book.restore(change.name, version, comment=comment)
+        _print_change(target, book, change)
+        return await _finish(target, book, [change], wait_s)
+
+
+@click.command(
+    epilog="""\b
+Example:
+  ss-govern switch recommendations "rush hour" on --wait
+`ss-govern rules show SERVICE` shows a service's switches.
+"""
+)
+@click.argument("service")
+@click.argument("name")
+@click.argument("state", type=click.Choice(["on", "off"], case_sensitive=False))
+@_change_options
+@client_command
+async def switch(
+    target: Target, service: str, name: str, state: str, comment: str, wait_s: float | None
+) -> int:
+    """Turn a service's switch on, so that callers get its answer instead of calling, or off."""
+    async with connected(target) as registry:
+        book = RuleBook(registry, target.group_name)
+        thrown = await book.set_switch(service, name, on=state == "on", comment=comment)
+        document: RuleDocument = thrown.checked.document
+        change = _RuleChange(thrown.checked.name, "change" if thrown.is_changed else "none")
+        change.version, change.unable = thrown.version, await book.unable(document)
+        if thrown.is_changed:
+            _print_change(target, book, change)
+        if thrown.version.version and not target.json:
+            click.echo(f"{visible(name)} is {state}{'' if thrown.is_changed else ' already'}")
+        code = await _finish(target, book, [change], wait_s)
+    if thrown.rule.on and not thrown.rule.in_force(time.time()):
+        raise NotFoundError(f"{thrown.rule.id} has no effect: its 'until' has passed", name=name)
+    return code
+
+
+def _print_change(target: Target, book: RuleBook, change: _RuleChange) -> None:
+    if target.json:
+        return
+    title, version = visible(change.name.title), change.version
+    if version is None:
+        click.echo(f"would {change.action} {title}")
+    elif not version.version:
+        place = f"-n {target.namespace} -g {book.group_of(change.name)}"
+        command = f"ss-govern config approve {change.name.item} {version.proposal} {place}"
+        click.echo(f"proposed {title}: somebody else has to approve it, with `{visible(command)}`")
+    elif version.deleted:
+        click.echo(f"deleted {title}")
+    else:
+        to = "" if version.audience is None else f" to {audience_text(version.audience)}"
+        click.echo(f"published {title} version {version.version}{to}")
+    if change.unable:
+        click.echo(f"warning: {counted(len(change.unable), 'client')} cannot obey it:", err=True)
+    for client, reason in change.unable[:_NAMED_MAX]:
+        click.echo(visible(f"  {client.client_name} at {client.address}: {reason}"), err=True)
+    if len(change.unable) > _NAMED_MAX:
+        click.echo("  and more: --json lists all", err=True)
+
+
+async def _finish(
+    target: Target,
+    book: RuleBook,
+    changes: Sequence[_RuleChange],
+    wait_s: float | None,
+    *,
+    also: Sequence[DocumentName] = (),
+) -> int:
+    """Wait for the clients if asked to, print the JSON, and return the exit code."""
+    failures: dict[DocumentName, str] = {}
+    if wait_s is not None:
+        deadline_s = time.monotonic() + wait_s
+        pending = [each.name for each in changes if each.version and not each.version.version]
+        failures = dict.fromkeys(pending, "it awaits approval")
+        for name in [*(each.name for each in changes if each.name not in pending), *also]:
+            delivery = await book.wait_applied(name, max(1.0, deadline_s - time.monotonic()))
+            if not delivery.complete:
+                failures[name] = missing(delivery)
+            elif not target.json and name not in also:
+                clients = counted(delivery.subscribers, "client")
+                click.echo(f"{visible(name.title)}: applied by {clients}")
+    if target.json:
+        not_applied = {name.title: reason for name, reason in failures.items()}
+        print_json({"changes": list(map(_change_json, changes)), "not_applied": not_applied})
+    else:
+        for name, reason in failures.items():
+            click.echo(f"{visible(name.title)} is not applied everywhere: {reason}", err=True)
+    return EXIT_FAILED if failures else EXIT_OK
+
+
+def _change_json(change: _RuleChange) -> dict[str, object]:
+    version = change.version
+    return {
+        "document": change.name.title,
+        "action": change.action,
+        "version": (version and version.version) or None,
+        "proposal": (version and version.proposal) or None,
+        "unable": [
+            {"client_name": client.client_name, "address": client.address, "reason": reason}
+            for client, reason in change.unable
+        ],
+    }

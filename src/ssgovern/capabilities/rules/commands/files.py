@@ -1,0 +1,110 @@
+"""Reads and checks local files of rules."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+from ssgovern import limits
+from ssgovern.capabilities.rules.checking.documents import CheckedDocument, check_beside, check_text
+from ssgovern.capabilities.rules.checking.source import split_documents
+from ssgovern.capabilities.rules.language.items import DocumentName
+from ssgovern.capabilities.rules.language.model import RuleDocument
+from ssgovern.cli.output import visible
+from ssgovern.errors import InvalidArgumentError, LimitExceededError, SsGovernError
+from ssgovern.text import decode_text, looks_like
+
+_SUFFIXES = (".yaml", ".yml", ".json")
+
+
+class LocalDocument(NamedTuple):
+    """A valid document and the file that holds it."""
+
+    file: str
+    checked: CheckedDocument
+
+
+def read_text(file: str) -> str:
+    """Return a file's text with Unix line ends; `-` is standard input."""
+    most = limits.RULE_FILE_BYTES_MAX
+    try:
+        if file == "-":
+            raw = sys.stdin.buffer.read(most + 1)
+        else:
+            with Path(file).open("rb") as opened:
+                raw = opened.read(most + 1)
+    except OSError as error:
+        raise InvalidArgumentError(f"cannot be read: {error.strerror}", field="file") from None
+    if len(raw) > most:
+        raise LimitExceededError(f"a file has at most {most} bytes", field="file", limit=most)
+    try:
+        text = decode_text(raw)
+    except UnicodeDecodeError:
+        text = "\0"
+    if "\0" in text:
+        raise InvalidArgumentError(
+            f"this looks like {looks_like(raw)}: save it as UTF-8 text", field="file"
+        )
+    return text.replace("\r\n", "\n").replace("\r", "\n")
+
+
+def read_documents(paths: Iterable[str]) -> dict[DocumentName, LocalDocument]:
+    """Check all documents in files and folders. One error lists the faults of all."""
+    found: dict[DocumentName, LocalDocument] = {}
+    faults: list[str] = []
+    for file in dict.fromkeys(_files(paths)):
+        try:
+            pieces = list(split_documents(read_text(file)))
+        except SsGovernError as error:
+            faults.append(f"{file}: {error.message}")
+            continue
+        for line, text in pieces:
+            try:
+                local = LocalDocument(file, check_text(text, line))
+            except SsGovernError as error:
+                faults.append(f"{file}: {error.message}")
+                continue
+            first = found.setdefault(local.checked.name, local)
+            if first is not local:
+                faults.append(
+                    f"{file}: line {line}: {local.checked.name.title} is in {first.file} already: "
+                    "merge the two, or give one a 'part'"
+                )
+    _raise_all(faults)
+    if not found:
+        raise InvalidArgumentError(
+            f"there are no rules in {', '.join(paths)}: files end in {', '.join(_SUFFIXES)}",
+            field="PATH",
+        )
+    check_together(found.values(), [each.checked.document for each in found.values()])
+    return found
+
+
+def check_together(documents: Iterable[LocalDocument], others: list[RuleDocument]) -> None:
+    """Raise if rules of these documents hide, or are hidden by, those of other parts."""
+    faults: dict[str, str] = {}
+    for file, checked in documents:
+        try:
+            check_beside(checked, others)
+        except InvalidArgumentError as error:
+            # Both parts report the same pair of rules, each at its own line.
+            faults.setdefault(error.message.partition(": ")[2], f"{file}: {error.message}")
+    _raise_all(list(faults.values()))
+
+
+def _raise_all(faults: list[str]) -> None:
+    if faults:
+        raise InvalidArgumentError("\n".join(map(visible, faults)), field="content")
+
+
+def _files(paths: Iterable[str]) -> Iterator[str]:
+    for given in paths:
+        if given == "-" or not Path(given).is_dir():
+            yield given
+            continue
+        for path in sorted(Path(given).rglob("*")):
+            is_hidden = any(part.startswith(".") for part in path.relative_to(given).parts)
+            if path.suffix.lower() in _SUFFIXES and not is_hidden and not path.is_dir():
+                yield str(path)

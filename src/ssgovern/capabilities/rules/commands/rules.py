@@ -1,0 +1,362 @@
+"""The `rules` group, and its commands that change nothing."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Sequence
+from importlib import import_module
+
+import click
+
+from ssgovern.capabilities.configuration.commands.output import describe, document, published_at
+from ssgovern.capabilities.rules.book import RuleBook, rules_for
+from ssgovern.capabilities.rules.commands import changing
+from ssgovern.capabilities.rules.commands.files import LocalDocument, read_documents, read_text
+from ssgovern.capabilities.rules.explaining import explain, request_from
+from ssgovern.capabilities.rules.importers.conversion import convert
+from ssgovern.capabilities.rules.language.items import DocumentName, check_service
+from ssgovern.capabilities.rules.language.model import EVERY_SERVICE, RuleDocument
+from ssgovern.cli.connection import connected
+from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
+from ssgovern.cli.options import Target, client_command, pairs
+from ssgovern.cli.output import Cell, counted, print_json, print_table, visible
+from ssgovern.errors import InvalidArgumentError, NotFoundError, SsGovernError
+from ssgovern.model import Instance
+
+_EXAMPLES = """\b
+A file of rules, orders.yaml:
+  kind: route
+  service: orders
+  rules:
+  - name: canary
+    split:
+    - {to: {version: v1}, weight: 90}
+    - {to: {version: v2}, weight: 10}
+\b
+Then:
+  ss-govern rules check orders.yaml
+  ss-govern rules apply orders.yaml --wait
+  ss-govern rules explain --from web --to orders --path /orders/17
+  ss-govern rules restore orders.route 1        roll back
+"""
+_json_option = click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
+
+
+@click.group(epilog=_EXAMPLES)
+def rules() -> None:
+    """Check, publish and explain lanes, routes, time-outs, limits, breakers and switches."""
+
+
+for each_command in (changing.apply, changing.delete, changing.diff, changing.restore):
+    rules.add_command(each_command)
+
+
+@rules.command()
+@changing.paths_argument
+@_json_option
+def check(paths: tuple[str, ...], as_json: bool) -> int:
+    """Check files and folders of rules, without a server."""
+    found = read_documents(paths)
+    if as_json:
+        rows = [
+            {
+                "document": name.title,
+                "file": local.file,
+                "rules": len(local.checked.document.rules),
+                "notes": list(_notes(local)),
+            }
+            for name, local in found.items()
+        ]
+        print_json({"documents": rows})
+        return EXIT_OK
+    for name, local in found.items():
+        count = counted(len(local.checked.document.rules), "rule")
+        click.echo(visible(f"{local.file}: {name.title} is valid, {count}"))
+        for note in _notes(local):
+            click.echo(f"  note: {visible(note)}")
+    return EXIT_OK
+
+
+def _notes(local: LocalDocument) -> Iterator[str]:
+    for rule in local.checked.document.rules:
+        if rule.on and not rule.in_force(time.time()):
+            yield f"{rule.id} has ended: its 'until' has passed"
+
+
+@rules.command("list")
+@click.argument("service", required=False)
+@client_command
+async def list_rules(target: Target, service: str | None) -> int:
+    """List all documents, or those that apply to SERVICE."""
+    async with connected(target) as registry:
+        book = RuleBook(registry, target.group_name)
+        found = await book.stored(*((service, EVERY_SERVICE) if service else ()))
+    if target.json:
+        rows = [
+            document(each.name.item, each.version)
+            | {"document": each.name.title, "trial": each.trial or None}
+            for each in found
+        ]
+        print_json({"documents": rows})
+    elif not found:
+        where = f"namespace {target.namespace}, group {target.group_name}"
+        click.echo(f"No rules in {where}. `ss-govern rules --help` shows a first one.", err=True)
+    else:
+        lines = [
+            (
+                Cell(name.title, "strong"),
+                f"{version.version}, {trial} on trial" if trial else str(version.version),
+                published_at(version),
+                version.author or "-",
+                _summary(parsed),
+            )
+            for name, version, trial, parsed in found
+        ]
+        print_table(("DOCUMENT", "VERSION", "PUBLISHED", "BY", "RULES"), lines, right=("VERSION",))
+    return EXIT_OK
+
+
+def _summary(parsed: RuleDocument | None) -> str:
+    if parsed is None:
+        return "(this version of ss-govern cannot read it)"
+    now_s = time.time()
+    return ", ".join(
+        (rule.name or f"#{rule.position}")
+        + ("" if rule.in_force(now_s) else " (ended)" if rule.on else " (off)")
+        for rule in parsed.rules
+    )
+
+
+@rules.command()
+@click.argument("what", metavar="SERVICE|DOCUMENT")
+@click.argument("version", type=click.IntRange(min=1), required=False)
+@client_command
+async def show(target: Target, what: str, version: int | None) -> int:
+    """Print the YAML of a service's documents, or of one document such as orders.route."""
+    async with connected(target) as registry:
+        book = RuleBook(registry, target.group_name)
+        try:
+            name = DocumentName.from_title(what)
+        except InvalidArgumentError:
+            if version:
+                raise
+            found = {each.name: each.version for each in await book.stored(what)}
+        else:
+            found = {name: await book.get(name, version or 0)}
+    if not found:
+        raise NotFoundError(f"there are no rules for {what}", name=what)
+    if target.json:
+        rows = [
+            document(name.item, each) | {"document": name.title, "content": each.text}
+            for name, each in found.items()
+        ]
+        print_json({"documents": rows})
+    else:
+        click.echo("\n---\n".join(each.text.rstrip() for each in found.values()))
+    return EXIT_OK
+
+
+@rules.command()
+@click.argument("title", metavar="DOCUMENT")
+@client_command
+async def history(target: Target, title: str) -> int:
+    """List the versions of a document, such as orders.route."""
+    name = DocumentName.from_title(title)
+    async with connected(target) as registry:
+        group = RuleBook(registry, target.group_name).group_of(name)
+        found = await registry.configuration.history(name.item, group=group)
+    if target.json:
+        print_json({"versions": [document(name.item, each) for each in found]})
+    else:
+        rows = [(str(v.version), published_at(v), v.author or "-", describe(v)) for v in found]
+        print_table(("VERSION", "PUBLISHED", "BY", "COMMENT"), rows, right=("VERSION",))
+    return EXIT_OK
+
+
+@rules.command()
+@click.argument("service")
+@client_command
+async def followers(target: Target, service: str) -> int:
+    """Show which version of each document every client of SERVICE has applied."""
+    async with connected(target) as registry:
+        found = await RuleBook(registry, target.group_name).followers(service)
+    if target.json:
+        rows = [
+            {
+                "session_id": client.session_id,
+                "client_name": client.client_name,
+                "address": client.address,
+                "versions": versions,
+                "features": client.features,
+                "problem": problem or None,
+            }
+            for client, versions, problem in found
+        ]
+        print_json({"followers": rows})
+    elif not found:
+        click.echo(f"No client follows {visible(service)} or its rules.", err=True)
+    else:
+        lines = [
+            (
+                client.client_name,
+                client.address,
+                " ".join(f"{title}={number or '-'}" for title, number in versions.items()) or "-",
+                Cell(problem, "warn"),
+            )
+            for client, versions, problem in found
+        ]
+        print_table(("CLIENT", "ADDRESS", "VERSIONS", "PROBLEM"), lines)
+    return EXIT_OK
+
+
+@rules.command(
+    "explain",
+    epilog="""\b
+Examples:
+  ss-govern rules explain --from web --to orders --path /orders/17 --header x-user=42
+  ss-govern rules explain --to orders --rules rules/ --instance version=v1 --instance version=v2
+  ss-govern rules explain --to orders --rules rules/ --live     as it would be after `apply`
+""",
+)
+@click.option("--from", "caller", default="", metavar="SERVICE", help="The calling service.")
+@click.option("--to", "service", required=True, metavar="SERVICE", help="The called service.")
+@click.option("--method", default="GET", show_default=True, help="HTTP method.")
+@click.option("--path", default="/", show_default=True, help="Path, with any query.")
+@click.option("--rpc", default="", metavar="SERVICE/METHOD", help="For gRPC, instead of a path.")
+@click.option(
+    "--header", "headers", multiple=True, callback=pairs, metavar="NAME=VALUE", help="Repeatable."
+)
+@click.option(
+    "--label", "labels", multiple=True, callback=pairs, metavar="KEY=VALUE", help="Of the caller."
+)
+@click.option("--ip", default="", help="The caller's address.")
+@click.option("--lane", default="", help="The lane that the request is in already.")
+@click.option(
+    "--rules",
+    "paths",
+    multiple=True,
+    type=click.Path(exists=True, allow_dash=True),
+    help="Use these files or folders, and no server.",
+)
+@click.option("--live", is_flag=True, help="With --rules: add the server's rules and instances.")
+@click.option(
+    "--instance",
+    "instances",
+    multiple=True,
+    metavar="KEY=VALUE,...",
+    help="With --rules: the labels of an imagined instance. Repeatable.",
+)
+@client_command
+async def explain_call(
+    target: Target,
+    caller: str,
+    service: str,
+    method: str,
+    path: str,
+    rpc: str,
+    headers: dict[str, str],
+    labels: dict[str, str],
+    ip: str,
+    lane: str,
+    paths: tuple[str, ...],
+    live: bool,
+    instances: tuple[str, ...],
+) -> int:
+    """Show how a call is decided: each step, its rule, and the instances that are left."""
+    check_service(service)
+    if instances and (live or not paths):
+        raise click.UsageError("--instance needs --rules, without --live")
+    request = request_from(
+        caller=caller,
+        caller_labels=labels,
+        method=method,
+        path=path,
+        rpc=rpc,
+        headers=headers,
+        ip=ip,
+        lane=lane,
+    )
+    local = [each.checked.document for each in read_documents(paths).values()] if paths else []
+    if paths and not live:
+        in_force = rules_for(service, local, time.time())
+        found = explain(in_force, service, request, _imagined(instances) or None)
+    else:
+        async with connected(target) as registry:
+            book = RuleBook(registry, target.group_name)
+            found = await book.explain(service, request, time.time(), instead=local)
+    if target.json:
+        print_json({"steps": [each._asdict() for each in found.steps], "result": found.result})
+        return EXIT_OK
+    rows = [
+        (Cell(each.step, "strong"), each.rule or "-", _left(each.instances), each.outcome)
+        for each in found.steps
+    ]
+    print_table(("STEP", "RULE", "INSTANCES", "OUTCOME"), rows)
+    click.echo(f"Result: {visible(found.result)}.")
+    return EXIT_OK
+
+
+def _imagined(instances: Sequence[str]) -> list[Instance]:
+    found = []
+    for given in instances:
+        labels = [each.partition("=") for each in given.split(",") if each]
+        if not all(name and equals for name, equals, _ in labels):
+            raise click.BadParameter(f"{given!r} is not KEY=VALUE,...", param_hint="--instance")
+        metadata = {name.strip(): value.strip() for name, _, value in labels}
+        found.append(Instance(given or "unlabelled", "", 0, metadata=metadata))
+    return found
+
+
+def _left(ids: Sequence[str] | None, most: int = 3) -> str:
+    if not ids:
+        return "" if ids is None else "none"
+    return " ".join(ids[:most]) + (f" +{len(ids) - most}" if len(ids) > most else "")
+
+
+@rules.command(
+    "import",
+    epilog="""\b
+Examples:
+  ss-govern rules import --from sentinel orders-flow-rules.json --service orders > orders.yaml
+  ss-govern rules import --from polaris routings.json ratelimits.json > rules.yaml
+  kubectl get virtualservices,destinationrules -o yaml | ss-govern rules import --from istio -
+""",
+)
+@click.option(
+    "--from",
+    "tool",
+    required=True,
+    type=click.Choice(["sentinel", "polaris", "istio"], case_sensitive=False),
+    help="The tool that wrote the files.",
+)
+@click.option("--service", default="", help="The service of Sentinel rules that name no app.")
+@click.argument(
+    "files",
+    metavar="FILE...",
+    nargs=-1,
+    required=True,
+    type=click.Path(exists=True, dir_okay=False, allow_dash=True),
+)
+@_json_option
+def import_rules(tool: str, service: str, files: tuple[str, ...], as_json: bool) -> int:
+    """Convert another tool's rules and print them as YAML. Nothing is published.
+
+    Whatever could not be carried over is listed on standard error, and as comments in the YAML.
+    """
+    texts = {}
+    for file in files:
+        try:
+            texts[file] = read_text(file)
+        except SsGovernError as error:
+            raise InvalidArgumentError(f"{file}: {error.message}", field="FILE") from None
+    importer = import_module(f"ssgovern.capabilities.rules.importers.{tool}")
+    found = convert(importer.carry_over, texts, service)
+    if as_json:
+        print_json({"yaml": found.text, "rules": found.rules, "notes": found.notes})
+    else:
+        click.echo(found.text, nl=False)
+        for note in found.notes:
+            click.echo(visible(note), err=True)
+        summary = f"{counted(found.rules, 'rule')} written, {counted(len(found.notes), 'note')}"
+        click.echo(summary, err=True)
+    return EXIT_OK if found.rules else EXIT_FAILED

@@ -1,0 +1,119 @@
+"""The parameters and bodies of the HTTP operations on rules."""
+
+from __future__ import annotations
+
+from typing import ClassVar
+
+from pydantic import Field
+
+from ssgovern import limits
+from ssgovern.api.http.bodies import Body
+from ssgovern.api.http.parameters import Ask, Name, Pair, Query
+
+
+class ExplainQuery(Query):
+    """The call to explain."""
+
+    caller: Name = Field(default="", description="the calling service")
+    method: Name = "GET"
+    path: str = Field(default="/", max_length=4096, description="with any query")
+    rpc: Name = Field(default="", description="for gRPC: package.Service/Method")
+    header: list[Pair] = Field(default=[], description="NAME=VALUE; repeatable")
+    label: list[Pair] = Field(default=[], description="KEY=VALUE of the caller; repeatable")
+    ip: Name = Field(default="", description="the caller's address")
+    lane: Name = Field(default="", description="the lane that the request is in already")
+
+
+class RulesAsk(Ask):
+    """A rule document to publish."""
+
+    in_audit: ClassVar[bool] = False
+
+    content: str = Field(description="one YAML document, which names its kind and service")
+    comment: str = Field(default="", max_length=limits.CONFIG_COMMENT_BYTES_MAX)
+    if_version: int | None = Field(
+        default=None,
+        ge=0,
+        le=limits.REVISION_MAX,
+        description="only if this is the newest version; 0: only if the document does not exist",
+    )
+    dry_run: bool = Field(default=False, description="check it, and publish nothing")
+
+
+class SwitchAsk(Ask):
+    """A switch and its new state."""
+
+    service: Name = Field(description="the service, or `*`")
+    name: Name = Field(description="the switch's name; DOCUMENT#NAME if several parts have it")
+    on: bool
+    comment: str = Field(default="", max_length=limits.CONFIG_COMMENT_BYTES_MAX)
+
+
+class StoredRules(Body):
+    """The current version of a rule document."""
+
+    document: str = Field(description="SERVICE.KIND[.PART], or lane.NAME")
+    item: str = Field(description="the configuration item that holds it")
+    group: str = Field(description="the group of that item")
+    version: int
+    trial: int | None = Field(description="the version on trial, if any")
+    published_at_ms: int
+    author: str
+    content: str = Field(description="the YAML as it was published")
+
+
+class ServiceRules(Body):
+    """The documents that apply to a service."""
+
+    documents: list[StoredRules]
+
+
+class CallStep(Body):
+    """One step of a call."""
+
+    step: str
+    outcome: str
+    rule: str = Field(description="DOCUMENT#NAME of the rule that decided; empty for a default")
+    instances: list[str] | None = Field(description="the ids that are left, if the step chooses")
+
+
+class CallExplained(Body):
+    """How a call is decided."""
+
+    steps: list[CallStep]
+    result: str
+
+
+class RuleClient(Body):
+    """A client of a service."""
+
+    session_id: str
+    client_name: str
+    address: str
+    versions: dict[str, int] = Field(description="the applied version of each document, or 0")
+    problem: str | None = Field(description="why the client ignores rules, if it does")
+
+
+class RuleClients(Body):
+    """The clients of a service, those with a problem first."""
+
+    total: int
+    followers: list[RuleClient]
+
+
+class RuleIgnorer(Body):
+    """A live client that cannot obey a document."""
+
+    client_name: str
+    address: str
+    reason: str
+
+
+class RulesPublished(Body):
+    """The result of publishing a document."""
+
+    document: str
+    version: int | None = Field(description="null for a dry run or a proposal")
+    proposal: int | None = Field(description="the proposal that awaits approval, if any")
+    unable_total: int
+    unable: list[RuleIgnorer]

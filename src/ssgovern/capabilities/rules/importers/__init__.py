@@ -1,0 +1,1 @@
+"""Converts the rules of Sentinel, Polaris and Istio. Pure."""

@@ -1,0 +1,304 @@
+"""What the importers share: reading foreign mappings, collecting rules, and writing YAML.
+
+Invariants: the result passes `rules check`; every foreign field that has a value is converted,
+declared meaningless, or named in a note; a rule whose condition cannot be converted is left out,
+because without the condition it would match too much.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from typing import Any, NamedTuple
+
+import yaml  # type: ignore[import-untyped]
+
+from ssgovern import limits
+from ssgovern.capabilities.rules.checking.documents import check_text
+from ssgovern.capabilities.rules.checking.source import read_yaml
+from ssgovern.capabilities.rules.language.matching import is_literal
+from ssgovern.capabilities.rules.language.values import DataPath
+from ssgovern.errors import InvalidArgumentError, SsGovernError
+
+Plain = dict[str, Any]
+
+
+class NotCarriedError(ValueError):
+    """A foreign rule has no counterpart, or is malformed."""
+
+
+class ForeignFields:
+    """A foreign mapping that remembers which fields were read.
+
+    Names are compared without case, `_` and `-`, because exports spell them in several ways.
+    """
+
+    def __init__(self, value: object, path: str = "") -> None:
+        if value is not None and not isinstance(value, dict):
+            raise NotCarriedError(f"{path.rstrip('.') or 'it'} is no mapping")
+        self.raw: Plain = value or {}
+        self._path = path
+        self._names = {_plain(name): name for name in self.raw}
+        self._unread = dict.fromkeys(self.raw)
+        self._children: list[ForeignFields] = []
+
+    def __bool__(self) -> bool:
+        return bool(self.raw)
+
+    def has(self, *names: str) -> bool:
+        """Whether any of these fields is present."""
+        return any(_plain(name) in self._names for name in names)
+
+    def take(self, name: str) -> Any:
+        """Return a field's value, or None."""
+        spelled = self._names.get(_plain(name), "")
+        self._unread.pop(spelled, None)
+        return self.raw.get(spelled)
+
+    def ignore(self, names: str) -> None:
+        """Declare fields, separated by spaces, as bookkeeping without effect on traffic."""
+        for name in names.split():
+            self.take(name)
+
+    def text(self, name: str, default: str = "") -> str:
+        """Return a field as text."""
+        value = self.take(name)
+        if isinstance(value, dict | list):
+            raise NotCarriedError(f"{self._path}{name} is no text")
+        if isinstance(value, bool):
+            return str(value).lower()
+        return default if value in (None, "") else str(value)
+
+    def number(self, name: str, default: float = 0) -> float:
+        """Return a field as a number."""
+        try:
+            number = float(self.text(name, str(default)))
+        except ValueError:
+            number = math.nan
+        if not abs(number) < 1e15:
+            raise NotCarriedError(f"{self._path}{name} is no number")
+        return number
+
+    def flag(self, name: str, *, default: bool = False) -> bool:
+        """Return a field as true or false."""
+        return self.text(name, str(default)).lower() == "true"
+
+    def word(self, name: str, words: Sequence[str]) -> str:
+        """Return an enumeration's value, given by name or number. The default is the first."""
+        word = self.text(name, "0").upper()
+        return words[int(word)] if word in map(str, range(len(words))) else word
+
+    def child(self, name: str) -> ForeignFields:
+        """Return a nested mapping, which is empty if it is absent."""
+        return self._adopt(self.take(name), name)
+
+    def children(self, name: str) -> list[ForeignFields]:
+        """Return a list of nested mappings."""
+        return [self._adopt(each, name) for each in as_list(self.take(name))]
+
+    def named(self, name: str) -> dict[str, ForeignFields]:
+        """Return nested mappings by their free names."""
+        found = ForeignFields(self.take(name), name).raw
+        return {key: self._adopt(each, f"{name}.{key}") for key, each in found.items()}
+
+    def unread(self) -> Iterator[str]:
+        """Yield the paths of the fields that have a value and were not read."""
+        yield from (f"{self._path}{name}" for name in self._unread if self.raw[name])
+        for child in self._children:
+            yield from child.unread()
+
+    def _adopt(self, value: object, name: str) -> ForeignFields:
+        self._children.append(ForeignFields(value, f"{self._path}{name}."))
+        return self._children[-1]
+
+
+class Converted(NamedTuple):
+    """The result of an import."""
+
+    text: str
+    rules: int
+    notes: tuple[str, ...]
+
+
+class Conversion:
+    """Collects converted rules, and notes on what was lost."""
+
+    def __init__(self, service: str) -> None:
+        self.service = service
+        """The service of foreign rules that name none."""
+        self.notes: dict[str, None] = {}
+        self.documents: dict[tuple[str, str], Plain] = {}
+        self._origin = ""
+
+    @contextmanager
+    def converting(self, origin: str, fields: ForeignFields | None = None) -> Iterator[None]:
+        """Attribute the block's notes to one foreign rule, and report its unread fields."""
+        outer, self._origin = self._origin, origin
+        try:
+            yield
+            if fields is not None and (unread := list(dict.fromkeys(fields.unread()))):
+                self.note(f"not carried over: {', '.join(unread)}")
+        except NotCarriedError as error:
+            self.note(f"left out: {error}")
+        finally:
+            self._origin = outer
+
+    def note(self, sentence: str) -> None:
+        """Record a loss or a difference."""
+        self.notes[f"{self._origin}: {sentence}"] = None
+
+    def add(self, service: str, kind: str, rule: Plain) -> None:
+        """Append a rule to a service's document, or note why the language rejects it."""
+        head = {"kind": kind, "service": service}
+        rules = self.documents.get((service, kind), {}).get("rules", [])
+        rule, names = _without_empty(rule), {each.get("name") for each in rules}
+        if name := rule.get("name"):
+            spellings = (name[:190], *(f"{name[:190]} {n}" for n in range(2, len(rules) + 3)))
+            rule["name"] = next(each for each in spellings if each not in names)
+        self._put((service, kind), head | {"rules": [*rules, rule]})
+
+    def add_lane(self, lane: Plain) -> None:
+        """Add a lane."""
+        if (lane["name"], "lane") in self.documents:
+            raise NotCarriedError(f"there is another lane {lane['name']}")
+        self._put((lane["name"], "lane"), {"kind": "lane", **_without_empty(lane)})
+
+    def _put(self, key: tuple[str, str], document: Plain) -> None:
+        try:
+            check_text(_yaml_of(document))
+        except SsGovernError as error:
+            reason = re.sub(r"^line \d+, column \d+: (rules\[\d+\][.:] ?)?", "", error.message)
+            self.note(f"left out its {key[1]} rule: {reason}")
+        else:
+            self.documents[key] = document
+
+
+def convert(
+    carry_over: Callable[[list[Any], Conversion], None], files: Mapping[str, str], service: str
+) -> Converted:
+    """Run an importer over the texts of files. Raises InvalidArgumentError if one is unreadable."""
+    conversion = Conversion(service)
+    values = [each for file, text in files.items() for each in _values_in(file, text)]
+    with conversion.converting("the input"):
+        carry_over(values, conversion)
+    documents = conversion.documents.values()
+    if not (documents or conversion.notes):
+        raise InvalidArgumentError("there are no rules of that tool in it", field="FILE")
+    printable = ("".join(c if c.isprintable() else " " for c in each) for each in conversion.notes)
+    text = "".join(f"# {each}\n" for each in printable) + "---\n".join(map(_yaml_of, documents))
+    count = sum(len(each.get("rules", [each])) for each in documents)
+    return Converted(text, count, tuple(conversion.notes))
+
+
+def _values_in(file: str, text: str) -> list[Any]:
+    try:
+        if text.lstrip()[:1] in ("[", "{"):
+            try:
+                return [json.loads(text)]
+            except json.JSONDecodeError:
+                # YAML reads JSON with comments or trailing commas, or else says where the fault is.
+                text = text.replace("\t", " ")
+        return [each.data() for each in read_yaml(text, size_max=limits.RULE_FILE_BYTES_MAX)]
+    except (SsGovernError, RecursionError, ValueError) as error:
+        raise InvalidArgumentError(f"{file}: {error}", field="FILE") from None
+
+
+class _RuleDumper(yaml.SafeDumper):  # type: ignore[misc]
+    """Writes `on` without quotes, as people do, and no aliases."""
+
+    def ignore_aliases(self, data: Any) -> bool:
+        return True
+
+    def represent_str(self, data: str) -> yaml.ScalarNode:
+        node = super().represent_str(data)
+        node.tag = "tag:yaml.org,2002:bool" if data == "on" else node.tag
+        return node
+
+
+_RuleDumper.add_representer(str, _RuleDumper.represent_str)
+
+
+def _yaml_of(document: Plain) -> str:
+    head = {name: each for name, each in document.items() if not isinstance(each, list | dict)}
+    rest = {name: each for name, each in document.items() if name not in head}
+    return "".join(
+        yaml.dump(
+            part, Dumper=_RuleDumper, sort_keys=False, allow_unicode=True, default_flow_style=flow
+        )
+        for part, flow in ((head, False), (rest, None))
+        if part
+    )
+
+
+def _without_empty(rule: Plain) -> Plain:
+    return {name: each for name, each in rule.items() if each not in (None, "", {}, [])}
+
+
+def _plain(name: str) -> str:
+    return re.sub("[_-]", "", name).lower()
+
+
+def as_list(value: object) -> list[Any]:
+    """Return a value that may be absent, single or a list as a list."""
+    return value if isinstance(value, list) else [] if value is None else [value]
+
+
+def exactly(text: str) -> str:
+    """Return the pattern that fits only this text."""
+    return text if is_literal(text) and "*" not in text else f"~{re.escape(text)}"
+
+
+def starting_with(text: str) -> str:
+    """Return the pattern that fits what starts with this text."""
+    return f"{text}*" if exactly(text) == text else f"~{re.escape(text)}.*"
+
+
+def path_pattern(template: str) -> str:
+    """Convert a path that may contain `{name}`, `*` and `**`."""
+    pieces = re.split(r"(\{[^}]*\}|\*\*|\*)", template)
+    if len(pieces) == 1 or pieces[1:] == ["**", ""]:
+        return template.removesuffix("*")
+    wild = {"**": ".*", "*": "[^/]*"}
+    return "~" + "".join(
+        wild.get(each, "[^/]+") if index % 2 else re.escape(each)
+        for index, each in enumerate(pieces)
+    )
+
+
+def put_condition(match: Plain, path: DataPath, patterns: object) -> None:
+    """Add a condition, such as `("headers", "x-user")`, to a match."""
+    for step in path[:-1]:
+        match = match.setdefault(str(step), {})
+    if match.setdefault(str(path[-1]), patterns) != patterns:
+        raise NotCarriedError(f"it has two conditions on {path[-1]}")
+
+
+def any_of(matches: Sequence[Plain]) -> Plain:
+    """Return the match for requests that fit one of these; with none, for all requests."""
+    if not (matches and all(matches)):
+        return {}
+    return matches[0] if len(matches) == 1 else {"any": list(matches)}
+
+
+def seconds(amount_s: float) -> str:
+    """Spell a duration."""
+    return f"{amount_s:.0f}s" if amount_s == int(amount_s) else f"{_number(amount_s * 1000)}ms"
+
+
+def percent(amount: float) -> str:
+    """Spell a percentage."""
+    return f"{_number(amount)}%"
+
+
+def calls_per(count: float, period_s: float = 1) -> str:
+    """Spell a rate, over a longer period if the count is not whole."""
+    scale = next((each for each in (1, 10, 100) if round(count * each, 6).is_integer()), 1000)
+    period = seconds(float(period_s * scale))
+    return f"{round(count * scale)}/{'s' if period == '1s' else period}"
+
+
+def _number(amount: float) -> str:
+    return f"{amount:.4f}".rstrip("0").rstrip(".")

@@ -1,0 +1,373 @@
+"""Converts Polaris' routing, rate limit, circuit breaker and lane rules.
+
+They are read in the JSON form of Polaris' API, as lists or inside its responses.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import Any
+
+from ssgovern.capabilities.rules.importers.conversion import (
+    Conversion,
+    ForeignFields,
+    NotCarriedError,
+    Plain,
+    any_of,
+    as_list,
+    calls_per,
+    exactly,
+    percent,
+    put_condition,
+    seconds,
+)
+from ssgovern.capabilities.rules.language.reference import fits
+
+_BOOKKEEPING = (
+    "@type id namespace revision ctime mtime etime editable deleteable metadata service_token "
+    "extendInfo"
+)
+_ENVELOPES = ("data", "responses", "rateLimits", "rateLimit", "routings", "routing", "rules")
+_COMPARISONS = ("EXACT", "REGEX", "NOT_EQUALS", "IN", "NOT_IN", "RANGE")
+_OF_ROUTES = ("CUSTOM", "METHOD", "HEADER", "QUERY", "CALLER_IP", "PATH", "COOKIE")
+_OF_LIMITS = ("CUSTOM", "METHOD", "HEADER", "QUERY", "CALLER_SERVICE", "CALLER_IP")
+_NAMED = {
+    "HEADER": "headers",
+    "QUERY": "query",
+    "COOKIE": "cookies",
+    "CUSTOM": "caller-labels",
+    "CALLER_METADATA": "caller-labels",
+}
+_UNNAMED = {"METHOD": "method", "PATH": "path", "CALLER_IP": "ip", "CALLER_SERVICE": "caller"}
+_KEYS = {"headers": "header:", "query": "query:", "caller": "caller", "ip": "ip", "path": "path"}
+
+
+def carry_over(values: list[Any], conversion: Conversion) -> None:
+    """Convert the rules of all files, in the order of their priorities."""
+    found = sorted(_rules_in(values, 0), key=lambda each: str(each.get("priority") or 0).zfill(10))
+    namespaces = sorted({str(each["namespace"]) for each in found if each.get("namespace")})
+    if len(namespaces) > 1:
+        conversion.note(f"rules of the namespaces {', '.join(namespaces)} are merged")
+    for number, rule in enumerate(found, 1):
+        fields = ForeignFields(rule)
+        with conversion.converting(f"rule {rule.get('name') or number}", fields):
+            fields.ignore(f"{_BOOKKEEPING} priority")
+            next(each for marks, each in _KINDS if fields.has(*marks))(fields, conversion)
+
+
+def _rules_in(value: object, depth: int) -> Iterator[Plain]:
+    for each in as_list(value) if depth < 10 else ():
+        if isinstance(each, dict) and any(ForeignFields(each).has(*marks) for marks, _ in _KINDS):
+            yield each
+        elif isinstance(each, dict):
+            envelope = ForeignFields(each)
+            for name in (*_ENVELOPES, "circuitBreaker", "lanes"):
+                yield from _rules_in(envelope.take(name), depth + 1)
+        elif isinstance(each, list):
+            yield from _rules_in(each, depth + 1)
+
+
+# --- conditions ----------------------------------------------------------------------------
+
+
+def _patterns(condition: ForeignFields) -> str | list[str]:
+    """Convert a MatchString. The result is empty if it accepts everything."""
+    comparison, value = condition.word("type", _COMPARISONS), condition.text("value")
+    if condition.word("value_type", ("TEXT", "PARAMETER", "VARIABLE")) != "TEXT":
+        raise NotCarriedError("it compares with a parameter or an environment variable")
+    if value in ("", "*"):
+        return ""
+    if comparison == "REGEX":
+        # Polaris searches the value, whereas our expressions fit all of it.
+        start = "" if value[0] == "^" and "|" not in value else ".*"
+        end = "" if re.search(r"(?<!\\)(\$|\.\*)$", value) and "|" not in value else ".*"
+        body = f"(?:{value})" if "|" in value else value
+        return f"~{'' if body.startswith('.*') else start}{body}{end}"
+    if comparison == "RANGE" and re.fullmatch(r"\d+~\d+", value):
+        return value.replace("~", "..")
+    if comparison not in ("EXACT", "NOT_EQUALS", "IN", "NOT_IN"):
+        raise NotCarriedError(f"the comparison {comparison} {value} has no counterpart")
+    values = [each.strip() for each in value.split(",")] if comparison.endswith("IN") else [value]
+    found = [("!" if comparison.startswith("NOT") else "") + exactly(each) for each in values]
+    return found if len(found) > 1 else found[0]
+
+
+def _labels(fields: ForeignFields, name: str) -> Plain:
+    found = {key: _patterns(each) for key, each in fields.named(name).items()}
+    return {key: patterns for key, patterns in found.items() if patterns and key != "*"}
+
+
+def _argument(fields: ForeignFields, types: tuple[str, ...]) -> tuple[tuple[str, ...], Any]:
+    """Return the place of an argument in a match, and its patterns."""
+    type_, key = fields.word("type", types), fields.text("key")
+    patterns = _patterns(fields.child("value"))
+    if type_ in _NAMED:
+        return (_NAMED[type_], key), patterns
+    if type_ not in _UNNAMED:
+        raise NotCarriedError(f"an argument of type {type_} has no counterpart")
+    return (_UNNAMED[type_],), patterns
+
+
+def _match(arguments: list[ForeignFields], conversion: Conversion, **match: Any) -> Plain:
+    match = {name: each for name, each in match.items() if each}
+    for each in arguments:
+        if each.word("type", _OF_ROUTES) == "CUSTOM":
+            conversion.note(f"the custom argument {each.text('key')} became a label of the caller")
+        place, patterns = _argument(each, _OF_ROUTES)
+        if patterns:
+            put_condition(match, place, patterns)
+    return match
+
+
+def _caller(fields: ForeignFields) -> str:
+    fields.ignore("namespace")
+    service = fields.text("service", "*")
+    return "" if service == "*" else exactly(service)
+
+
+def _interface(condition: ForeignFields) -> Plain:
+    patterns = _patterns(condition)
+    first = as_list(patterns)[0].lstrip("!~^.*(?:")
+    is_rpc = bool(re.match(r"\w+(\\?\.\w+)+/", first))
+    return {"rpc" if is_rpc else "path": patterns} if patterns else {}
+
+
+def _head(fields: ForeignFields, *, is_on: bool) -> Plain:
+    head = {"name": fields.text("name"), "note": fields.text("description")}
+    return head if is_on else head | {"on": False}
+
+
+# --- kinds ---------------------------------------------------------------------------------
+
+
+def _routing(fields: ForeignFields, conversion: Conversion) -> None:
+    if fields.word("routing_policy", ("RULEPOLICY",)) != "RULEPOLICY":
+        raise NotCarriedError("only RulePolicy is converted; callers prefer their zone by default")
+    head, config = _head(fields, is_on=fields.flag("enable")), fields.child("routing_config")
+    config.ignore("@type")
+    for rule in config.children("rules") or [config]:
+        sources = [
+            _match(each.children("arguments"), conversion, caller=_caller(each))
+            for each in rule.children("sources")
+        ]
+        name = " ".join(filter(None, (head["name"], rule.text("name"))))
+        if rule.has("arguments"):
+            raise NotCarriedError("its arguments are not within 'sources'")
+        _route(head | {"name": name, "match": any_of(sources)}, rule, "labels", "*", conversion)
+
+
+def _old_routing(fields: ForeignFields, conversion: Conversion) -> None:
+    service = fields.text("service", "*")
+    for direction in ("inbounds", "outbounds"):
+        for rule in fields.children(direction):
+            rule.ignore("extendInfo")
+            sources = []
+            for source in rule.children("sources"):
+                caller = _caller(source) or (exactly(service) if direction == "outbounds" else "")
+                match: Plain = {"caller": caller} if caller else {}
+                for key, patterns in _labels(source, "metadata").items():
+                    put_condition(match, _place_of_label(key), patterns)
+                sources.append(match)
+            callee = service if direction == "inbounds" else "*"
+            _route({"match": any_of(sources)}, rule, "metadata", callee, conversion)
+
+
+def _place_of_label(key: str) -> tuple[str, ...]:
+    type_, _, name = key.removeprefix("$").partition(".")
+    if not key.startswith("$"):
+        return "caller-labels", key
+    if type_.upper() in _NAMED:
+        return _NAMED[type_.upper()], name
+    if type_.upper() not in _UNNAMED:
+        raise NotCarriedError(f"the label {key} has no counterpart")
+    return (_UNNAMED[type_.upper()],)
+
+
+def _route(
+    rule: Plain, fields: ForeignFields, labels: str, callee: str, conversion: Conversion
+) -> None:
+    by_priority: dict[float, list[Plain]] = {}
+    services = set()
+    for each in fields.children("destinations"):
+        each.ignore("name namespace")
+        services.add(callee if each.text("service", "*") == "*" else each.text("service"))
+        portion = {"to": _labels(each, labels), "weight": int(each.number("weight"))}
+        priority = each.number("priority")
+        if not each.flag("isolate"):
+            by_priority.setdefault(priority, []).append(portion)
+    if len(services) != 1 or not by_priority:
+        raise NotCarriedError("its destinations are isolated, or are not in one service")
+    if len(by_priority) > 1:
+        conversion.note("only the first priority is kept: without it, calls go to any instance")
+    split = by_priority[min(by_priority)]
+    target = {"to": split[0]["to"]} if len(split) == 1 else {"split": split}
+    conversion.add(services.pop(), "route", rule | target)
+
+
+def _rate_limit(fields: ForeignFields, conversion: Conversion) -> None:
+    head = _head(fields, is_on=not fields.flag("disable"))
+    method = fields.child("method")
+    match, by = _interface(method), []
+    if match and method.word("type", _COMPARISONS) != "EXACT":
+        by.append("path")
+    conditions = [_argument(each, _OF_LIMITS) for each in fields.children("arguments")]
+    # Polaris repeats the arguments as labels, for its older clients.
+    labels = _labels(fields, "labels")
+    for place, patterns in conditions or [(_place_of_label(k), v) for k, v in labels.items()]:
+        put_condition(match, place, patterns or "*")
+        is_single = isinstance(patterns, str) and patterns and exactly(patterns) == patterns
+        if not is_single and place[0] in _KEYS:
+            by.append(_KEYS[place[0]] + "".join(place[1:]))
+    if match.get("ip") == "*":
+        del match["ip"]
+    rule = head | {"match": match, "by": [] if fields.flag("regex_combine") else by}
+    wait_s = fields.number("max_queue_delay", 1)
+    if fields.text("action").upper() == "UNIRATE":
+        rule |= {"burst": 1, "wait": seconds(wait_s)}
+    is_open = fields.word("failover", ("FAILOVER_LOCAL", "FAILOVER_PASS")) == "FAILOVER_PASS"
+    is_total = fields.word("amount_mode", ("GLOBAL_TOTAL", "SHARE_EQUALLY")) == "GLOBAL_TOTAL"
+    is_shared = fields.word("type", ("GLOBAL", "LOCAL")) == "GLOBAL" and is_total
+    if body := fields.child("customResponse").text("body"):
+        rule["answer"] = {"body": body}
+    service, concurrency = fields.text("service"), fields.child("concurrency_amount")
+    if fields.word("resource", ("QPS", "CONCURRENCY")) == "CONCURRENCY":
+        conversion.add(
+            service, "limit", rule | {"concurrency": int(concurrency.number("maxAmount"))}
+        )
+        return
+    if is_shared:
+        rule |= {"shared": True, "alone": "open" if is_open else ""}
+    for amount in fields.children("amounts"):
+        amount.ignore("precision")
+        rate = calls_per(amount.number("maxAmount"), _duration_s(amount))
+        conversion.add(service, "limit", rule | {"rate": rate})
+
+
+def _duration_s(amount: ForeignFields) -> float:
+    if isinstance(amount.take("validDuration"), dict):
+        return amount.child("validDuration").number("seconds")
+    found = re.fullmatch(
+        r"([0-9]{1,9}(?:\.[0-9]{1,9})?)([smh])", amount.text("validDuration", "1s")
+    )
+    if found is None:
+        raise NotCarriedError("validDuration is no duration")
+    return float(found[1]) * {"s": 1, "m": 60, "h": 3600}[found[2]]
+
+
+def _breaker(fields: ForeignFields, conversion: Conversion) -> None:
+    level = fields.word("level", ("UNKNOWN", "SERVICE", "METHOD", "GROUP", "INSTANCE"))
+    if level not in ("SERVICE", "METHOD", "INSTANCE"):
+        raise NotCarriedError(f"the level {level} has no counterpart")
+    head, matcher = _head(fields, is_on=fields.flag("enable")), fields.child("rule_matcher")
+    callee = matcher.child("destination")
+    callee.ignore("namespace")
+    match = _match([], conversion, caller=_caller(matcher.child("source")))
+    match |= _interface(callee.child("method"))
+    recover, fallback = fields.child("recoverCondition"), fields.child("fallbackConfig")
+    pause = seconds(recover.number("sleep_window") or 60.0)
+    tail: Plain = {"open-for": pause, "longest": pause}
+    if calls := int(recover.number("consecutiveSuccess")):
+        tail["probe"] = {"calls": calls}
+    if most := fields.number("max_ejection_percent"):
+        tail["never-more-than"] = percent(most)
+    if fallback.flag("enable"):
+        response = fallback.child("response")
+        headers = {each.text("key"): each.text("value") for each in response.children("headers")}
+        status = int(response.number("code")) or 503
+        tail["answer"] = {"status": status, "headers": headers, "body": response.text("body")}
+    fallback.ignore("response")
+    blocks = fields.children("block_configs")
+    if blocks:
+        # Polaris repeats the first block in these fields, for its older clients.
+        fields.ignore("error_conditions trigger_condition")
+    for block in blocks or [fields]:
+        block.ignore("name")
+        api = block.child("api")
+        api.ignore("protocol")
+        method = api.text("method", "*")
+        own = _interface(api.child("path")) | ({} if method == "*" else {"method": method})
+        rule = head | {"match": match | own, "level": level.lower(), "failure": _failure(block)}
+        rule["open-when"] = _open_when(block)
+        conversion.add(callee.text("service", "*"), "breaker", rule | tail)
+
+
+def _failure(fields: ForeignFields) -> Plain:
+    failure: Plain = {}
+    for each in fields.children("error_conditions"):
+        condition = each.child("condition")
+        if each.word("input_type", ("UNKNOWN", "RET_CODE", "DELAY")) == "DELAY":
+            condition.ignore("type value_type")
+            failure["slower-than"] = seconds(condition.number("value") / 1000)
+            failure.setdefault("status", [])
+        else:
+            failure.setdefault("status", []).extend(_statuses(condition))
+    return failure
+
+
+def _statuses(condition: ForeignFields) -> list[str]:
+    """List the statuses that a condition accepts, whole classes as `5xx`."""
+    if condition.word("type", _COMPARISONS) == "REGEX":
+        raise NotCarriedError("it selects failures with a regular expression")
+    patterns = as_list(_patterns(condition) or "500..599")
+    found: list[str] = []
+    for first in range(2, 6):
+        codes = [str(code) for code in range(first * 100, first * 100 + 100)]
+        fitting = [code for code in codes if fits(tuple(patterns), code)]
+        found += [f"{first}xx"] if fitting == codes else fitting
+    return found
+
+
+def _open_when(fields: ForeignFields) -> Plain:
+    when: Plain = {}
+    for each in fields.children("trigger_condition"):
+        if (
+            each.word("trigger_type", ("UNKNOWN", "ERROR_RATE", "CONSECUTIVE_ERROR"))
+            == "ERROR_RATE"
+        ):
+            when["ratio"] = percent(each.number("error_percent"))
+            when["of-at-least"] = int(each.number("minimum_request")) or 1
+            when["within"] = seconds(each.number("interval") or 60.0)
+        else:
+            when["in-a-row"] = int(each.number("error_count"))
+        each.ignore("error_count error_percent interval minimum_request")
+    return when
+
+
+def _lane_group(fields: ForeignFields, conversion: Conversion) -> None:
+    fields.ignore("name description destinations")
+    entrances = []
+    for entry in fields.children("entries"):
+        selector = entry.child("selector")
+        entry.ignore("type")
+        selector.ignore("@type")
+        entrances.append(_caller(selector) or "*")
+    for rule in fields.children("rules"):
+        rule.ignore(f"{_BOOKKEEPING} group_name")
+        head, traffic = _head(rule, is_on=rule.flag("enable")), rule.child("traffic_match_rule")
+        arguments = traffic.children("arguments")
+        is_any = traffic.word("matchMode", ("AND", "OR")) == "OR"
+        groups = [[each] for each in arguments] if is_any else [arguments]
+        match = any_of([_match(each, conversion) for each in groups])
+        value = rule.text("default_label_value") or head["name"]
+        values = [exactly(str(each)) for each in as_list(rule.take("label_values")) or [value]]
+        is_strict = rule.word("match_mode", ("STRICT", "PERMISSIVE")) == "STRICT"
+        lane = {
+            "name": re.sub("[^a-z0-9]+", "-", value.lower()).strip("-")[:32],
+            "order": int(rule.number("priority")) or None,
+            "otherwise": "fail" if is_strict else "baseline",
+            "enter": [{"at": entrances, "match": match}] if entrances else [],
+            "members": {rule.text("label_key", "lane"): values},
+        }
+        conversion.add_lane(head | lane)
+        if is_strict:
+            conversion.note(f"{value} is strict for all services, not only for those of its group")
+
+
+_KINDS = (
+    (("routing_config",), _routing),
+    (("amounts", "concurrency_amount"), _rate_limit),
+    (("rule_matcher",), _breaker),
+    (("entries",), _lane_group),
+    (("inbounds", "outbounds"), _old_routing),
+)
