@@ -32,6 +32,7 @@ from benchmarks import (
     http_cases,
     nacos_cases,
     protocol_cases,
+    rule_cases,
     telemetry_cases,
 )
 from benchmarks.bench import Case
@@ -61,6 +62,7 @@ NODE = Section(
         *client_cases.NODE_CASES,
         *http_cases.CASES,
         *config_cases.CASES,
+        *rule_cases.CASES,
         *nacos_cases.CASES,
         *protocol_cases.CASES,
         *dns_cases.CASES,

@@ -14,6 +14,7 @@ from ssgovern.capabilities.rules.commands import changing
 from ssgovern.capabilities.rules.commands.files import LocalDocument, read_documents, read_text
 from ssgovern.capabilities.rules.explaining import explain, request_from
 from ssgovern.capabilities.rules.importers.conversion import convert
+from ssgovern.capabilities.rules.java.checking import left_out
 from ssgovern.capabilities.rules.language.items import DocumentName, check_service
 from ssgovern.capabilities.rules.language.model import EVERY_SERVICE, RuleDocument
 from ssgovern.cli.connection import connected
@@ -53,10 +54,12 @@ for each_command in (changing.apply, changing.delete, changing.diff, changing.re
 
 @rules.command()
 @changing.paths_argument
+@click.option("--java", is_flag=True, help="List the rules that Sentinel or Dubbo cannot express.")
 @_json_option
-def check(paths: tuple[str, ...], as_json: bool) -> int:
+def check(paths: tuple[str, ...], java: bool, as_json: bool) -> int:
     """Check files and folders of rules, without a server."""
     found = read_documents(paths)
+    unshown = left_out((each.checked.document for each in found.values()), time.time())
     if as_json:
         rows = [
             {
@@ -67,13 +70,19 @@ def check(paths: tuple[str, ...], as_json: bool) -> int:
             }
             for name, local in found.items()
         ]
-        print_json({"documents": rows})
+        for_java = [{"rule": e.rule.id, "library": e.library, "reason": e.reason} for e in unshown]
+        print_json({"documents": rows, "not_shown_to_java": for_java})
         return EXIT_OK
     for name, local in found.items():
         count = counted(len(local.checked.document.rules), "rule")
         click.echo(visible(f"{local.file}: {name.title} is valid, {count}"))
         for note in _notes(local):
             click.echo(f"  note: {visible(note)}")
+    if java:
+        click.echo("\n".join(visible(str(each)) for each in unshown) or "Java receives every rule.")
+    elif unshown:
+        count = counted(len({each.rule.id for each in unshown}), "rule")
+        click.echo(f"Sentinel or Dubbo cannot express {count}: --java says why.")
     return EXIT_OK
 
 

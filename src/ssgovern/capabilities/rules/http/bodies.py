@@ -8,7 +8,7 @@ from pydantic import Field
 
 from ssgovern import limits
 from ssgovern.api.http.bodies import Body
-from ssgovern.api.http.parameters import Ask, Name, Pair, Query
+from ssgovern.api.http.parameters import Ask, Name, Query
 
 
 class ExplainQuery(Query):
@@ -18,8 +18,8 @@ class ExplainQuery(Query):
     method: Name = "GET"
     path: str = Field(default="/", max_length=4096, description="with any query")
     rpc: Name = Field(default="", description="for gRPC: package.Service/Method")
-    header: list[Pair] = Field(default=[], description="NAME=VALUE; repeatable")
-    label: list[Pair] = Field(default=[], description="KEY=VALUE of the caller; repeatable")
+    header: list[str] = Field(default=[], description="NAME=VALUE; repeatable")
+    label: list[str] = Field(default=[], description="KEY=VALUE of the caller; repeatable")
     ip: Name = Field(default="", description="the caller's address")
     lane: Name = Field(default="", description="the lane that the request is in already")
 

@@ -1,0 +1,130 @@
+"""Rule documents as people write, edit and import them."""
+
+from __future__ import annotations
+
+import json
+import re
+from contextlib import suppress
+from importlib import import_module
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from ssgovern.capabilities.rules.checking.documents import check_text
+from ssgovern.capabilities.rules.checking.switching import with_switch
+from ssgovern.capabilities.rules.commands.files import read_documents
+from ssgovern.capabilities.rules.importers.conversion import convert
+from ssgovern.capabilities.rules.language.parsing import read_canonical
+from ssgovern.errors import InvalidArgumentError
+
+EXPORTS = Path(__file__).parent / "exports"
+DOCS = Path(__file__).parents[4] / "docs"
+TOOLS = {"sentinel": "sentinel.json", "polaris": "polaris.json", "istio": "istio.yaml"}
+ROUTE = "kind: route\nservice: orders\nrules:\n"
+SWITCH = "kind: switch  # why\nservice: orders\nrules:\n"
+BOMB = "a: &a [x, x]\n" + "".join(
+    f"{new}: &{new} [{f'*{old}, ' * 9}]\n" for old, new in zip("abcdefg", "bcdefgh", strict=True)
+)
+
+
+@pytest.mark.parametrize(
+    ("text", "said"),
+    [
+        (ROUTE + "- mach: {}", r"line 4, column 3: .*did you mean 'match'\?"),
+        (ROUTE + "- fault: {delay: 1:30}", "line 4, column 18: .*found '1:30'"),
+        (ROUTE + "- {to: {a: 1}, to: {a: 2}}", "given twice"),
+        (ROUTE + "- match: {path: *}", "in quotes"),
+        (ROUTE + "- match: {caller: !web }", "in quotes"),
+        (ROUTE + "- match: {path: orders}", "starts with '/'"),
+        (ROUTE + "- match: {path: '~(a+)+b'}", "too long"),
+        (ROUTE + "- match: {headers: {name: '~(?=a)a'}}", "RE2"),
+        (ROUTE + "- match: {caller: [a, '!a*']}", "contradicts itself"),
+        (ROUTE + "- {name: a, match: {path: /a/*}}\n- match: {path: /a/b}", "line 5.*rule 'a' of"),
+        (ROUTE + "- {}\n---\n" + ROUTE, "one document"),
+        (BOMB, "alias"),
+        ("[" * 500, "nested"),
+        ("&a [*a]", "no anchor"),
+    ],
+    ids=range(14),
+)
+def test_faults_are_named_with_their_place(text: str, said: str) -> None:
+    """A faulty document is rejected with a message that says what to change."""
+    with pytest.raises(InvalidArgumentError, match=said):
+        check_text(text)
+
+
+def test_values_keep_their_spelling_for_clients() -> None:
+    """YAML's conversions change nothing, and a client skips only the rule that it does not know."""
+    checked = check_text(ROUTE + "- {on: off, to: {v: [1.10, no, 010]}}\n- {until: 2027-01-15}")
+    first, second = checked.document.rules
+    assert (first.on, first.to) == (False, (("v", ("1.10", "no", "010")),))  # type: ignore[attr-defined]
+    assert second.until_s == 1_800_057_600
+    assert read_canonical(checked.canonical) == (checked.document, ())
+    newer = json.loads(checked.canonical)
+    newer["rules"][0]["match"] = {"country": "fr"}
+    document, [reason] = read_canonical(json.dumps(newer).encode())
+    assert document is not None
+    assert (document.rules, "country" in reason) == ((second,), True)
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        ("- name: 名  # c\n  on: no # d\n", "- name: 名  # c\n  on: true # d\n"),
+        ("- name: a  # c\n- name: b", "- name: a  # c\n  on: true\n- name: b"),
+        ("- {name: a}\n", "- {name: a, on: true}\n"),
+        ("- name: a\r\n", "- name: a\r\n  on: true\r\n"),
+        ("- {<<: &b {on: no}, name: a}\n- {<<: *b, name: b}", "a, on: true}\n- {<<: *b, name: b}"),
+    ],
+)
+def test_setting_a_switch_keeps_the_text(before: str, after: str) -> None:
+    """Only the one value changes, in every style of YAML."""
+    text = with_switch(SWITCH + before, 1, True).text
+    assert text.startswith(SWITCH)
+    assert text.endswith(after)
+
+
+@pytest.mark.parametrize("page", ["rules.md", "rules.zh-CN.md"])
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_the_documented_examples_are_valid(page: str, encoding: str, tmp_path: Path) -> None:
+    """Every kind is documented by a valid example, however Windows saves the file."""
+    blocks = re.findall(r"```yaml\n(.*?)```", (DOCS / page).read_text(), re.DOTALL)
+    (tmp_path / "A.YML").write_text("# all\n---\n" + "---\n".join(blocks), encoding, newline="\r\n")
+    assert len({name.kind for name in read_documents([str(tmp_path)])}) == 7
+
+
+@pytest.mark.parametrize("tool", TOOLS)
+def test_exports_are_converted(tool: str) -> None:
+    """Each tool's export gives the reviewed rules and notes, which are valid."""
+    carry_over = import_module(f"ssgovern.capabilities.rules.importers.{tool}").carry_over
+    found = convert(carry_over, {"file": (EXPORTS / TOOLS[tool]).read_text()}, "orders")
+    expected = EXPORTS / f"{tool}.expected.yaml"
+    assert found.text == expected.read_text()
+    assert read_documents([str(expected)])
+
+
+@pytest.mark.parametrize("tool", TOOLS)
+def test_damaged_input_gives_a_message(tool: str) -> None:
+    """Whatever value is replaced in an export or a document, there is a result or a plain error."""
+    rng = Random(0)
+    carry_over = import_module(f"ssgovern.capabilities.rules.importers.{tool}").carry_over
+    export = (EXPORTS / TOOLS[tool]).read_text()
+    document = (EXPORTS / f"{tool}.expected.yaml").read_text().split("---")[1]
+
+    def damaged(text: str) -> str:
+        values = list(re.finditer(r'(?<=:) ?("[^"]*"|[\w.%/]+|\{[^{}]*\}|\[[^\[\]]*\])', text))
+        at = rng.choice(values)
+        odd = rng.choice(
+            ("null", "[]", "[1]", "{}", '{"a": 1}', "-1", "1e999", '"*"', "true", '""')
+        )
+        return f"{text[: at.start()]} {odd}{text[at.end() :]}"
+
+    for _ in range(8):
+        with suppress(InvalidArgumentError):
+            found = convert(carry_over, {"file": damaged(damaged(damaged(export)))}, "orders")
+            assert found.rules or found.notes
+    for _ in range(30):
+        with suppress(InvalidArgumentError):
+            checked = check_text(damaged(document))
+            assert read_canonical(checked.canonical) == (checked.document, ())

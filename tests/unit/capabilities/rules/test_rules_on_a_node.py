@@ -1,0 +1,167 @@
+"""Rules from publisher to follower, through a simulated node."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+import pytest
+from nodes import Stage, config_of, run_world, serving
+from waiting import until
+
+import ssgovern
+from ssgovern.capabilities.configuration.sdk.values import Audience
+from ssgovern.capabilities.rules.book import RuleBook
+from ssgovern.capabilities.rules.checking.documents import check_text
+from ssgovern.capabilities.rules.language.model import RuleSet
+from ssgovern.capabilities.rules.sdk import following
+from ssgovern.capabilities.rules.sdk.following import RuleFeed
+from ssgovern.client.following.watches import Watches
+from ssgovern.errors import InvalidArgumentError
+from ssgovern.model import ServiceKey
+from ssgovern.sim.world.runtime import SimRuntime
+
+ORDERS = ServiceKey("default", "default", "orders")
+ITEM = "@orders/ssg-rules.route.yaml"
+Connect = Callable[..., ssgovern.Registry]
+
+
+def route(rule: str, head: str = "service: orders") -> str:
+    return f"# kept\n{{kind: route, {head}, rules: [{{{rule}}}]}}"
+
+
+def names(feed: RuleFeed) -> list[str]:
+    return [rule.name for rule in feed.rules.routes]
+
+
+async def followed(
+    registry: ssgovern.Registry, on_rules: Callable[[RuleSet], object] = id
+) -> RuleFeed:
+    feed = RuleFeed(registry, ORDERS, on_rules)
+    await feed.start()
+    return feed
+
+
+def with_node(body: Callable[[Stage, Connect, ssgovern.Registry], Awaitable[None]]) -> None:
+    async def life(runtime: SimRuntime) -> None:
+        async with serving(config_of(), runtime) as stage:
+
+            def connect(port: int = stage.ready.port, **options: Any) -> ssgovern.Registry:
+                return ssgovern.connect(f"127.0.0.1:{port}", runtime=runtime, **options)
+
+            async with connect() as admin:
+                await body(stage, connect, admin)
+
+    run_world(0, life)
+
+
+def test_every_way_of_publishing_checks_and_compiles() -> None:
+    """Publishes, releases and rollbacks reach followers compiled, and bad rules reach nobody."""
+
+    async def body(_stage: Stage, _connect: Connect, admin: ssgovern.Registry) -> None:
+        items, feed = admin.configuration, await followed(admin)
+        await items.publish(".schema.json", '{"required": ["pool"]}')
+        await items.publish(ITEM, route("name: one"), type="text")
+        for said, refused in {
+            "unknown field": lambda: items.publish(ITEM, route("nam: a"), type="text"),
+            "did you mean": lambda: items.release("r", {ITEM: route("nam: a")}),
+            "belongs in": lambda: items.publish(ITEM, route("", "service: web")),
+            "secret": lambda: items.publish(ITEM, route(""), secret=True),
+            "is named": lambda: items.publish("@orders/ssg-rules.x.yaml", route("")),
+            "rule 'one' of orders.route comes before": lambda: RuleBook(admin).publish(
+                check_text(route("", "service: orders, part: b"))
+            ),
+        }.items():
+            with pytest.raises(InvalidArgumentError, match=said):
+                await refused()
+        everywhere = check_text(route("name: all", "service: '*'"))
+        long = route("name: two") + f"\n#{'x' * 40_000}"
+        await items.release("r", {ITEM: long, everywhere.name.item: everywhere.text})
+        await until(lambda: names(feed) == ["two", "all"])
+        await items.restore(ITEM, 1)
+        assert (await items.wait_applied(ITEM)).complete
+        assert names(feed) == ["one", "all"]
+        await RuleBook(admin).delete(everywhere.name)
+        assert (await RuleBook(admin).wait_applied(everywhere.name, 5.0)).complete
+        assert names(feed) == ["one"]
+        await feed.close()
+
+    with_node(body)
+
+
+def test_trials_and_the_disk() -> None:
+    """A trial reaches only its audience, and the last rules are there without a node."""
+
+    async def body(_stage: Stage, connect: Connect, admin: ssgovern.Registry) -> None:
+        await admin.configuration.publish(ITEM, route("name: old"))
+        async with connect(client_name="chosen", cache_dir="cache") as chosen:
+            feeds = [await followed(chosen), await followed(admin)]
+            await admin.configuration.publish(
+                ITEM, route("name: new"), audience=Audience(("chosen",))
+            )
+            assert (await admin.configuration.wait_applied(ITEM)).complete
+            assert list(map(names, feeds)) == [["new"], ["old"]]
+            await asyncio.sleep(5.0)
+            for feed in feeds:
+                await feed.close()
+        async with connect(9, client_name="chosen", cache_dir="cache") as alone:
+            feed = await followed(alone)
+            assert names(feed) == ["new"]
+            await feed.close()
+
+    with_node(body)
+
+
+def test_a_rule_waits_for_the_instances_before_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    """If a rule's push overtakes that of an earlier registration, the rule is held back."""
+    late: list[tuple[Any, ...]] = []
+    on_delta = Watches._on_delta
+
+    async def body(_stage: Stage, connect: Connect, admin: ssgovern.Registry) -> None:
+        await admin.register("orders", host="127.0.0.2", port=1)
+        async with connect() as caller, caller.subscribe("orders") as orders:
+            await until(lambda: bool(orders.instances))
+            seen: list[int] = []
+            feed = await followed(caller, lambda _: seen.append(len(orders.instances)))
+            monkeypatch.setattr(Watches, "_on_delta", lambda *push: late.append(push))
+            await admin.register("orders", host="127.0.0.2", port=2)
+            await admin.configuration.publish(ITEM, route("name: new"))
+            await asyncio.sleep(0.2)
+            assert names(feed) == []
+            on_delta(*late.pop())
+            await asyncio.sleep(0.01)
+            assert (names(feed), seen) == (["new"], [1, 2])
+            await feed.close()
+
+    with_node(body)
+
+
+def test_clients_that_cannot_obey_are_named(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A client is named if it lacks a feature, or follows the service but no rules."""
+    monkeypatch.setattr(following, "KNOWN_FEATURES", ("route",))
+
+    async def body(_stage: Stage, connect: Connect, admin: ssgovern.Registry) -> None:
+        async with (
+            connect(client_name="old") as old,
+            connect(client_name="plain") as plain,
+            plain.subscribe("orders"),
+        ):
+            feed = await followed(old)
+            await asyncio.sleep(1.0)
+            book = RuleBook(admin)
+            unable = await book.unable(check_text(route("mirror: {to: {v: 2}}")).document)
+            assert [(each.client.client_name, each.reason) for each in unable] == [
+                ("old", "it does not know mirror"),
+                ("plain", "it follows the service, but no rules"),
+            ]
+            checked = check_text(route("name: a"))
+            await book.publish(checked)
+            await book.wait_applied(checked.name, 5.0)
+            assert [each.versions for each in await book.followers("orders")] == [
+                {"orders.route": 1},
+                {},
+            ]
+            await feed.close()
+
+    with_node(body)
