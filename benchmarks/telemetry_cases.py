@@ -21,7 +21,7 @@ from benchmarks.ours import OurServer
 from benchmarks.protocol_cases import figure_of
 from benchmarks.report import Figure, Result
 
-_SPANS, _SENDERS, _WANTED = 512, 4, 50_000
+_SPANS, _SENDERS, _WANTED = 512, 16, 50_000
 """A request has OpenTelemetry's default batch size."""
 _SERVICES, _CELLS, _CELLS_PER_NAME = 60, 3_000, 12
 _MIX = 0x9E3779B97F4A7C15
@@ -159,7 +159,7 @@ async def spans(bench: Bench) -> list[Result]:
     if state["stored"]["spans"] < watched.sent or state["losses"]:
         raise LoadError(f"{watched.sent} spans were acknowledged, but the collector says {state}")
     figure = figure_of(rates, "/s")
-    what = f"telemetry: spans from OTLP into the store, {_SPANS} a request"
+    what = f"telemetry: spans from OTLP into the store, {_SENDERS} senders, {_SPANS} a request"
     notes = [f"The collector used {each_us:.1f} µs of processor time for each span."]
     return [Result(what, {OURS: figure}, f"≥ {_WANTED:,} /s", figure.value >= _WANTED, notes)]
 

@@ -42,16 +42,20 @@ def is_installed() -> bool:
         return False
 
 
+def is_wanted(config: ServerConfig) -> bool:
+    """Whether a node should run a collector. The first of several `processes` names no peers."""
+    start: str = config.section("telemetry").start
+    return start == "always" or (start == "auto" and not config.seeds)
+
+
 @asynccontextmanager
 async def running(node: Node, config: ServerConfig) -> AsyncIterator[None]:
     """Keep a collector running during the block, if the settings call for one."""
     service: TelemetryService = node.server.services["telemetry"]
     service.tls = node.tls
-    start = config.section("telemetry").start
-    is_wanted = start == "always" or (start == "auto" and not config.is_clustered)
-    service.has_child = is_wanted and is_installed()
+    service.has_child = is_wanted(config) and is_installed()
     if not service.has_child:
-        if start == "always":
+        if config.section("telemetry").start == "always":
             log.error(NOT_INSTALLED)
         yield
         return

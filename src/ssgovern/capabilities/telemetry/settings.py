@@ -28,7 +28,7 @@ class TelemetrySettings(Section):
 
     start: Annotated[
         Literal["auto", "always", "never"],
-        Field(description="run a collector as a child; auto: on a single node that has the extra"),
+        Field(description="run a collector as a child; auto: if installed and no peers are named"),
     ] = "auto"
     host: Annotated[
         str,

@@ -91,6 +91,7 @@ def _further(first: ServerConfig, number: int) -> ServerConfig:
         ),
         data_dir=str(directory_of(first.data_dir, number)),
         log=_changed(first.log, dir=str(directory_of(first.log.dir, number))),
+        telemetry=_changed(first.section("telemetry"), start="never"),
         # Clients of other registries know one port, and any node serves all of their requests.
         **{name: _changed(section, port=0) for name, section in first.protocols.items()},
     )

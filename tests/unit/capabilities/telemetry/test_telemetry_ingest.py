@@ -20,6 +20,7 @@ from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import (
 from telemetry import CLIENT, NOW_MS, SERVER, Stores, calls, report, span, spans_of
 
 from ssgovern import limits
+from ssgovern.capabilities.telemetry.child import is_wanted
 from ssgovern.capabilities.telemetry.collector.intake import Intake
 from ssgovern.capabilities.telemetry.ingest.addresses import AddressBook
 from ssgovern.capabilities.telemetry.ingest.batch import CallName, TelemetryBatch
@@ -33,6 +34,8 @@ from ssgovern.capabilities.telemetry.queries import TopologyQuery
 from ssgovern.capabilities.telemetry.service import visible_in
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, OverloadedError, SsGovernError
 from ssgovern.model import Reach, ServiceKey
+from ssgovern.node.config.load import load_config
+from ssgovern.node.config.processes import ProcessDirectories, plan
 from ssgovern.runtime.tasks import cancelled
 
 NS = NOW_MS * 10**6
@@ -231,3 +234,11 @@ def test_grants_apply_by_namespace_and_default_group() -> None:
     """A grant for another namespace or only for another group shows nothing."""
     patterns = [("p*", "*", "a*"), ("prod", "default", "b"), ("prod", "pay", "c"), ("x", "*", "d")]
     assert visible_in(Reach(ServiceKey(*each) for each in patterns), "prod") == ["a*", "b"]
+
+
+@pytest.mark.parametrize("start", ["auto", "always", "never"])
+def test_one_of_several_processes_runs_the_collector(start: str) -> None:
+    """A machine has at most one collector, however many processes its node has."""
+    config = load_config(None, {}, {"processes": "3", "telemetry.start": start})
+    configs = plan(config, ProcessDirectories((), ())).values()
+    assert list(map(is_wanted, configs)) == [start != "never", False, False]

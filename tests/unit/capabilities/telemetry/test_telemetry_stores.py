@@ -111,6 +111,15 @@ def test_an_address_becomes_the_service_that_answers_there(
     assert edges_in(stores.ask(q.TopologyQuery())) == {("web", "pay"): 2}
 
 
+def test_addresses_are_resolved_in_large_requests(stores: Stores) -> None:
+    """Although only some spans of a large request are joined, every call is counted by name."""
+    clients = [span(CLIENT, {"server.address": "10.1.1.1"}) for _ in range(200)]
+    stores.send("traces", spans_of("web", *clients))
+    servers = [span(parent_span_id=each["span_id"]) for each in clients[:0:-1]]
+    stores.send("traces", spans_of("pay", *servers))
+    assert edges_in(stores.ask(q.TopologyQuery())) == {("web", "pay"): 200}
+
+
 def test_topology_around_a_service_and_by_layer(stores: Stores) -> None:
     """`around`, `depth`, `top`, `lane` and `layers` select the edges that they name."""
     for index, (caller, callee) in enumerate(["ab", "bc", "cd", "xy"]):

@@ -29,14 +29,14 @@ _ALWAYS = (*_METHOD, *_ROUTE, *_STATUS, *_RPC_STATUS, "rpc.service", "rpc.method
 
 
 def _has_key(*keys: str) -> Callable[[bytes], object]:
-    """Return a test of whether an encoded attribute has one of the keys, which come first in it."""
+    """Return a test of whether an encoded attribute begins with one of the keys."""
     heads = (KeyValue(key=key).SerializeToString() for key in keys)
     return re.compile(b"|".join(map(re.escape, heads))).match
 
 
 NAMES_INCOMING = _has_key(*_ALWAYS)
 NAMES_OUTGOING = _has_key(*_ALWAYS, *_PEER, *_SYSTEM, *_HOST, *_PORT)
-"""Select the attributes that `call_of` reads. They have few distinct values, so its result is cached."""
+"""Select the attributes that `call_of` reads. They have few values, so it caches its result."""
 _is_url = _has_key(*_URL)
 
 _RPC_CLIENT_FAULTS = (

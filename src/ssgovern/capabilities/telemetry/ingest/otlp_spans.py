@@ -42,11 +42,14 @@ from ssgovern.wire.codec import decode
 from ssgovern.wire.pb.otlp_views_pb2 import EncodedSpansView, SpanFieldsView
 
 _KnownCall = tuple[str, str, str, str, CallKey, CallHistogram | None]
-"""Peer, address, route, lane, name and histogram. There is no histogram while the peer is unknown."""
+"""Peer, address, route, lane, name and histogram. The last is None if the span names no peer."""
 
 _ERROR = b"\x18\x02"
 """How an encoded `Status` with the code ERROR ends."""
 _INTERVAL_US = INTERVAL_S * 1_000_000
+_ALL_JOINED_MAX, _UNJOINED_BITS = 100, 0b111
+"""In a larger request, only the first span of each kind of call and one in eight of the others go
+to the address book. They are chosen by the client span's id, so both ends choose the same calls."""
 _NO_PARENT = bytes(8)
 _unpack_ids = struct.Struct(">qqqq").unpack_from
 _CALLER, _CALLEE = int(CallView.CALLER_SPANS), int(CallView.CALLEE_SPANS)
@@ -69,7 +72,8 @@ def read_spans(body: bytes, namespace: str, batch: TelemetryBatch, book: Address
                 zip(scope.spans[:], same.spans[:], strict=True)
                 for scope, same in zip(fields.scopes, encoded.scopes, strict=True)
             )
-            _add_spans(spans, emitter, lane, batch, book)
+            unjoined = 0 if count <= _ALL_JOINED_MAX else _UNJOINED_BITS
+            _add_spans(spans, emitter, lane, batch, book, unjoined)
 
 
 def _add_spans(
@@ -78,6 +82,7 @@ def _add_spans(
     default_lane: str,
     batch: TelemetryBatch,
     book: AddressBook,
+    unjoined: int,
 ) -> None:
     emitter_id = batch.note_emitter(emitter)
     own, now_ms, add_row = (emitter.namespace, emitter.service), batch.now_ms, batch.spans.append
@@ -106,15 +111,20 @@ def _add_spans(
             attributes = span.attributes[:]
             wanted = NAMES_INCOMING if kind == SERVER else NAMES_OUTGOING
             key = (kind, failed, *filter(wanted, attributes))
-            if (call := known.get(key)) is None:
+            call = known.get(key)
+            is_new = call is None
+            if call is None:
                 call = known[key] = _known_call(key, emitter, default_lane, batch)
             peer, address, route, lane, name, histogram = call
-            if histogram is None:
-                if address := address or address_in_url(attributes):
-                    peer = book.on_client_span(id_, own[0], address, now_ms)
+            if kind == SERVER:
+                if parent and (is_new or not parent & unjoined):
+                    book.on_server_span(parent, own, now_ms)
+            elif histogram is None or (address and not id_ & unjoined):
+                if found := address or address_in_url(attributes):
+                    peer = book.on_client_span(id_, own[0], found, now_ms)
                     histogram = batch.histogram((*own, peer, *name[3:]))
-            elif parent and kind == SERVER:
-                book.on_server_span(parent, own, now_ms)
+                    if address:
+                        known[key] = peer, address, route, lane, name, histogram
             if histogram is not None:
                 slot = (
                     (start_us + duration_us) // _INTERVAL_US * INTERVAL_S,
@@ -162,5 +172,6 @@ def _known_call(
             version,
             _CALLEE,
         )
-    histogram = batch.histogram(name) if peer or not is_outgoing else None
-    return peer, address, route, lane, name, histogram
+    if peer or not is_outgoing:
+        return peer, "", route, lane, name, batch.histogram(name)
+    return "", address, route, lane, name, None

@@ -7,6 +7,7 @@ disk; every read ends within `TELEMETRY_QUERY_MS`.
 
 from __future__ import annotations
 
+import os
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
@@ -39,7 +40,7 @@ class Database:
         self._prepare = prepare
         self._config: dict[str, Any] = {
             "memory_limit": f"{memory_bytes}B",
-            "threads": 2,
+            "threads": min(2, _cores()),
             "temp_directory": "",
             "autoinstall_known_extensions": False,
             "autoload_known_extensions": False,
@@ -131,6 +132,12 @@ class Database:
                 self._readers.remove(reader)
                 reader.close()
                 self._changed.notify_all()
+
+
+def _cores() -> int:
+    if hasattr(os, "sched_getaffinity"):
+        return len(os.sched_getaffinity(0))
+    return os.cpu_count() or 1
 
 
 def _first_line(error: Exception) -> str:
