@@ -18,16 +18,14 @@ from importlib.util import find_spec
 from typing import Any, TypeVar, cast
 
 from ssgovern import limits
-from ssgovern.compiled.sources import source_digest
+from ssgovern.compiled.sources import PURE_VARIABLE, is_pure_wanted, source_digest
 
 F = TypeVar("F", bound=Callable[..., Any])
-
-PURE_VARIABLE = "SS_GOVERN_PURE_PYTHON"
 
 
 def _why_pure() -> str:
     """Load the extension module, or return why it cannot be used."""
-    if os.environ.get(PURE_VARIABLE, "").strip().lower() not in ("", "0", "false", "no", "off"):
+    if is_pure_wanted(os.environ):
         return f"{PURE_VARIABLE} is set"
     if find_spec(f"{__name__}._twins") is None:
         return "installed without the compiled part"

@@ -1,4 +1,4 @@
-"""Locates and fingerprints the C sources.
+"""What the build and the loader must agree on: the sources, their checksum, and the off switch.
 
 The build hook loads this file by its path, so it imports only the standard library.
 """
@@ -6,15 +6,22 @@ The build hook loads this file by its path, so it imports only the standard libr
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Mapping
 from pathlib import Path
 
 FOLDER = Path(__file__).parent / "c"
 BINARY_NAME = "_twins.abi3.so"
+PURE_VARIABLE = "SS_GOVERN_PURE_PYTHON"
+
+
+def is_pure_wanted(environ: Mapping[str, str]) -> bool:
+    """Whether the environment asks for pure Python."""
+    return environ.get(PURE_VARIABLE, "").strip().lower() not in ("", "0", "false", "no", "off")
 
 
 def source_digest() -> str:
     """Return a checksum of the sources. A binary carries that of the sources it was built from."""
     digest = hashlib.sha256()
-    for path in sorted(FOLDER.glob("*.[ch]")):
+    for path in sorted(FOLDER.glob("[!.]*.[ch]")):
         digest.update(path.read_bytes())
     return digest.hexdigest()

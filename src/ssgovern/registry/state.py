@@ -44,7 +44,7 @@ from ssgovern.registry.topics import CatchUp, Topic, TopicChange, Topics
 from ssgovern.wire.codec import encode, key_from_wire
 from ssgovern.wire.handmade import registered_instance
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2
-from ssgovern.wire.records import InstanceToRegister, Record, registered_of
+from ssgovern.wire.records import InstanceToRegister, PartRecord, Record, registered_of
 
 
 class ShardState(Topics[Service]):
@@ -101,10 +101,13 @@ class ShardState(Topics[Service]):
     @twin(
         InstanceToRegister,
         LogPosition,
+        PartRecord,
         RecentEvents,
         Service,
         StoredInstance,
+        Topic,
         TopicChange,
+        Topics,
         DONE=DONE,
         REGISTERED=REGISTERED,
     )
@@ -118,6 +121,8 @@ class ShardState(Topics[Service]):
         if isinstance(record, InstanceToRegister):
             return self._registered(revision, record)
         self._rules = record.rules
+        if isinstance(record, PartRecord):
+            return self.part(record.capability).apply(self.position, record.time_ms, record.body)
         match record.WhichOneof("change"):
             case "registered":
                 return self._registered(revision, registered_of(record))

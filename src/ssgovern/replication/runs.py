@@ -22,9 +22,11 @@ from itertools import starmap
 from typing import Final, TypeAlias
 
 from ssgovern import limits
+from ssgovern.compiled import twin
 from ssgovern.errors import RemoteProtocolError
 from ssgovern.model import SHARDS, LogPosition, NodeId, ShardId
 from ssgovern.replication.messages import Appended, AppendEntries, LogItem
+from ssgovern.replication.primary import Proposal
 from ssgovern.storage.format import ENTRY, LogEntry
 
 Run: TypeAlias = tuple[ShardId, int, int, int, Sequence[LogItem]]
@@ -61,6 +63,7 @@ def appended_of(source: NodeId, node_epoch: int, held: Held) -> Appended:
     return Appended(shard, source, node_epoch, epoch, revision, version)
 
 
+@twin(Proposal)
 def encode_run(run: Run) -> bytes:
     """Encode one run. Encoded runs may be concatenated."""
     shard, epoch, after, committed, entries = run
@@ -71,6 +74,12 @@ def encode_run(run: Run) -> bytes:
     return b"".join(parts)
 
 
+def _run_limits() -> tuple[int, int, int, int, int, int]:
+    """Return the limits of `decode_runs`, for its twin."""
+    return SHARDS, _ENTRIES_MAX, _EPOCH_MAX, _REVISION_MAX, _BODY_BYTES_MAX, _ITEMS_MAX
+
+
+@twin(LogEntry, ENTRY=ENTRY, run_limits=_run_limits)
 def decode_runs(encoded: bytes) -> list[ReceivedRun]:
     """Decode concatenated runs. Raises RemoteProtocolError."""
     runs: list[ReceivedRun] = []

@@ -55,7 +55,7 @@ from ssgovern.service.placement import (
 from ssgovern.service.removals import NotifyOwners
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2, raw_pb2
-from ssgovern.wire.records import Record
+from ssgovern.wire.records import PartRecord, Record
 
 _PAGE_TOKEN_JOINT = " "
 """Separates group and service in a page token. Names never contain a space."""
@@ -226,15 +226,15 @@ class RegistryService:
         self.registrations += len(proposals)
         return proposals
 
-    def begin_run(self, session: ServerSession) -> RegistrationRun | None:
-        """Let the compiled path do the work of `register`; None while session ends are queued."""
-        if self._pending_ends.by_shard:
-            return None
+    def begin_run(self, session: ServerSession) -> RegistrationRun:
+        """Return what the compiled path needs to do the work of `register` for a session."""
         return self, self._proposer, self._states, session.id, self._wall_ms(), self.placement.rules
 
     def admit_to_run(self, session: ServerSession, shard: ShardId) -> None:
         """Raise unless the shard is writable here. A registration must be proposed next."""
         self.placement.check_write(shard)
+        if self._pending_ends.by_shard:
+            self._end_first(session.id, shard)
         if not session.shards >> shard & 1:
             self.sessions.claim(session, 1 << shard)
 
@@ -317,15 +317,20 @@ class RegistryService:
 
         The shard must be writable on this node.
         """
-        if entry.name not in self.placement.capabilities:
+        self.propose_encoded(shard, size_bytes, entry.name, entry.body, waiter)
+
+    def propose_encoded(
+        self, shard: ShardId, size_bytes: int, capability: str, body: bytes, waiter: Waiter
+    ) -> None:
+        """Like `propose`, for a caller that saves the time of building the message."""
+        placement = self.placement
+        if capability not in placement.capabilities:
             raise UnsupportedTypeError(
-                f"not every node of the cluster has {entry.name!r} yet: upgrade all, or install"
+                f"not every node of the cluster has {capability!r} yet: upgrade all, or install"
                 " it where it is missing"
             )
         self._proposer.check_room(1, size_bytes)
-        record = log_pb2.Record(
-            time_ms=self._wall_ms(), rules=self.placement.rules, capability=entry
-        )
+        record = PartRecord(capability, body, self._wall_ms(), placement.rules)
         self._proposer.propose(shard, record, waiter)
 
     def _owner(

@@ -17,6 +17,9 @@ from ssgovern.wire.pb import model_pb2
 _RECORD_TIME_MS = b"\x08"
 _RECORD_REGISTERED = b"\x12"
 _RECORD_RULES = b"\x38"
+_RECORD_CAPABILITY = b"\x42"
+_CAPABILITY_NAME = b"\x0a"
+_CAPABILITY_BODY = b"\x12"
 _REGISTERED_SERVICE = b"\x0a"
 _REGISTERED_INSTANCE = b"\x12"
 _REGISTERED_SESSION_ID = b"\x1a"
@@ -115,6 +118,23 @@ def registered_record(
             session_length,
             session_id,
             _RECORD_RULES + _SHORT[rules] if rules else b"",
+        )
+    )
+
+
+def part_record(time_ms: int, capability: str, body: bytes, rules: int) -> bytes:
+    """Return a `Record` with a `CapabilityEntry`."""
+    name = capability.encode()
+    body_head = _CAPABILITY_BODY + varint(len(body)) if body else b""
+    head = _CAPABILITY_NAME + _SHORT[len(name)] + name + body_head
+    return b"".join(
+        (
+            _RECORD_TIME_MS + _time_ms(time_ms) if time_ms else b"",
+            _RECORD_RULES + _SHORT[rules] if rules else b"",
+            _RECORD_CAPABILITY,
+            varint(len(head) + len(body)),
+            head,
+            body,
         )
     )
 

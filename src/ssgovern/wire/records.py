@@ -1,7 +1,7 @@
 """Encode and decode the bodies of shard log entries. Pure.
 
-Most entries are registrations, so these use a plain class for speed. All other records are protobuf
-messages.
+Most entries are registrations, so these use a plain class for speed, as do the entries of other
+capabilities on the node that proposes them. All other records are protobuf messages.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from functools import lru_cache
 from ssgovern.compiled import twin
 from ssgovern.model import ServiceKey, SessionId
 from ssgovern.wire.codec import encode, key_from_wire, key_to_wire
-from ssgovern.wire.handmade import registered_record, service_field
+from ssgovern.wire.handmade import part_record, registered_record, service_field
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2, raw_pb2
 
 RULES = 2
@@ -75,12 +75,29 @@ class InstanceToRegister:
         return f"<Registered {self.key} {self.instance_id}>"
 
 
-Record = InstanceToRegister | log_pb2.Record
+class PartRecord:
+    """A record with a `CapabilityEntry`, for the part of the shard that is named `capability`."""
+
+    __slots__ = ("body", "capability", "rules", "time_ms")
+
+    def __init__(self, capability: str, body: bytes, time_ms: int, rules: int) -> None:
+        self.capability = capability
+        self.body = body
+        self.time_ms = time_ms
+        self.rules = rules
+
+    def __repr__(self) -> str:
+        return f"<PartRecord {self.capability} {len(self.body)} bytes>"
 
 
-@twin(InstanceToRegister, service_field=service_field)
+Record = InstanceToRegister | PartRecord | log_pb2.Record
+
+
+@twin(InstanceToRegister, PartRecord, service_field=service_field)
 def encode_record(record: Record) -> bytes:
     """Encode a record as the body of a log entry."""
+    if isinstance(record, PartRecord):
+        return part_record(record.time_ms, record.capability, record.body, record.rules)
     if not isinstance(record, InstanceToRegister):
         return encode(record)
     if record.condition is None:

@@ -104,6 +104,7 @@ PARTS: dict[str, Message] = {
 }
 
 OTHERS: dict[str, tuple[MessageType, Message]] = {
+    "status-hot-path": (MessageType.STATUS, native_pb2.StatusResponse(hot_path="compiled")),
     "status-lately": (MessageType.STATUS, native_pb2.StatusRequest(lately_ms=300_000)),
     "list-services-reach": (
         MessageType.LIST_SERVICES,

@@ -163,7 +163,7 @@ RESPONSES: dict[MessageType, Message] = {
                 else field.number
             )
             for field in native_pb2.StatusResponse.DESCRIPTOR.fields
-            if field.type != field.TYPE_MESSAGE
+            if field.type != field.TYPE_MESSAGE and field.name != "hot_path"
         }
     ),
     MessageType.READ_SHARD: native_pb2.ReadShardResponse(

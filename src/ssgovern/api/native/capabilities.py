@@ -58,6 +58,10 @@ class NativeOperation(Generic[R]):
     Without one, the caller needs the right on at least one key, and the handler filters its
     results by `NativeRequest.reach`.
     """
+    shortcut: Callable[[NativeRequest[R], bytes], bool] | None = None
+    """Handles usual requests from their bytes, before they are decoded and before any right is
+    checked. It checks the right itself, or returns False without having changed anything.
+    """
 
 
 class NativeRequest(Generic[R]):
@@ -80,13 +84,13 @@ class NativeRequest(Generic[R]):
         request_id: int,
         body: bytes,
         names: tuple[str, str],
-        request: R,
     ) -> None:
         self._connection = connection
         self._request_id = request_id
         self._body = body
         self.capability, self.operation = names
-        self.request = request
+        self.request: R
+        """The decoded request. A `shortcut` runs before it is set."""
         self.service: Any = connection.host.services.get(self.capability)
         """The capability's service object on this node."""
         self.is_node = connection.is_node
@@ -122,7 +126,9 @@ class NativeRequest(Generic[R]):
 
     def check(self, action: str, key: ServiceKey) -> None:
         """Raise unless the caller also has the right `action` on `key`."""
-        self._connection.host.access.check(self._connection.principal, action, *key)
+        access = self._connection.host.access
+        if access.enforced:
+            access.check(self._connection.principal, action, *key)
 
     @property
     def now_ms(self) -> float:
@@ -289,9 +295,11 @@ def answer(
             f"this node has no {names[1][:50]!r} of a capability {names[0][:50]!r}: is it installed"
             " there?"
         )
-    call = NativeRequest(
-        connection, request_id, body, names, decode(operation.request, envelope.body)
-    )
+    call: NativeRequest[Any] = NativeRequest(connection, request_id, body, names)
+    encoded = envelope.body
+    if operation.shortcut is not None and operation.shortcut(call, encoded):
+        return
+    call.request = decode(operation.request, encoded)
     try:
         if operation.action and connection.host.access.enforced:
             _check(connection, operation, call.request)

@@ -247,6 +247,7 @@ class NativeConnection(FrameConnection):
         if session is not None and session.connection is self:
             self.host.registry.sessions.touch(session, self.host.now_ms())
 
+    @twin(FrameReader, ServerSession)
     def handle(self, data: bytes) -> None:
         """Handle bytes that the client sent."""
         if data == HEARTBEAT_PUSH and not self._reader.buffered_bytes:

@@ -16,6 +16,8 @@ from typing import NamedTuple
 
 from ssgovern import limits
 from ssgovern.capabilities.configuration.packing import (
+    BLOCK_VERSIONS,
+    pack_superseded,
     unpack,
     unpack_all,
 )
@@ -24,6 +26,7 @@ from ssgovern.model.topics import SCHEMA, topic_of
 from ssgovern.registry.topics import Topic
 from ssgovern.wire.codec import encode
 from ssgovern.wire.pb import configuration_pb2 as pb
+from ssgovern.wire.pb import model_pb2
 
 CONFIG = "config"
 """Name of the capability."""
@@ -65,6 +68,13 @@ def topics_of(namespace: str, group: str, name: str) -> tuple[ServiceKey, Servic
     namespace, group, _ = _group_topic(namespace, group)
     other = name.removesuffix(SCHEMA) if name.endswith(SCHEMA) else name + SCHEMA
     return ServiceKey(namespace, group, name), ServiceKey(namespace, group, other)
+
+
+@lru_cache(maxsize=16_384)
+def topics_named(encoded: bytes) -> tuple[ServiceKey, ServiceKey]:
+    """Return `topics_of` an item's encoded key."""
+    name = model_pb2.ServiceKey.FromString(encoded)
+    return topics_of(name.namespace, name.group, name.service)
 
 
 @lru_cache(maxsize=1_024)
@@ -178,8 +188,8 @@ class Item(Topic[PushedVersion]):
             self.documents[TRIAL] = pushed_version(version, encoded)
         return version.revision
 
-    def trim(self, kept: int, kept_after_ms: int) -> None:
-        """Drop old versions.
+    def compact(self, kept: int, kept_after_ms: int) -> None:
+        """Drop old versions and pack superseded ones. Call after each `append`.
 
         The newest `kept` versions, those published after `kept_after_ms` and the present version
         are retained, up to `limits.CONFIG_VERSIONS_MAX` in total.
@@ -198,6 +208,8 @@ class Item(Topic[PushedVersion]):
         if self.key_ids:
             oldest = self.oldest
             self.key_ids = {n: key_id for n, key_id in self.key_ids.items() if n >= oldest}
+        if self.last % BLOCK_VERSIONS == 1:
+            pack_superseded(versions)
 
     def forget_superseded(self, document_id: str) -> None:
         """Drop the content from a document's last history entry, before a new change is added.

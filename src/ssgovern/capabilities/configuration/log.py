@@ -26,12 +26,11 @@ from ssgovern.capabilities.configuration.item import (
     clear_content,
     pushed_version,
     restore_from,
+    topics_named,
     topics_of,
     without_content,
 )
 from ssgovern.capabilities.configuration.packing import (
-    BLOCK_VERSIONS,
-    pack_superseded,
     unpack_all,
 )
 from ssgovern.capabilities.configuration.preparing import (
@@ -40,6 +39,7 @@ from ssgovern.capabilities.configuration.preparing import (
     describe_release,
 )
 from ssgovern.capabilities.configuration.proposals import FrozenProposals, Proposals, proposal_of
+from ssgovern.compiled import twin
 from ssgovern.errors import (
     LimitExceededError,
     NotFoundError,
@@ -50,6 +50,7 @@ from ssgovern.errors import (
 from ssgovern.model import DONE, LogPosition, Outcome, ServiceKey
 from ssgovern.model.topics import split_group, topic_of
 from ssgovern.registry.parts import Described, Part
+from ssgovern.registry.topics import Topic, TopicChange, Topics
 from ssgovern.wire.codec import encode, key_from_wire, key_to_wire
 from ssgovern.wire.pb import configuration_pb2 as pb
 from ssgovern.wire.pb import model_pb2
@@ -65,6 +66,16 @@ class Items(Part):
         self.proposals = Proposals()
         self.preparing = PreparedItems(self)
 
+    @twin(
+        Item,
+        Outcome,
+        PushedVersion,
+        Topic,
+        TopicChange,
+        Topics,
+        PRESENT=PRESENT,
+        topics_named=topics_named,
+    )
     def apply(self, at: LogPosition, time_ms: int, body: bytes) -> Outcome:
         entry = pb.ConfigEntry.FromString(body)
         match entry.WhichOneof("change"):
@@ -140,9 +151,7 @@ class Items(Part):
                 del documents[ended]
 
         item.append(version, encoded)
-        item.trim(entry.versions_kept or 1, entry.kept_after_ms)
-        if item.last % BLOCK_VERSIONS == 1:
-            pack_superseded(item.stored)
+        item.compact(entry.versions_kept or 1, entry.kept_after_ms)
         clear_content(version)
         return Outcome(encoded=version.SerializeToString(), before=previous)
 

@@ -15,6 +15,7 @@ from ssgovern.api.native.capabilities import NativeOperation, NativeRequest
 from ssgovern.capabilities.configuration.formats import claim_on
 from ssgovern.capabilities.configuration.group_schemas import GroupSchemas, NotCachedError
 from ssgovern.capabilities.configuration.item import CONFIG, without_content
+from ssgovern.capabilities.configuration.plain import plain_text_of
 from ssgovern.capabilities.configuration.service import VersionDraft
 from ssgovern.capabilities.configuration.validation import validate
 from ssgovern.errors import NotFoundError, PermissionDeniedError, SsGovernError, UnavailableError
@@ -53,6 +54,25 @@ def encoded_changes(changes: Iterable[Changed]) -> bytes:
     return response.SerializeToString()
 
 
+def _publish_plain(call: NativeRequest[pb.PublishConfigRequest], body: bytes) -> bool:
+    """Propose a client's publish of plain text; return False for others, or if it is rejected."""
+    service = call.service
+    try:
+        text = None if call.is_node else plain_text_of(body)
+        draft = None if text is None else service.plain_draft(text, call.name)
+        if draft is None:
+            return False
+        name, shard, entry = draft
+        call.check("config-publish", name)
+        target = "/".join(name)
+        answer = partial(_answer_publish, call, name, target, "publish")
+        call.propose(partial(service.publish_plain, shard, entry), answer, target)
+    except SsGovernError:
+        # Nothing was proposed. `_publish` finds the error again, and reports and audits it.
+        return False
+    return True
+
+
 def _publish(call: NativeRequest[pb.PublishConfigRequest]) -> None:
     _validated(call, call.request, _propose)
 
@@ -63,18 +83,27 @@ def _propose(call: NativeRequest[pb.PublishConfigRequest], draft: VersionDraft) 
     target = "/".join(name)
     action = "delete" if request.version.deleted else "publish"
     accepted_as = "propose" if service.is_protected(name) else action
-
-    def answer(proposal: Proposal, outcome: Outcome) -> bytes:
-        response = published(proposal, outcome)
-        if not outcome.instance_revision:
-            call.note(target, action=accepted_as, changes=lambda: service.changes_of(name, outcome))
-            if call.is_node:
-                response += encoded_changes(service.changes_of(name, outcome))
-        return response
-
+    answer = partial(_answer_publish, call, name, target, accepted_as)
     call.propose(partial(service.publish, request, draft), answer, target, action=action)
     # The log has the content now, so this copy need not stay in memory until the commit.
     del call.request
+
+
+def _answer_publish(
+    call: NativeRequest[Any],
+    name: ServiceKey,
+    target: str,
+    action: str,
+    proposal: Proposal,
+    outcome: Outcome,
+) -> bytes:
+    response = published(proposal, outcome)
+    if not outcome.instance_revision:
+        changes = partial(call.service.changes_of, name, outcome)
+        call.note(target, action=action, changes=changes)
+        if call.is_node:
+            response += encoded_changes(changes())
+    return response
 
 
 def _check(call: NativeRequest[pb.PublishConfigRequest]) -> None:
@@ -345,7 +374,9 @@ def _audit_target(key: model_pb2.ServiceKey) -> str:
 
 
 OPERATIONS: dict[str, NativeOperation[Any]] = {
-    "publish": NativeOperation(pb.PublishConfigRequest, _publish, "config-publish", _item),
+    "publish": NativeOperation(
+        pb.PublishConfigRequest, _publish, "config-publish", _item, _publish_plain
+    ),
     # A dry run of "publish": it only validates.
     "check": NativeOperation(pb.PublishConfigRequest, _check, "config-publish", _item),
     "read": NativeOperation(pb.ReadConfigRequest, _read, "config-read", _item),

@@ -26,6 +26,7 @@ from ssgovern.capabilities.configuration.item import (
     without_content,
 )
 from ssgovern.capabilities.configuration.log import Items
+from ssgovern.capabilities.configuration.plain import PlainText, plain_entry
 from ssgovern.capabilities.configuration.release_steps import ReleaseSteps
 from ssgovern.capabilities.configuration.requests import check_search, copy_checked
 from ssgovern.capabilities.configuration.secrets import Keys, used_keys
@@ -58,7 +59,6 @@ from ssgovern.service.placement import ALL_SHARDS, check_holds, mask_from_wire
 from ssgovern.service.registry import RegistryService
 from ssgovern.wire.codec import key_from_wire, key_to_wire
 from ssgovern.wire.pb import configuration_pb2 as pb
-from ssgovern.wire.pb import log_pb2
 
 if TYPE_CHECKING:
     from google.protobuf.internal.containers import RepeatedCompositeFieldContainer
@@ -78,6 +78,10 @@ class VersionDraft(NamedTuple):
     """The log entry; the version is in its `published` field."""
     validation: Validation | None
     """The syntax and schema check, if any, that the caller must run before proposing the entry."""
+
+
+PlainDraft = tuple[ServiceKey, ShardId, bytes]
+"""An item's name, its shard, and the encoded log entry."""
 
 
 class Resealing(NamedTuple):
@@ -108,6 +112,35 @@ class ConfigService:
     def item_count(self) -> int:
         """Number of items in this node's shards."""
         return len(self._registry.directories.like(_ANY_GROUP))
+
+    def plain_draft(self, text: PlainText, author: str) -> PlainDraft | None:
+        """Do the work of `draft` for open text, which needs no validation.
+
+        Returns None if the item is secret, protected, a schema, has one, or belongs to another
+        capability.
+        """
+        namespace, group, item_name, content = text
+        key, counterpart, name = locate(namespace, group, item_name)
+        shard = shard_of(*key)
+        items = self._items(shard)
+        item = items.get(key)
+        if (
+            len(content) > limits.CONFIG_CONTENT_BYTES_MAX
+            or item_name[0] == "@"
+            or item_name.endswith(SCHEMA)
+            or counterpart in items
+            or (item is not None and item.is_secret)
+            or self.is_protected(name)
+        ):
+            return None
+        self._registry.placement.check_write(shard)
+        entry = plain_entry(name, content, author, self.versions_kept, self.kept_after_ms())
+        return name, shard, entry
+
+    def publish_plain(self, shard: ShardId, entry: bytes, waiter: Waiter) -> None:
+        """Propose a plain draft, in the same turn of the event loop in which it was made."""
+        self._registry.propose_encoded(shard, len(entry), CONFIG, entry, waiter)
+        self.publishes += 1
 
     def draft(self, request: pb.PublishConfigRequest, author: str, now_ms: float) -> VersionDraft:
         """Check a request and build its log entry.
@@ -544,8 +577,7 @@ class ConfigService:
 
     def _propose(self, shard: ShardId, entry: pb.ConfigEntry, waiter: Waiter) -> None:
         body = entry.SerializeToString(deterministic=True)
-        wrapped = log_pb2.CapabilityEntry(name=CONFIG, body=body)
-        self._registry.propose(shard, len(body), wrapped, waiter)
+        self._registry.propose_encoded(shard, len(body), CONFIG, body, waiter)
 
     def _part(self, shard: int) -> Items | None:
         part = self._registry.state_at(ShardId(shard)).parts.get(CONFIG)

@@ -2,16 +2,13 @@
 // `SingleRegisterReply.on_outcome` and `NativeConnection.reply`.
 #include "twins.h"
 
-#include "parse.h"
+#include "frames.h"
 
 enum { RESPONSE_RESULTS = 1 };
 enum { RESULT_INSTANCE_ID = 1, RESULT_EPOCH = 2, RESULT_REVISION = 3 };
 
 static bool apply_and_answer(PyObject *states, PyObject *proposal, PyObject *shards) {
-    if (!is_a(proposal, &Proposal.class)) {
-        PyErr_Format(PyExc_TypeError, "%R is not a proposal", proposal);
-        return false;
-    }
+    if (!is_a(proposal, &Proposal.class)) return raise_unexpected(proposal);
     OWNED state = PyObject_GetItem(states, get(proposal, Proposal.shard));
     if (state == NULL) return false;
     OWNED outcome = CALL(
@@ -58,38 +55,23 @@ static PyObject *new_response(Span id, uint64_t epoch, uint64_t revision) {
 PyObject *twin_answer_registration(PyObject *waiter, PyObject *const *arguments) {
     PyObject *proposal = arguments[0], *outcome = arguments[1];
     uint64_t epoch, revision;
-    bool is_usual = outcome == shared.DONE && is_a(waiter, &SingleRegisterReply.class) &&
-                    is_a(proposal, &Proposal.class) &&
-                    is_a(get(proposal, Proposal.record), &InstanceToRegister.class) &&
-                    as_number(get(proposal, Proposal.epoch), &epoch) &&
-                    as_number(get(proposal, Proposal.revision), &revision);
+    Span id;
+    bool is_usual =
+        outcome == shared.DONE && is_a(waiter, &SingleRegisterReply.class) &&
+        is_a(proposal, &Proposal.class) &&
+        is_a(get(proposal, Proposal.record), &InstanceToRegister.class) &&
+        as_utf8(get(get(proposal, Proposal.record), InstanceToRegister.instance_id), &id) &&
+        as_number(get(proposal, Proposal.epoch), &epoch) &&
+        as_number(get(proposal, Proposal.revision), &revision);
     if (!is_usual) return DECLINED;
 
-    Py_ssize_t id_size;
-    PyObject *record = get(proposal, Proposal.record);
-    const char *id = PyUnicode_AsUTF8AndSize(get(record, InstanceToRegister.instance_id), &id_size);
-    if (id == NULL) return NULL;
-    OWNED response = new_response((Span){(const uint8_t *)id, (size_t)id_size}, epoch, revision);
+    OWNED response = new_response(id, epoch, revision);
     OWNED type = new_number(TYPE_REGISTER);
     PyObject *connection = get(waiter, SingleRegisterReply._connection);
     if (!response || !type || !add_to_attribute(connection, names.in_flight, -1)) return NULL;
     return CALL(
         connection, names.reply, type, get(waiter, SingleRegisterReply._request_id), response
     );
-}
-
-// `frames.encode_frame`.
-static PyObject *new_response_frame(uint64_t type, uint64_t request_id, Span body) {
-    Writer to;
-    PyObject *frame = new_unwritten(FRAME_HEADER_BYTES + body.size, &to);
-    if (frame == NULL) return NULL;
-    write_big_endian(&to, FRAME_LENGTH_BYTES, FRAME_HEADER_BYTES - FRAME_LENGTH_BYTES + body.size);
-    write_big_endian(&to, 1, KIND_RESPONSE);
-    write_big_endian(&to, 1, 0);
-    write_big_endian(&to, 2, type);
-    write_big_endian(&to, 4, request_id);
-    write_span(&to, body);
-    return written(frame, to);
 }
 
 // Adds a short response to others. The reference handles the first, which schedules the flush.
@@ -111,5 +93,5 @@ PyObject *twin_reply(PyObject *connection, PyObject *const *arguments) {
     OWNED frame = new_response_frame(type, request_id, body);
     if (frame == NULL || PyList_Append(output, frame) < 0) return NULL;
     if (!add_to_slot(connection, NativeConnection._output_bytes, (int64_t)body.size)) return NULL;
-    Py_RETURN_NONE;
+    return NONE;
 }

@@ -1,14 +1,14 @@
-// Applies the registration of a new instance to a shard: the twin of `ShardState.apply`.
+// Applies a usual registration to a shard, or passes an entry to a part: the twin of
+// `ShardState.apply`.
 //
 // The usual registration has no condition and no checks, and adds an instance to a service that
 // exists and has no operator decisions. Each function names the Python code that it mirrors.
 #include "twins.h"
 
 #include "parse.h"
+#include "topics.h"
 
-// The items of a LogPosition, of an item of `Topic.history`, and of an event.
-enum { POSITION_REVISION = 1, POSITION_ITEMS = 2 };
-enum { HISTORY_REVISION = 0 };
+// The items of an event.
 enum { EVENT_BEFORE = 2, EVENT_AFTER = 3 };
 
 // `handmade.registered_instance`.
@@ -28,80 +28,12 @@ static PyObject *new_document(Span instance, uint64_t revision, uint64_t time_ms
     return written(document, to);
 }
 
-static bool raise_unexpected(PyObject *object) {
-    if (!PyErr_Occurred()) PyErr_Format(PyExc_TypeError, "unexpected in a shard: %R", object);
-    return false;
-}
-
-// --- Topics.note -----------------------------------------------------------------------------
-
-static PyObject *new_change(PyObject *service, PyObject *revision) {
-    OWNED upserted = PyDict_New();
-    OWNED removed = PyDict_New();
-    OWNED offered_s = PyFloat_FromDouble(0.0);
-    if (upserted == NULL || removed == NULL || offered_s == NULL) return NULL;
-    return NEW(
-        TopicChange, service, get(service, Service.revision), revision, upserted, removed,
-        boolean(is_empty_dict(get(service, Service.instances))), offered_s
-    );
-}
-
-static bool note_change(PyObject *state, PyObject *service, PyObject *revision, PyObject *entry) {
-    PyObject *changed = get(state, ShardState._changed);
-    OWNED change = Py_XNewRef(PyDict_GetItemWithError(changed, service));
-    if (change == NULL) {
-        change = PyErr_Occurred() ? NULL : new_change(service, revision);
-        if (change == NULL || PyDict_SetItem(changed, service, change) < 0) return false;
-    }
-    if (!is_a(change, &TopicChange.class)) return raise_unexpected(change);
-
-    PyObject *id = get(entry, StoredInstance.id), *removed = get(change, TopicChange.removed);
-    set(change, TopicChange.revision, revision);
-    int was_removed = PyDict_Contains(removed, id);
-    if (was_removed < 0 || (was_removed && PyDict_DelItem(removed, id) < 0)) return false;
-    PyObject *upserted = get(change, TopicChange.upserted);
-    return PyDict_SetItem(upserted, id, get(entry, StoredInstance.encoded)) == 0;
-}
-
-static bool forget_oldest_change(PyObject *state, PyObject *history) {
-    OWNED oldest = CALL(history, names.popleft);
-    if (oldest == NULL || !is_a(oldest, &Service.class)) return raise_unexpected(oldest);
-    PyObject *items = get(oldest, Service.history);
-    PyObject *item = PyList_GetItem(items, 0);
-    PyObject *floor = item == NULL ? NULL : PyTuple_GetItem(item, HISTORY_REVISION);
-    if (floor == NULL) return false;
-    set(state, ShardState.history_floor, floor);
-    if (PyList_SetSlice(items, 0, 1, NULL) < 0) return false;
-    if (PyList_Size(items) > 0) return true;
-
-    OWNED is_needed = PyObject_GetAttr(oldest, names.is_needed);
-    if (is_needed != Py_False) return is_needed != NULL;
-    return PERFORM(get(state, ShardState.services), names.pop, get(oldest, Service.key), Py_None);
-}
-
-static bool note_history(PyObject *state, PyObject *service, PyObject *revision, PyObject *entry) {
-    uint64_t changes_max;
-    if (!read_limit(names.HISTORY_CHANGES_PER_SHARD, &changes_max)) return false;
-    set(service, Service.revision, revision);
-    OWNED item = acyclic(
-        PyTuple_Pack(3, revision, get(entry, StoredInstance.id), get(entry, StoredInstance.encoded))
-    );
-    if (item == NULL || PyList_Append(get(service, Service.history), item) < 0) return false;
-    PyObject *history = get(state, ShardState._history);
-    if (!PERFORM(history, names.append, service)) return false;
-    return (uint64_t)PyObject_Size(history) <= changes_max || forget_oldest_change(state, history);
-}
-
 // --- RecentEvents.note -----------------------------------------------------------------------
 
 static bool subtract_size(PyObject *entry, int64_t *size_bytes) {
     if (entry == Py_None) return true;
-    if (entry == NULL) return false;
-    // An instance with checks is of a subclass.
-    OWNED encoded = is_a(entry, &StoredInstance.class)
-                        ? Py_NewRef(get(entry, StoredInstance.encoded))
-                        : PyObject_GetAttr(entry, names.encoded);
-    Py_ssize_t size = encoded == NULL ? -1 : PyBytes_Size(encoded);
+    if (entry == NULL || !is_kind_of(entry, &StoredInstance.class)) return raise_unexpected(entry);
+    Py_ssize_t size = PyBytes_Size(get(entry, StoredInstance.encoded));
     *size_bytes -= size;
     return size >= 0;
 }
@@ -146,15 +78,13 @@ static bool own(PyObject *owned_by_session, PyObject *entry) {
 
 // `_put`. A new instance is in neither `lost` nor `checked`, which list existing ones.
 static bool put(PyObject *state, PyObject *service, PyObject *revision, PyObject *entry) {
+    PyObject *id = get(entry, StoredInstance.id), *encoded = get(entry, StoredInstance.encoded);
     bool is_available = get(entry, StoredInstance.available) == Py_True;
-    Py_ssize_t size_bytes = PyBytes_Size(get(entry, StoredInstance.encoded));
     return add_to_slot(state, ShardState.instances, 1) &&
            add_to_slot(service, Service.available, is_available) &&
-           add_to_slot(service, Service.size_bytes, size_bytes) &&
-           note_change(state, service, revision, entry) &&
-           note_history(state, service, revision, entry) &&
-           PyDict_SetItem(get(service, Service.instances), get(entry, StoredInstance.id), entry) ==
-               0;
+           add_to_slot(service, Service.size_bytes, PyBytes_Size(encoded)) &&
+           note_document(state, service, revision, id, encoded) &&
+           PyDict_SetItem(get(service, Service.instances), id, entry) == 0;
 }
 
 static PyObject *new_entry(PyObject *service, PyObject *record, PyObject *document) {
@@ -196,13 +126,12 @@ static bool is_new_in(PyObject *service, PyObject *record) {
            PyDict_Contains(get(service, Service.instances), id) == 0;
 }
 
-PyObject *twin_apply(PyObject *state, PyObject *const *arguments) {
-    PyObject *epoch = arguments[0], *revision = arguments[1], *record = arguments[2];
+// `_registered`.
+static PyObject *apply_registration(PyObject *state, PyObject *position, PyObject *record) {
+    PyObject *revision = PyTuple_GetItem(position, POSITION_REVISION);
     Span instance;
     uint64_t revision_number, time_ms, per_service_max, per_session_max;
-    bool is_usual = is_a(state, &ShardState.class) && is_plain(record) &&
-                    as_number(revision, &revision_number) &&
-                    is_next(get(state, ShardState.position), revision_number) &&
+    bool is_usual = is_plain(record) && as_number(revision, &revision_number) &&
                     as_number(get(record, InstanceToRegister.time_ms), &time_ms) &&
                     as_span(get(record, InstanceToRegister.instance), &instance);
     if (!is_usual) return DECLINED;
@@ -218,13 +147,35 @@ PyObject *twin_apply(PyObject *state, PyObject *const *arguments) {
                is_below(PyDict_GetItemWithError(owned, session_id), per_session_max);
     if (!is_usual) return DECLINED;
 
-    OWNED position = NEW_TUPLE(shared.LogPosition, epoch, revision);
     OWNED document = new_document(instance, revision_number, time_ms);
     OWNED entry = document == NULL ? NULL : new_entry(service, record, document);
-    if (position == NULL || entry == NULL) return NULL;
+    if (entry == NULL) return NULL;
     set(state, ShardState.position, position);
     if (!own(owned, entry) || !put(state, service, revision, entry)) return NULL;
     PyObject *time = get(record, InstanceToRegister.time_ms);
     if (events != Py_None && !note_event(events, time, position, entry)) return NULL;
     return Py_NewRef(shared.DONE);
+}
+
+static PyObject *apply_to_part(PyObject *state, PyObject *position, PyObject *record) {
+    PyObject *capability = get(record, PartRecord.capability);
+    OWNED part = Py_XNewRef(PyDict_GetItemWithError(get(state, ShardState.parts), capability));
+    if (part == NULL) return DECLINED;
+    set(state, ShardState.position, position);
+    set(state, ShardState._rules, get(record, PartRecord.rules));
+    return CALL(
+        part, names.apply, position, get(record, PartRecord.time_ms), get(record, PartRecord.body)
+    );
+}
+
+PyObject *twin_apply(PyObject *state, PyObject *const *arguments) {
+    PyObject *epoch = arguments[0], *revision = arguments[1], *record = arguments[2];
+    uint64_t revision_number;
+    bool is_usual = is_a(state, &ShardState.class) && as_number(revision, &revision_number) &&
+                    is_next(get(state, ShardState.position), revision_number);
+    if (!is_usual) return DECLINED;
+    OWNED position = NEW_TUPLE(shared.LogPosition, epoch, revision);
+    if (position == NULL) return NULL;
+    if (is_a(record, &PartRecord.class)) return apply_to_part(state, position, record);
+    return apply_registration(state, position, record);
 }

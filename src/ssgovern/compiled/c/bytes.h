@@ -39,6 +39,12 @@ static inline bool span_equals(Span a, Span b) {
     return a.size == b.size && (a.size == 0 || memcmp(a.at, b.at, a.size) == 0);
 }
 
+// Returns what has been consumed of a span that was once `start` and is now `rest`.
+static inline Span span_between(Span start, Span rest) {
+    ASSERT(rest.size <= start.size);
+    return (Span){start.at, start.size - rest.size};
+}
+
 static inline bool read_span(Span *from, uint64_t size, Span *span) {
     if (size > from->size) return false;
     *span = (Span){from->at, (size_t)size};
@@ -50,7 +56,8 @@ static inline bool read_big_endian(Span *from, size_t size, uint64_t *number) {
     Span digits;
     if (!read_span(from, size, &digits)) return false;
     *number = 0;
-    for (size_t i = 0; i < size; i++) *number = *number << 8 | digits.at[i];
+    for (size_t i = 0; i < size; i++)
+        *number = *number << 8 | digits.at[i];
     return true;
 }
 
@@ -58,7 +65,8 @@ static inline bool read_little_endian(Span *from, size_t size, uint64_t *number)
     Span digits;
     if (!read_span(from, size, &digits)) return false;
     *number = 0;
-    for (size_t i = size; i > 0; i--) *number = *number << 8 | digits.at[i - 1];
+    for (size_t i = size; i > 0; i--)
+        *number = *number << 8 | digits.at[i - 1];
     return true;
 }
 
@@ -101,7 +109,8 @@ static inline bool read_optional_bytes(Span *from, unsigned field, Span *span) {
     return !read_tag(from, TAG_BYTES(field)) || (read_sized(from, span) && span->size > 0);
 }
 
-static inline bool read_optional_number(Span *from, unsigned field, uint64_t max, uint64_t *number) {
+static inline bool
+read_optional_number(Span *from, unsigned field, uint64_t max, uint64_t *number) {
     *number = 0;
     if (!read_tag(from, TAG_VARINT(field))) return true;
     return read_varint(from, number) && *number > 0 && *number <= max;
@@ -129,24 +138,28 @@ static inline void write_span(Writer *to, Span span) {
 
 static inline void write_big_endian(Writer *to, size_t size, uint64_t number) {
     Writer digits = write_later(to, size);
-    for (size_t i = size; i > 0; i--, number >>= 8) digits.at[i - 1] = (uint8_t)number;
+    for (size_t i = size; i > 0; i--, number >>= 8)
+        digits.at[i - 1] = (uint8_t)number;
     ASSERT(number == 0);
 }
 
 static inline void write_little_endian(Writer *to, size_t size, uint64_t number) {
     Writer digits = write_later(to, size);
-    for (size_t i = 0; i < size; i++, number >>= 8) digits.at[i] = (uint8_t)number;
+    for (size_t i = 0; i < size; i++, number >>= 8)
+        digits.at[i] = (uint8_t)number;
     ASSERT(number == 0);
 }
 
 static inline void write_varint(Writer *to, uint64_t number) {
-    for (; number > 127; number >>= 7) write_big_endian(to, 1, (number & 127) | 128);
+    for (; number > 127; number >>= 7)
+        write_big_endian(to, 1, (number & 127) | 128);
     write_big_endian(to, 1, number);
 }
 
 static inline size_t varint_size(uint64_t number) {
     size_t size = 1;
-    for (; number > 127; number >>= 7) size++;
+    for (; number > 127; number >>= 7)
+        size++;
     return size;
 }
 

@@ -109,6 +109,18 @@ bool as_span(PyObject *object, Span *span) {
     return true;
 }
 
+bool as_utf8(PyObject *object, Span *span) {
+    if (!PyUnicode_CheckExact(object)) return false;
+    Py_ssize_t size;
+    const char *at = PyUnicode_AsUTF8AndSize(object, &size);
+    if (at == NULL) {
+        PyErr_Clear(); // the reference raises it again
+        return false;
+    }
+    *span = (Span){(const uint8_t *)at, (size_t)size};
+    return true;
+}
+
 bool is_empty_dict(PyObject *object) {
     return PyDict_CheckExact(object) && PyDict_Size(object) == 0;
 }
@@ -167,4 +179,9 @@ bool add_to_slot(PyObject *object, Slot slot, int64_t change) {
     OWNED after = new_sum(get(object, slot), change);
     if (after != NULL) set(object, slot, after);
     return after != NULL;
+}
+
+bool raise_unexpected(PyObject *object) {
+    if (!PyErr_Occurred()) PyErr_Format(PyExc_TypeError, "a twin did not expect %R", object);
+    return false;
 }

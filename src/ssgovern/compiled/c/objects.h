@@ -66,13 +66,19 @@ static inline PyObject **slot_address(PyObject *object, Slot slot) {
     return (PyObject **)(void *)((char *)object + slot);
 }
 
-// Whether an object is of exactly this class, with all slots set. Only then may `get` be used.
-static inline bool is_a(PyObject *object, const Class *class) {
-    if (Py_TYPE(object) != class->type) return false;
+// Whether an object is of this class or a subclass, with all slots set. Only after this or `is_a`
+// may `get` and `set` be used.
+static inline bool is_kind_of(PyObject *object, const Class *class) {
+    if (!PyObject_TypeCheck(object, class->type)) return false;
     for (size_t i = 0; i < class->slot_count; i++) {
         if (*slot_address(object, class->slots[i]) == NULL) return false;
     }
     return true;
+}
+
+// The same without subclasses, which may override what a twin does.
+static inline bool is_a(PyObject *object, const Class *class) {
+    return Py_TYPE(object) == class->type && is_kind_of(object, class);
 }
 
 // Returns a borrowed reference, valid until Python code runs that could replace it.
@@ -122,6 +128,9 @@ static inline bool as_number(PyObject *object, uint64_t *number) {
 // Whether an object is bytes. The span is valid for as long as the object lives.
 bool as_span(PyObject *object, Span *span);
 
+// Whether an object is a str that UTF-8 can encode. The span is valid for as long as it lives.
+bool as_utf8(PyObject *object, Span *span);
+
 bool is_empty_dict(PyObject *object);
 
 // Whether an object is a tuple of this many items.
@@ -140,6 +149,10 @@ bool read_limit(PyObject *name, uint64_t *limit);
 
 bool add_to_attribute(PyObject *object, PyObject *name, int64_t change);
 bool add_to_slot(PyObject *object, Slot slot, int64_t change);
+
+// Raises TypeError for an object that a twin finds too late to decline, unless it is NULL because
+// another exception is set. Returns false.
+bool raise_unexpected(PyObject *object);
 
 // --- calls -----------------------------------------------------------------------------------
 

@@ -111,7 +111,7 @@ static bool parse_instance(Span from, Instance *instance) {
                        read_optional_bytes(&from, INSTANCE_ZONE, &instance->zone) &&
                        read_optional_bytes(&from, INSTANCE_VERSION, &instance->version);
     if (!has_scalars) return false;
-    instance->before_metadata = (Span){start.at, start.size - from.size};
+    instance->before_metadata = span_between(start, from);
     instance->in_traffic = status == STATUS_UP && instance->weight > 0.0;
 
     if (!read_metadata(&from, instance)) return false;
@@ -200,4 +200,57 @@ bool parse_registered_record(Span body, RegisteredRecord *record) {
            read_bytes_field(&fields, REGISTERED_SESSION_ID, &record->session_id) &&
            fields.size == 0 && parse_instance(record->encoded_instance, &record->instance) &&
            is_text(record->instance.id, is_ascii, SIZE_MAX);
+}
+
+// --- configuration ---------------------------------------------------------------------------
+
+static bool read_optional_ascii(Span *from, unsigned field, Span *text) {
+    return read_optional_bytes(from, field, text) && is_text(*text, is_ascii, SIZE_MAX);
+}
+
+bool parse_plain_text(Span body, PlainText *text) {
+    Span item, version, type;
+    return read_bytes_field(&body, PUBLISH_ITEM, &item) &&
+           read_bytes_field(&body, PUBLISH_VERSION, &version) && body.size == 0 &&
+           read_optional_ascii(&item, KEY_NAMESPACE, &text->namespace_name) &&
+           read_optional_ascii(&item, KEY_GROUP, &text->group) &&
+           read_optional_ascii(&item, KEY_SERVICE, &text->name) && item.size == 0 &&
+           read_bytes_field(&version, VERSION_TYPE, &type) && span_equals(type, SPAN_OF("text")) &&
+           read_bytes_field(&version, VERSION_CONTENT, &text->content) && text->content.size > 0 &&
+           version.size == 0;
+}
+
+static bool parse_version(Span from, PublishedEntry *entry) {
+    Span start = from, content, text;
+    if (!read_optional_ascii(&from, VERSION_TYPE, &text)) return false;
+    entry->type = span_between(start, from);
+
+    start = from;
+    if (!read_optional_bytes(&from, VERSION_CONTENT, &content)) return false;
+    entry->content = span_between(start, from);
+
+    start = from;
+    if (!read_optional_number(&from, VERSION_SIZE_BYTES, INT64_MAX, &entry->size_bytes))
+        return false;
+    if (!read_optional_bytes(&from, VERSION_CHECKSUM, &entry->checksum)) return false;
+    entry->size_and_checksum = span_between(start, from);
+
+    entry->texts = from;
+    return read_optional_ascii(&from, VERSION_AUTHOR, &text) &&
+           read_optional_ascii(&from, VERSION_COMMENT, &text) &&
+           read_optional_ascii(&from, VERSION_DESCRIPTION, &text) && from.size == 0;
+}
+
+bool parse_published_entry(Span body, PublishedEntry *entry) {
+    Span fields, version;
+    return read_bytes_field(&body, ENTRY_PUBLISHED, &fields) && body.size == 0 &&
+           read_bytes_field(&fields, PUBLISHED_ITEM, &entry->item) &&
+           read_bytes_field(&fields, PUBLISHED_VERSION, &version) &&
+           read_optional_number(
+               &fields, PUBLISHED_VERSIONS_KEPT, UINT32_MAX, &entry->versions_kept
+           ) &&
+           read_optional_number(
+               &fields, PUBLISHED_KEPT_AFTER_MS, INT64_MAX, &entry->kept_after_ms
+           ) &&
+           fields.size == 0 && entry->versions_kept > 0 && parse_version(version, entry);
 }

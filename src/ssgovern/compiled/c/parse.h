@@ -9,9 +9,11 @@
 
 // Numbers from wire/frames.py and proto/, which are never reused.
 enum { KIND_REQUEST = 1, KIND_RESPONSE = 2, KIND_PUSH = 4 };
-enum { TYPE_REGISTER = 10 };
+enum { TYPE_HEARTBEAT = 2, TYPE_REGISTER = 10 };
 enum { REQUEST_REGISTRATIONS = 1, REGISTRATION_SERVICE = 1, REGISTRATION_INSTANCE = 2 };
-enum { RECORD_TIME_MS = 1, RECORD_REGISTERED = 2, RECORD_RULES = 7 };
+enum { RECORD_TIME_MS = 1, RECORD_REGISTERED = 2, RECORD_RULES = 7, RECORD_CAPABILITY = 8 };
+enum { CAPABILITY_NAME = 1, CAPABILITY_BODY = 2 };
+enum { KEY_NAMESPACE = 1, KEY_GROUP = 2, KEY_SERVICE = 3 };
 enum { REGISTERED_SERVICE = 1, REGISTERED_INSTANCE = 2, REGISTERED_SESSION_ID = 3 };
 enum {
     INSTANCE_ID = 1,
@@ -28,6 +30,26 @@ enum {
     INSTANCE_REVISION = 12,
     INSTANCE_REGISTERED_AT_MS = 13,
     INSTANCE_LEASE_MS = 14,
+};
+enum { PUBLISH_ITEM = 1, PUBLISH_VERSION = 2 };
+enum { ENTRY_PUBLISHED = 1 };
+enum {
+    PUBLISHED_ITEM = 1,
+    PUBLISHED_VERSION = 2,
+    PUBLISHED_VERSIONS_KEPT = 4,
+    PUBLISHED_KEPT_AFTER_MS = 14
+};
+enum {
+    VERSION_NUMBER = 2,
+    VERSION_TYPE = 3,
+    VERSION_CONTENT = 4,
+    VERSION_SIZE_BYTES = 5,
+    VERSION_CHECKSUM = 6,
+    VERSION_PUBLISHED_AT_MS = 8,
+    VERSION_AUTHOR = 9,
+    VERSION_COMMENT = 10,
+    VERSION_DESCRIPTION = 11,
+    VERSION_REVISION = 15,
 };
 
 enum {
@@ -78,6 +100,19 @@ typedef struct {
     Instance instance;
 } RegisteredRecord;
 
+typedef struct {
+    Span namespace_name, group, name, content;
+} PlainText;
+
+// A ConfigVersion as a node proposes it, in the pieces between which applying inserts fields.
+typedef struct {
+    Span item;
+    uint64_t size_bytes, versions_kept, kept_after_ms;
+    Span checksum;
+    // Encoded fields, in this order.
+    Span type, content, size_and_checksum, texts;
+} PublishedEntry;
+
 // Consumes one whole frame without flags.
 bool parse_frame(Span *from, uint64_t body_bytes_max, Frame *frame);
 
@@ -86,6 +121,12 @@ bool parse_registration(Span body, const InstanceLimits *limits, Registration *r
 
 // Accepts a Record of a registration without condition and checks. Logs are not validated.
 bool parse_registered_record(Span body, RegisteredRecord *record);
+
+// Accepts a PublishConfigRequest with text and nothing else. The names are ASCII, but not checked.
+bool parse_plain_text(Span body, PlainText *text);
+
+// Accepts a ConfigEntry that publishes open content to all, without a condition, schema or labels.
+bool parse_published_entry(Span body, PublishedEntry *entry);
 
 // Encode an instance as `wire.codec.encode` does.
 size_t instance_size(const Instance *instance);

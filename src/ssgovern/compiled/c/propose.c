@@ -13,7 +13,7 @@ PyObject *twin_check_room(PyObject *driver, PyObject *const *arguments) {
     if (!read_limit(names.UNCOMMITTED_BYTES_MAX, &bytes_max)) return NULL;
     if (uncommitted + entries > entries_max) return DECLINED;
     if (uncommitted_bytes + size_bytes > bytes_max) return DECLINED;
-    Py_RETURN_NONE;
+    return NONE;
 }
 
 // `ReplicatedPrimary.propose`.

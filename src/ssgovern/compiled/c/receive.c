@@ -6,7 +6,7 @@
 // that any check rejects, so that Python reports the error.
 #include "twins.h"
 
-#include "parse.h"
+#include "frames.h"
 
 typedef enum { FAILED, UNUSUAL, HANDLED } Handling;
 
@@ -196,26 +196,12 @@ static bool handle_frame(Run *run, const Frame *frame, PyObject *body) {
     return whole != NULL && PERFORM(run->connection, names.on_frame, whole);
 }
 
-// The span is valid only until Python code runs, which may resize a bytearray.
-static bool as_unread(PyObject *reader, Span *unread) {
-    PyObject *buffer = get(reader, FrameReader._buffer);
-    if (PyByteArray_CheckExact(buffer)) {
-        *unread = (Span){(uint8_t *)PyByteArray_AsString(buffer), (size_t)PyByteArray_Size(buffer)};
-    } else if (!as_span(buffer, unread)) {
-        return false;
-    }
-    uint64_t offset;
-    Span consumed;
-    return as_number(get(reader, FrameReader._offset), &offset) &&
-           read_span(unread, offset, &consumed);
-}
-
 static Handling handle_frames(Run *run, PyObject *reader) {
     for (;;) {
         Span unread;
         uint64_t body_bytes_max;
         Frame frame;
-        if (!is_a(reader, &FrameReader.class) || !as_unread(reader, &unread)) return UNUSUAL;
+        if (!as_unread(reader, &unread)) return UNUSUAL;
         if (unread.size == 0) return HANDLED;
         if (!as_number(get(reader, FrameReader.body_bytes_max), &body_bytes_max)) return UNUSUAL;
         if (!parse_frame(&unread, body_bytes_max, &frame)) return UNUSUAL;
@@ -235,5 +221,5 @@ PyObject *twin_handle_frames(PyObject *connection, PyObject *const *arguments) {
     __attribute__((cleanup(clear_run))) Run run = {.connection = connection};
     Handling handling = handle_frames(&run, reader);
     if (handling == FAILED || !end_run(&run)) return NULL;
-    return handling == HANDLED ? Py_NewRef(Py_None) : DECLINED;
+    return handling == HANDLED ? NONE : DECLINED;
 }

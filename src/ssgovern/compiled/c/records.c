@@ -1,11 +1,36 @@
-// Encodes and decodes the log records of registrations: the twins of wire/records.py.
+// Encodes and decodes the bodies of log entries: the twins of wire/records.py.
 #include "twins.h"
 
 #include "parse.h"
 
-PyObject *twin_encode_record(PyObject *self, PyObject *const *arguments) {
-    PyObject *record = arguments[0];
-    if (!is_a(record, &InstanceToRegister.class)) return DECLINED;
+// `handmade.part_record`.
+static PyObject *encode_part_record(PyObject *record) {
+    Span name, entry;
+    uint64_t time_ms, rules;
+    bool is_usual = as_utf8(get(record, PartRecord.capability), &name) &&
+                    as_span(get(record, PartRecord.body), &entry) &&
+                    as_number(get(record, PartRecord.time_ms), &time_ms) &&
+                    as_number(get(record, PartRecord.rules), &rules);
+    if (!is_usual) return DECLINED;
+
+    size_t capability_size = bytes_field_size(CAPABILITY_NAME, name.size) +
+                             optional_bytes_size(CAPABILITY_BODY, entry.size);
+    size_t size = optional_number_size(RECORD_TIME_MS, time_ms) +
+                  optional_number_size(RECORD_RULES, rules) +
+                  bytes_field_size(RECORD_CAPABILITY, capability_size);
+    Writer to;
+    PyObject *body = new_unwritten(size, &to);
+    if (body == NULL) return NULL;
+    write_optional_number(&to, RECORD_TIME_MS, time_ms);
+    write_optional_number(&to, RECORD_RULES, rules);
+    write_field_head(&to, RECORD_CAPABILITY, capability_size);
+    write_bytes_field(&to, CAPABILITY_NAME, name);
+    write_optional_bytes(&to, CAPABILITY_BODY, entry);
+    return written(body, to);
+}
+
+// `handmade.registered_record`.
+static PyObject *encode_registration(PyObject *record) {
     if (get(record, InstanceToRegister.condition) != Py_None) return DECLINED;
     OWNED service_field = PyObject_CallFunctionObjArgs(
         shared.service_field, get(record, InstanceToRegister.key), NULL
@@ -36,6 +61,13 @@ PyObject *twin_encode_record(PyObject *self, PyObject *const *arguments) {
     write_bytes_field(&to, REGISTERED_SESSION_ID, session_id);
     write_optional_number(&to, RECORD_RULES, rules);
     return written(body, to);
+}
+
+PyObject *twin_encode_record(PyObject *self, PyObject *const *arguments) {
+    PyObject *record = arguments[0];
+    if (is_a(record, &InstanceToRegister.class)) return encode_registration(record);
+    if (is_a(record, &PartRecord.class)) return encode_part_record(record);
+    return DECLINED;
 }
 
 PyObject *twin_decode_record(PyObject *self, PyObject *const *arguments) {

@@ -9,39 +9,47 @@
     X(InstanceToRegister, true, \
       S(key) S(instance_id) S(instance) S(session_id) S(time_ms) S(persistent) S(in_traffic) \
       S(lease_ms) S(condition) S(rules) S(has_checks)) \
+    X(Item, false, S(documents) S(stored) S(last) S(checksum) S(is_secret)) \
     X(LogDriver, false, \
       S(_closing) S(_epoch_starts) S(_epochs_refused) S(_primaries) S(_queue) S(_uncommitted) \
       S(_uncommitted_bytes)) \
-    X(NativeConnection, false, S(_output) S(_output_bytes) S(_reader) S(in_flight)) \
+    X(NativeConnection, false, \
+      S(_output) S(_output_bytes) S(_reader) S(_write_paused) S(host) S(in_flight) S(session) \
+      S(transport)) \
+    X(Outcome, true, S(error) S(removed) S(owners) S(encoded) S(before) S(instance_revision)) \
+    X(PartRecord, false, S(capability) S(body) S(time_ms) S(rules)) \
     X(Proposal, true, S(shard) S(epoch) S(revision) S(body) S(record) S(waiter)) \
     X(RecentEvents, false, S(_events) S(_bytes) S(_entries_max) S(_bytes_max) S(last)) \
     X(ReplicatedPrimary, false, \
       S(shard) S(epoch) S(tail) S(deposed) S(_waiting) S(_log) S(_settings)) \
-    X(Service, false, \
-      S(key) S(instances) S(available) S(size_bytes) S(decisions) S(revision) S(history)) \
+    X(ServerSession, false, S(connection) S(quiet_ms)) \
+    X(Service, false, S(key) S(instances) S(available) S(size_bytes) S(decisions)) \
     X(ShardLog, false, S(_entries)) \
-    X(ShardState, false, \
-      S(position) S(services) S(owned) S(instances) S(events) S(history_floor) S(_history) \
-      S(_changed)) \
+    X(ShardState, false, S(position) S(services) S(owned) S(instances) S(events) S(parts) S(_rules)) \
     X(SingleRegisterReply, true, S(_connection) S(_request_id) S(_tell_before)) \
     X(StoredInstance, true, \
       S(key) S(id) S(encoded) S(session_id) S(persistent) S(available) S(lease_ms)) \
+    X(Topic, false, S(key) S(documents) S(revision) S(history)) \
     X(TopicChange, true, \
-      S(topic) S(since) S(revision) S(upserted) S(removed) S(whole) S(offered_s))
+      S(topic) S(since) S(revision) S(upserted) S(removed) S(whole) S(offered_s)) \
+    X(Topics, false, S(topics) S(history_floor) S(_history) S(_changed))
 
+// Constants, classes without slots, and functions. `limits` is the dict of that module.
 #define OBJECTS(X) \
-    X(DONE) X(ENTRY) X(LogEntry) X(LogPosition) X(NO_WAITER) X(REGISTERED) X(SsGovernError) \
-    X(encode_record) X(key_of) X(limits) X(place_of) X(service_field)
+    X(DONE) X(ENTRY) X(NO_WAITER) X(PRESENT) X(REGISTERED) X(limits) \
+    X(LogEntry) X(LogPosition) X(PushedVersion) X(SsGovernError) \
+    X(decode_record) X(encode_record) X(key_of) X(place_of) X(run_limits) X(service_field) \
+    X(sha256) X(topics_named)
 
+// Names of limits, and of attributes and methods that are looked up at each use.
 #define NAMES(X) \
-    X(FRAME_CHUNK_BYTES) X(HISTORY_CHANGES_PER_SHARD) X(HOST_BYTES_MAX) \
+    X(CONFIG_PUSH_BYTES_MAX) X(FRAME_CHUNK_BYTES) X(HISTORY_CHANGES_PER_SHARD) X(HOST_BYTES_MAX) \
     X(INSTANCES_PER_SERVICE_MAX) X(INSTANCES_PER_SESSION_MAX) X(INSTANCE_BYTES_MAX) \
     X(INSTANCE_ID_CHARS_MAX) X(IN_FLIGHT_PER_CONNECTION_MAX) X(METADATA_KEY_BYTES_MAX) \
     X(METADATA_PAIRS_MAX) X(METADATA_VALUE_BYTES_MAX) X(OUTBOUND_SOFT_BYTES) X(SERVICE_BYTES_MAX) \
     X(UNCOMMITTED_BYTES_MAX) X(UNCOMMITTED_ENTRIES_MAX) X(VERSION_BYTES_MAX) \
     X(WAL_RECORD_BYTES_MAX) X(WEIGHT_MAX) X(ZONE_BYTES_MAX) \
-    X(_admit_to_run) X(_begin_run) \
-    X(_wake) \
-    X(append) X(apply) X(check_room) X(encoded) X(in_flight) X(is_needed) \
-    X(on_frame) X(on_outcome) X(pop) X(popleft) X(propose) X(registrations) \
-    X(reply) X(retains)
+    X(_admit_to_run) X(_begin_run) X(_wake) X(append) X(apply) X(check_room) X(compact) \
+    X(digest) X(forget_superseded) X(heartbeat_body) X(heartbeats) X(in_flight) X(is_closing) X(is_needed) \
+    X(now_ms) X(on_frame) X(on_outcome) X(pop) X(popleft) X(prepared) X(preparing) X(propose) \
+    X(registrations) X(registry) X(reply) X(retains) X(sessions) X(touch) X(write)

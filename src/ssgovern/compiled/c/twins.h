@@ -8,6 +8,11 @@
 #include "objects.h"
 
 #define DECLINED Py_NewRef(Py_NotImplemented)
+// Not Py_RETURN_NONE, which in the headers of Python 3.12 and later is wrong for Python 3.11.
+#define NONE Py_NewRef(Py_None)
+
+// The items of a LogEntry.
+enum { ENTRY_SHARD, ENTRY_EPOCH, ENTRY_REVISION, ENTRY_BODY, ENTRY_KIND, ENTRY_ITEMS };
 
 // X(C function, the reference's qualified name, its arguments, what Python must hand in)
 #define TWINS(X) \
@@ -18,15 +23,24 @@
     X(propose, "LogDriver.propose", 3, "LogDriver Proposal ReplicatedPrimary ShardLog encode_record") \
     X(log_entries, "_log_entries", 1, "ENTRY LogEntry Proposal") \
     X(encode_records, "encode_records", 4, "limits") \
-    X(encode_record, "encode_record", 1, "InstanceToRegister service_field") \
+    X(encode_record, "encode_record", 1, "InstanceToRegister PartRecord service_field") \
     X(decode_record, "decode_record", 1, "InstanceToRegister key_of") \
     X(apply_and_answer, "_apply_and_answer", 2, "NO_WAITER Proposal") \
     X(apply, "ShardState.apply", 3, \
       "DONE InstanceToRegister LogPosition REGISTERED RecentEvents Service StoredInstance " \
-      "ShardState TopicChange limits") \
+      "PartRecord ShardState Topic TopicChange Topics limits") \
     X(answer_registration, "SingleRegisterReply.on_outcome", 2, \
       "DONE InstanceToRegister Proposal SingleRegisterReply") \
-    X(reply, "NativeConnection.reply", 3, "NativeConnection limits")
+    X(reply, "NativeConnection.reply", 3, "NativeConnection limits") \
+    X(receive_heartbeat, "NativeConnection.handle", 1, \
+      "FrameReader NativeConnection ServerSession") \
+    X(encode_run, "encode_run", 1, "Proposal") \
+    X(decode_runs, "decode_runs", 1, "ENTRY LogEntry run_limits") \
+    X(apply_entries, "_apply_entries", 2, "LogEntry decode_record") \
+    X(plain_text_of, "plain_text_of", 1, "") \
+    X(plain_entry, "plain_entry", 5, "sha256") \
+    X(apply_publish, "Items.apply", 3, \
+      "Item Outcome PRESENT PushedVersion Topic TopicChange Topics limits topics_named")
 
 #define X(function, name, argument_count, needs) \
     PyObject *twin_##function(PyObject *self, PyObject *const *arguments);

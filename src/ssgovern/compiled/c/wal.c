@@ -5,8 +5,6 @@
 #include "crc32.h"
 
 enum { CRC_BYTES = 4, RECORD_HEADER_BYTES = 31 };
-// The items of a LogEntry.
-enum { ENTRY_SHARD, ENTRY_EPOCH, ENTRY_REVISION, ENTRY_BODY, ENTRY_KIND, ENTRY_ITEMS };
 
 typedef struct {
     uint64_t shard, epoch, revision, kind;

@@ -21,6 +21,7 @@ from ssgovern.registry.state import ShardState
 from ssgovern.registry.topics import TopicChange
 from ssgovern.replication.messages import LogItem
 from ssgovern.replication.primary import NO_WAITER, Proposal
+from ssgovern.storage.format import LogEntry
 from ssgovern.wire.records import decode_record
 
 log = logging.getLogger("ssgovern.node")
@@ -81,10 +82,7 @@ class Applier:
         states, hosted = self._states, self._shards.hosted
         shards: list[ShardId] = []
         for shard, entries in runs:
-            state = states[shard]
-            for entry in entries:
-                record = entry.record if isinstance(entry, Proposal) else decode_record(entry.body)
-                state.apply(entry.epoch, entry.revision, record)
+            _apply_entries(states[shard], entries)
             shards.append(shard)
         if changes := self.registry.take_changes(shards):
             self._publish(changes)
@@ -166,3 +164,10 @@ def _apply_and_answer(
         proposal.answer(outcome)
         shards[shard] = None
     return shards
+
+
+@twin(LogEntry, decode_record=decode_record)
+def _apply_entries(state: ShardState, entries: Sequence[LogItem]) -> None:
+    for entry in entries:
+        record = entry.record if isinstance(entry, Proposal) else decode_record(entry.body)
+        state.apply(entry.epoch, entry.revision, record)
