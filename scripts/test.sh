@@ -68,6 +68,18 @@ fast() {
         "$bin/pytest" -q -m "not slow" -n "$((workers + 1))" --dist worksteal "${without_real[@]}"
 }
 
+# The other stages use the compiled hot path, if scripts/venv.sh could build it.
+sanitizers() {
+    stage "compiled hot path: fuzzing, ASan and UBSan" "$bin/python" scripts/sanitize.py
+}
+
+pure_python() {
+    stage "tests: the hot path in pure Python" env SS_GOVERN_PURE_PYTHON=1 \
+        "$bin/pytest" -q -m "not slow" tests/unit/{registry,replication,service,wire} \
+        tests/unit/node/test_{log_driver,node,shard_host,configuring}.py \
+        tests/unit/api/test_{access_native,bad_input,hostile_clients}.py
+}
+
 real_processes() {
     # The tests of a file share nodes and browsers, so they stay on one worker.
     stage "tests: real processes" \
@@ -89,7 +101,12 @@ began=$SECONDS
 case ${1:-all} in
     lint) lint ;;
     check) lint; fast ;;
-    all) lint; fast; concurrently real_processes simulations ;;
+    all)
+        lint
+        fast
+        concurrently sanitizers pure_python
+        concurrently real_processes simulations
+        ;;
     *) echo "usage: $0 lint|check|all" >&2; exit 2 ;;
 esac
 echo "==> all passed, $((SECONDS - began)) s"

@@ -1,0 +1,62 @@
+"""A node leaves the same state, answers and log bytes with twins as with references alone.
+
+`TWIN_SEEDS=0-9999` tries more histories.
+"""
+
+from __future__ import annotations
+
+import gc
+import logging
+import os
+import sys
+
+import pytest
+from random_histories import Seen, play
+
+from ssgovern import compiled
+from ssgovern.capabilities.configuration import native
+
+FIRST, LAST = map(int, os.environ.get("TWIN_SEEDS", "0-19").split("-"))
+
+
+def assert_same(seed: int, found: Seen, expected: Seen) -> None:
+    for name, one, other in zip(Seen._fields, found, expected, strict=True):
+        # A plain comparison, because pytest would take minutes to show the difference.
+        is_same = one == other
+        assert is_same, f"seed {seed}: the {name} differ"
+
+
+@pytest.mark.usefixtures("twins")
+def test_twins_change_nothing_that_can_be_seen() -> None:
+    """Random histories agree in every byte, and every twin takes part in them."""
+    before = compiled.handled_calls()
+    for seed in range(FIRST, LAST + 1):
+        with compiled.references_only():
+            expected = play(seed)
+        assert_same(seed, play(seed), expected)
+    idle = [name for name, count in compiled.handled_calls().items() if count < before[name] + 20]
+    assert idle == []
+
+
+def test_the_shortcut_of_publishes_changes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Plain text is published, rejected and audited as if it had taken the general path."""
+    found = {seed: play(seed) for seed in range(FIRST, LAST + 1, 4)}
+    monkeypatch.setattr(native, "plain_text_of", lambda _body: None)
+    for seed, each in found.items():
+        assert_same(seed, each, play(seed))
+
+
+@pytest.mark.usefixtures("twins")
+def test_twins_leak_no_objects(caplog: pytest.LogCaptureFixture) -> None:
+    """Playing the same histories again leaves no more memory allocated."""
+    caplog.set_level(logging.CRITICAL, "ssgovern")
+
+    def blocks_after_playing() -> int:
+        for seed in range(3):
+            play(seed)
+        gc.collect()
+        return sys.getallocatedblocks()
+
+    blocks_after_playing()
+    before = blocks_after_playing()
+    assert blocks_after_playing() - before < 40
