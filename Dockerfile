@@ -3,15 +3,20 @@ ARG PYTHON=3.13
 
 FROM python:${PYTHON}-slim AS build
 WORKDIR /src
+# For the compiled hot path. The compiler stays in this stage.
+RUN apt-get update && apt-get install -y --no-install-recommends gcc libc6-dev
 COPY requirements requirements
 RUN python -m venv /opt/ss-govern && \
     /opt/ss-govern/bin/pip install --no-cache-dir --disable-pip-version-check \
         --require-hashes -r requirements/server.txt && \
     pip install --no-cache-dir --disable-pip-version-check --root-user-action ignore \
         --require-hashes -r requirements/build.txt
-COPY pyproject.toml README.md LICENSE ./
+COPY pyproject.toml hatch_build.py README.md LICENSE ./
+COPY scripts/build_compiled.py scripts/
 COPY src src
-RUN pip wheel --no-deps --no-build-isolation --wheel-dir dist . && \
+# With WHEEL_PLATFORM a failure to compile stops the build.
+RUN WHEEL_PLATFORM="linux_$(uname -m)" \
+    pip wheel --no-deps --no-build-isolation --wheel-dir dist . && \
     /opt/ss-govern/bin/pip install --no-cache-dir --disable-pip-version-check --no-deps dist/*.whl
 
 FROM python:${PYTHON}-slim

@@ -20,6 +20,8 @@ PACKAGE = Path(__file__).resolve().parent.parent / "src/ssgovern/compiled"
 _SOURCES = runpy.run_path(str(PACKAGE / "sources.py"))
 FOLDER: Path = _SOURCES["FOLDER"]
 IN_PLACE: Path = PACKAGE / _SOURCES["BINARY_NAME"]
+is_pure_wanted = _SOURCES["is_pure_wanted"]
+source_digest = _SOURCES["source_digest"]
 
 FLAGS = ("-std=c11", "-O2", "-fstack-protector-strong")
 WARNINGS = ("-Wall", "-Wextra", "-Wconversion", "-Wshadow", "-Wvla", "-Wno-unused-parameter")
@@ -46,7 +48,7 @@ def compile_module(target: Path, *, flags: Sequence[str] = ()) -> None:
         *(*compiler, *FLAGS, *WARNINGS, *flags, "-shared", "-fPIC", "-fvisibility=hidden"),
         *(*linking, "-isystem", str(headers), f'-DSOURCE_DIGEST="{source_digest()}"'),
         # Relative names keep the build directory out of the binary.
-        *sorted(path.name for path in FOLDER.glob("*.c")),
+        *sorted(path.name for path in FOLDER.glob("[!.]*.c")),
         *("-o", str(unfinished.absolute())),
     ]
     try:
@@ -58,10 +60,6 @@ def compile_module(target: Path, *, flags: Sequence[str] = ()) -> None:
     if done.returncode != 0:
         raise CannotCompileError(f"{compiler[0]} failed:\n{done.stderr.strip()}")
     unfinished.replace(target)
-
-
-def source_digest() -> str:
-    return str(_SOURCES["source_digest"]())
 
 
 def build_in_place(flags: Sequence[str] = ()) -> None:
@@ -90,6 +88,8 @@ def main() -> None:
     )
     parser.add_argument("--strict", action="store_true", help="always build; warnings are errors")
     options = parser.parse_args()
+    if options.optional and is_pure_wanted(os.environ):
+        return
     try:
         build_in_place(("-Werror",) if options.strict else ())
     except CannotCompileError as error:

@@ -1,6 +1,7 @@
-"""Build a release in dist/: wheel, source package, SBOM (CycloneDX), release notes, checksums.
+"""Build a release in dist/: wheels, source package, SBOM (CycloneDX), release notes, checksums.
 
-The same commit gives the same wheel and source package, byte for byte.
+One wheel is pure Python. The others have the compiled hot path, one for each Linux architecture
+whose compiler is installed. The same commit and compilers give the same files, byte for byte.
 """
 
 from __future__ import annotations
@@ -8,14 +9,21 @@ from __future__ import annotations
 import argparse
 import hashlib
 import os
+import platform
 import re
+import shutil
 import subprocess
 import sys
+import tarfile
 import tempfile
 import venv
+import zipfile
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
+ARCHITECTURES = ("x86_64", "aarch64")
+GLIBC_MINOR = 17
+"""The wheels run with glibc 2.17 and later."""
 
 
 def run(*command: str | Path, **variables: str) -> str:
@@ -63,6 +71,25 @@ def built_at() -> str:
     return run("git", "log", "-1", "--format=%ct").strip()
 
 
+def build_compiled_wheel(source: Path, architecture: str, dist: Path) -> Path | None:
+    """Build the Linux wheel of an architecture; return None if there is no compiler for it."""
+    compiler = f"{architecture}-linux-gnu-gcc"
+    if shutil.which(compiler) is None:
+        package = f"gcc-{architecture.replace('_', '-')}-linux-gnu"
+        print(f"no wheel for {architecture}: {compiler} is missing (Debian: {package})")
+        return None
+    tag = f"manylinux_2_{GLIBC_MINOR}_{architecture}"
+    build = (sys.executable, "-m", "build", "--no-isolation", "--wheel", "--outdir", dist, source)
+    run(*build, SOURCE_DATE_EPOCH=built_at(), CC=compiler, WHEEL_PLATFORM=tag)
+    (wheel,) = dist.glob(f"*-{tag}.whl")
+    with zipfile.ZipFile(wheel) as contents:
+        (binary,) = (contents.read(name) for name in contents.namelist() if name.endswith(".so"))
+    needed = max(map(int, re.findall(rb"GLIBC_2\.(\d+)", binary)))
+    if needed > GLIBC_MINOR:
+        sys.exit(f"{wheel.name} needs glibc 2.{needed}: build it on an older system")
+    return wheel
+
+
 def list_contents(wheel: Path, environment: Path, target: Path) -> None:
     """Install the node with the locked versions, and write the SBOM of that environment."""
     venv.create(environment, clear=True)
@@ -94,16 +121,21 @@ def main() -> None:
     for old in (*dist.glob("ss_govern-*"), *dist.glob("SHA256SUMS")):
         old.unlink()
 
-    # The wheel is built from the source package, which proves that package complete.
+    # The wheels are built from the source package, which proves that package complete.
     build = (sys.executable, "-m", "build", "--no-isolation", "--outdir", dist)
-    run(*build, SOURCE_DATE_EPOCH=built_at())
+    run(*build, SOURCE_DATE_EPOCH=built_at(), SS_GOVERN_PURE_PYTHON="1")
     (dist / f"{name}.changes.md").write_text(
         changes((ROOT / "CHANGELOG.md").read_text(), version())
     )
     with tempfile.TemporaryDirectory() as scratch:
+        with tarfile.open(dist / f"{name}.tar.gz") as package:
+            package.extractall(scratch, filter="data")
+        compiled = {
+            each: build_compiled_wheel(Path(scratch, name), each, dist) for each in ARCHITECTURES
+        }
         list_contents(
-            dist / f"{name}-py3-none-any.whl",
-            options.environment or Path(scratch),
+            compiled.get(platform.machine()) or dist / f"{name}-py3-none-any.whl",
+            options.environment or Path(scratch, "environment"),
             dist / f"{name}.cdx.json",
         )
     files = sorted(dist.glob(f"{name}*"))

@@ -33,8 +33,12 @@ find_python() {
 
 is_current() { [ "$(cat "$venv/.stamp-$1" 2>/dev/null)" = "$stamp" ] && is_supported "$venv/bin/python"; }
 
+# Compiles the hot path again if its sources have changed. Without a compiler it prints a notice.
+compile() { "$venv/bin/python" scripts/build_compiled.py --optional; }
+
 # The development environment includes everything needed to run.
 if is_current dev || { [ "$kind" = run ] && is_current run; }; then
+    compile
     exit 0
 fi
 
@@ -95,4 +99,5 @@ if [ -n "$unlocked" ]; then
 else
     install_locked "${locked[@]}"
 fi
+compile
 echo "$stamp" >"$venv/.stamp-$kind"

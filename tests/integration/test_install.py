@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import hashlib
 import json
+import platform
 import shutil
 import subprocess
 import sys
 import tarfile
 import urllib.request
 import venv
+import zipfile
 from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
@@ -110,7 +112,8 @@ def test_a_release_has_all_its_files(released: Released) -> None:
     """A release's checksums match, and its bill of materials lists no development tools."""
     sums = (released.dist / "SHA256SUMS").read_text().splitlines()
     listed = dict(reversed(line.split("  ")) for line in sums)
-    assert sorted(listed) == [
+    compiled = [name for name in listed if name.startswith(f"{NAME}-cp311-abi3-manylinux_2_17_")]
+    assert sorted(listed.keys() - compiled) == [
         f"{NAME}-py3-none-any.whl",
         f"{NAME}.cdx.json",
         f"{NAME}.changes.md",
@@ -150,6 +153,16 @@ def test_the_node_of_the_wheel_has_its_console(node: Serving) -> None:
         assert answer.headers["content-type"].startswith("text/css")
 
 
+def test_the_node_of_a_linux_wheel_is_compiled(released: Released, node: Serving) -> None:
+    """The release has a wheel with the compiled hot path for this machine, and one without."""
+    if not list(released.dist.glob(f"*manylinux*_{platform.machine()}.whl")):
+        pytest.skip("there is no GCC for Linux here")
+    command = (released.server / "bin/ss-govern", "status", "--json", "--server", node.address)
+    assert json.loads(run(*command, cwd=released.dist))["hot_path"] == "compiled"
+    with zipfile.ZipFile(released.dist / f"{NAME}-py3-none-any.whl") as wheel:
+        assert not [name for name in wheel.namelist() if name.endswith(".so")]
+
+
 def test_the_client_comes_from_a_git_url_with_protobuf_alone(
     released: Released, node: Serving, tmp_path: Path
 ) -> None:
@@ -174,9 +187,10 @@ def test_the_client_comes_from_a_git_url_with_protobuf_alone(
 
 
 def test_the_source_package_installs_the_command(
-    released: Released, node: Serving, tmp_path: Path
+    released: Released, node: Serving, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The installed command can query a node, and names the extra needed to run one."""
+    """Even without a compiler, the command queries a node and names the extra needed to run one."""
+    monkeypatch.setenv("CC", str(tmp_path / "no-compiler"))
     package = released.dist / f"{NAME}.tar.gz"
     command = install(f"{package}[cli]", tmp_path / "cli") / "ss-govern"
     assert "services" in run(command, "status", "--server", node.address, cwd=tmp_path)

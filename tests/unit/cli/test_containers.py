@@ -94,6 +94,7 @@ def test_the_build_context_is_complete(tmp_path: Path) -> None:
     }
     assert set(copied()) == let_in
     for name in let_in - {"deploy/healthcheck.py"}:
+        (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).symlink_to(ROOT / name)
     command = [sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", "dist"]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)

@@ -1,0 +1,45 @@
+"""The build hook: adds the compiled hot path to a wheel, if this machine can compile it.
+
+`SS_GOVERN_PURE_PYTHON=1` builds a wheel for all platforms instead. `WHEEL_PLATFORM` names the
+platform that `CC` compiles for, and makes a failure to compile an error.
+"""
+
+from __future__ import annotations
+
+import os
+import runpy
+import sys
+import sysconfig
+import tempfile
+from pathlib import Path
+from typing import Any
+
+from hatchling.builders.hooks.plugin.interface import BuildHookInterface
+
+
+class CompiledHotPath(BuildHookInterface):
+    def initialize(self, version: str, build_data: dict[str, Any]) -> None:
+        self._scratch = tempfile.TemporaryDirectory()
+        build = runpy.run_path(str(Path(self.root, "scripts/build_compiled.py")))
+        platform = os.environ.get("WHEEL_PLATFORM", "")
+        if build["is_pure_wanted"](os.environ) and not platform:
+            return
+        binary = Path(self._scratch.name, build["IN_PLACE"].name)
+        try:
+            if version == "editable":
+                build["build_in_place"]()
+                return
+            build["compile_module"](binary)
+        except build["CannotCompileError"] as error:
+            if platform:
+                raise
+            print(build["notice"](error), file=sys.stderr)
+            return
+        platform = platform or sysconfig.get_platform().replace("-", "_").replace(".", "_")
+        build_data["force_include"][str(binary)] = f"ssgovern/compiled/{binary.name}"
+        build_data["pure_python"] = False
+        # The module uses the stable ABI, so the wheel serves Python 3.11 and all later versions.
+        build_data["tag"] = f"cp311-abi3-{platform}"
+
+    def finalize(self, version: str, build_data: dict[str, Any], artifact_path: str) -> None:
+        self._scratch.cleanup()
