@@ -102,7 +102,6 @@ class HttpApp:
         self._listeners = Listeners()
         if gate is not None:
             gate.listeners.append(self._listeners.recheck)
-        self._document = _openapi_json()
         self.answers = dict.fromkeys((2, 3, 4, 5), 0)
         """Response counts, by the first digit of the status code."""
         self._routes: Routes[Operation | Page] = Routes()
@@ -336,7 +335,7 @@ class HttpApp:
         return 200, {**_NO_STORE, "content-type": media_type}, body
 
     async def _openapi(self, _headers: Headers) -> tuple[int, Headers, bytes]:
-        return 200, {**_REVALIDATE, **_JSON}, self._document
+        return 200, {**_REVALIDATE, **_JSON}, _openapi_json()
 
     async def _docs(self, _headers: Headers) -> tuple[int, Headers, bytes]:
         response_headers = {"content-type": "text/html; charset=utf-8"}
@@ -349,7 +348,7 @@ class HttpApp:
 
 @cache
 def _openapi_json() -> bytes:
-    """Return the OpenAPI document. Cached, because generating the schemas is slow."""
+    """Return the OpenAPI document. Made at its first use, because generating it is slow."""
     return json.dumps(openapi_document(OPERATIONS)).encode()
 
 

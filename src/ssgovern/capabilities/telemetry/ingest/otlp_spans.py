@@ -120,7 +120,8 @@ def _add_spans(
                 if parent and (is_new or not parent & unjoined):
                     book.on_server_span(parent, own, now_ms)
             elif histogram is None or (address and not id_ & unjoined):
-                if found := address or address_in_url(attributes):
+                found = address or address_in_url(attributes)
+                if found:
                     peer = book.on_client_span(id_, own[0], found, now_ms)
                     histogram = batch.histogram((*own, peer, *name[3:]))
                     if address:

@@ -253,6 +253,8 @@ class DuckRecords:
         own.within(scope, "service")
         if query is not None:
             own.equal(service=query.service, instance=query.instance, version=query.version)
+        # A trace has few rows, so its id should be the only filter of the scan.
+        hint = "materialized" if query is None else "not materialized"
         rows: list[Row] = []
         emitters: dict[int, Emitter] = {}
         with self.database.reading() as reader:
@@ -260,7 +262,8 @@ class DuckRecords:
                 if file.last_us < since_us or file.first_us >= until_us:
                     continue
                 sql = (
-                    f"select {source.format(file=file.alias)} where {where} and emitter in"
+                    f"with hits as {hint} (select {source.format(file=file.alias)} where {where})"
+                    " select * from hits where emitter in"
                     f" (select id from {file.alias}.emitters where {own})"
                     f" order by {order[0]} limit {limit}"
                 )
