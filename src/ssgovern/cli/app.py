@@ -220,6 +220,9 @@ def print_error(error: SsGovernError, *, as_json: bool) -> None:
         print_json({"error": body}, stream=sys.stderr)
         return
     message = error.message.rstrip(".")
+    if error.code is ErrorCode.NOT_FOUND and message.endswith("?"):
+        # The message already suggests the name that was meant.
+        next_step = ""
     sentence = f"{message}{'; ' if next_step else ''}{next_step}"
     end = "" if "\n" in message or sentence.endswith("?") else "."
     click.echo(f"Error: {sentence}{end}", err=True)

@@ -1,0 +1,122 @@
+"""Handles the HTTP operations on rules."""
+
+from __future__ import annotations
+
+from ssgovern import limits
+from ssgovern.api.http.answers import Answer
+from ssgovern.api.http.context import ApiContext
+from ssgovern.api.http.request import WHO, ApiRequest, note_changed
+from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
+from ssgovern.capabilities.rules.book import RuleBook
+from ssgovern.capabilities.rules.checking.documents import CheckedDocument
+from ssgovern.capabilities.rules.explaining import request_from
+from ssgovern.capabilities.rules.http import bodies
+from ssgovern.capabilities.rules.language.model import EVERY_SERVICE
+from ssgovern.service.access import Principal
+
+
+async def book_of(context: ApiContext, request: ApiRequest) -> RuleBook:
+    """Return the rules of a path's namespace and group, to be changed in the caller's name."""
+    principal: Principal | None = request.scope.get(WHO)
+    return RuleBook(
+        await context.backend.gateway.registry(request.path["namespace"]),
+        request.path["group"],
+        author="" if principal is None else principal.name,
+        publishable=request.reach,
+        worker=context.backend.runtime,
+    )
+
+
+async def documents(context: ApiContext, request: ApiRequest) -> Answer:
+    """Return the documents that apply to a service."""
+    book = await book_of(context, request)
+    found = [
+        bodies.StoredRules(
+            document=each.name.title,
+            item=each.name.item,
+            group=book.group_of(each.name),
+            version=each.version.version,
+            trial=each.trial or None,
+            published_at_ms=each.version.published_at_ms,
+            author=each.version.author,
+            content=each.text,
+        )
+        for each in await book.stored(request.path["service"], EVERY_SERVICE)
+    ]
+    return Answer(bodies.ServiceRules(documents=found))
+
+
+async def explain(context: ApiContext, request: ApiRequest) -> Answer:
+    """Explain one call of a service."""
+    query = request.query
+    assert isinstance(query, bodies.ExplainQuery), "parsed as the operation declares"
+    facts = request_from(
+        **query.model_dump(exclude={"header", "label"}),
+        headers=dict(each.partition("=")[::2] for each in query.header),
+        caller_labels=dict(each.partition("=")[::2] for each in query.label),
+    )
+    book = await book_of(context, request)
+    now_s = context.backend.runtime.wall_ms() / 1000.0
+    found = await book.explain(request.path["service"], facts, now_s)
+    steps = [bodies.CallStep(**each._asdict()) for each in found.steps]
+    return Answer(bodies.CallExplained(steps=steps, result=found.result))
+
+
+async def followers(context: ApiContext, request: ApiRequest) -> Answer:
+    """List a service's clients with the versions that they use."""
+    found = await (await book_of(context, request)).followers(request.path["service"])
+    found.sort(key=lambda each: not each.problem)
+    listed = [
+        bodies.RuleClient(
+            session_id=client.session_id,
+            client_name=client.client_name,
+            address=client.address,
+            versions=versions,
+            problem=problem or None,
+        )
+        for client, versions, problem in found[: limits.HTTP_PAGE_MAX]
+    ]
+    return Answer(bodies.RuleClients(total=len(found), followers=listed))
+
+
+async def publish(context: ApiContext, request: ApiRequest) -> Answer:
+    """Check one document, and publish it unless this is a dry run."""
+    body = request.body
+    assert isinstance(body, bodies.RulesAsk), "parsed as the operation declares"
+    book = await book_of(context, request)
+    checked = await book.check(body.content)
+    if body.dry_run:
+        await book.try_publish(checked)
+        return await _published(book, request, checked, None)
+    version = await book.publish(checked, comment=body.comment, if_version=body.if_version)
+    return await _published(book, request, checked, version)
+
+
+async def switch(context: ApiContext, request: ApiRequest) -> Answer:
+    """Turn a switch on or off."""
+    body = request.body
+    assert isinstance(body, bodies.SwitchAsk), "parsed as the operation declares"
+    book = await book_of(context, request)
+    thrown = await book.set_switch(body.service, body.name, on=body.on, comment=body.comment)
+    return await _published(book, request, thrown.checked, thrown.version)
+
+
+async def _published(
+    book: RuleBook, request: ApiRequest, checked: CheckedDocument, version: ConfigVersion | None
+) -> Answer:
+    title = checked.name.title
+    if version is not None:
+        result = f"version {version.version}" if version.version else f"proposal {version.proposal}"
+        note_changed(request.scope, [(title, "", result)])
+    unable = await book.unable(checked.document)
+    body = bodies.RulesPublished(
+        document=title,
+        version=None if version is None else version.version or None,
+        proposal=None if version is None or version.version else version.proposal,
+        unable_total=len(unable),
+        unable=[
+            bodies.RuleIgnorer(client_name=client.client_name, address=client.address, reason=why)
+            for client, why in unable[: limits.HTTP_PAGE_MAX]
+        ],
+    )
+    return Answer(body)
