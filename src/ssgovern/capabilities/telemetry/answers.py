@@ -92,7 +92,7 @@ class CallPoint(CallFigures):
     time_ms: int = Field(description="start of the step")
 
 
-class CallSeries(TelemetryBody):
+class CallsOverTime(TelemetryBody):
     """Calls over time. Steps without calls have no point."""
 
     name: str = Field(description="the value of `by`")
@@ -104,7 +104,7 @@ class CallSeriesList(TelemetryAnswer):
     """Series, the busiest first."""
 
     step_ms: int
-    series: list[CallSeries]
+    series: list[CallsOverTime]
 
 
 class NamedCalls(CallFigures):

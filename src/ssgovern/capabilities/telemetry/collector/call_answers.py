@@ -189,7 +189,7 @@ def series_fields(calls: MergedCalls, query: queries.CallSeriesQuery) -> dict[st
             for time_s in sorted(steps)
         ]
         total = answers.CallFigures(**calls.figures(tallies))
-        series.append(answers.CallSeries(name=name, total=total, points=points))
+        series.append(answers.CallsOverTime(name=name, total=total, points=points))
     return {"step_ms": step_s * 1000, "series": series, "more": len(groups) > query.top}
 
 

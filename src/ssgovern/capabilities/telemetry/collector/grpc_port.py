@@ -43,7 +43,7 @@ _OPTIONS = (
 )
 
 
-class GrpcPort:
+class OtlpGrpcPort:
     """Call `start` until it succeeds, and then `stop`, on the collector's loop."""
 
     def __init__(self, intake: Intake, membership: CollectorMembership) -> None:

@@ -15,7 +15,7 @@ from ssgovern import limits
 from ssgovern.api.http.port.server import Bounds, HttpServer
 from ssgovern.capabilities.telemetry.answers import CollectorState
 from ssgovern.capabilities.telemetry.collector.federation import Federation
-from ssgovern.capabilities.telemetry.collector.grpc_port import GrpcPort
+from ssgovern.capabilities.telemetry.collector.grpc_port import OtlpGrpcPort
 from ssgovern.capabilities.telemetry.collector.http_port import CollectorApp, body_bytes_max
 from ssgovern.capabilities.telemetry.collector.intake import Intake
 from ssgovern.capabilities.telemetry.collector.membership import CollectorMembership
@@ -149,7 +149,7 @@ class Collector:
         app = CollectorApp(self.intake, self.membership, self.federation)
         bounds = Bounds(connections_max=4 * limits.TELEMETRY_REQUESTS_MAX)
         http = HttpServer(app, self._runtime.wall_ms, bounds, body_bytes_max=body_bytes_max)
-        grpc = GrpcPort(self.intake, self.membership)
+        grpc = OtlpGrpcPort(self.intake, self.membership)
         stack.push_async_callback(http.stop)
         stack.push_async_callback(grpc.stop)
 
