@@ -11,12 +11,12 @@ from benchmarks.bench import OURS, Bench, Case
 from benchmarks.cases import node, until
 from benchmarks.fsync import percentile
 from benchmarks.report import Figure, Result
-from ssgovern.capabilities.rules.book import RuleBook
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.language.matching import compile_match
 from ssgovern.capabilities.rules.language.model import RuleSet
 from ssgovern.capabilities.rules.language.request import PlainRequest
 from ssgovern.capabilities.rules.sdk.following import RuleFeed
+from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.model import ServiceKey
 
 _CLIENTS = 1_000
@@ -40,6 +40,7 @@ async def followers(bench: Bench) -> list[Result]:
     request, is_on = PlainRequest(caller="web"), False
     obeyed: list[float] = []
     delays: list[float] = []
+    spent_s: list[float] = []
 
     def on_rules(rules: RuleSet) -> None:
         if any(compile_match(each.match)(request) for each in rules.switches) == is_on:
@@ -47,17 +48,19 @@ async def followers(bench: Bench) -> list[Result]:
 
     async with node(bench, []) as server, contextlib.AsyncExitStack() as stack:
         address = f"{server.address[0]}:{server.address[1]}"
-        book = RuleBook(await stack.enter_async_context(ssgovern.connect(address)))
-        await book.publish(check_text(_SWITCH))
+        store = RuleStore(await stack.enter_async_context(ssgovern.connect(address)))
+        await store.publish(check_text(_SWITCH))
         for _ in range(count):
             await _follow(stack, address, on_rules)
         for _ in range(5 if bench.quick else 100):
             await asyncio.sleep(0.3)
             obeyed.clear()
             is_on, began = not is_on, time.perf_counter()
-            await book.set_switch("orders", "closed", on=is_on)
+            cpu_s = time.process_time()
+            await store.set_switch("orders", "closed", on=is_on)
             await until(lambda: len(obeyed) == count, None)
             delays.append(obeyed[-1] - began)
+            spent_s.append(time.process_time() - cpu_s)
     delays.sort()
     p99 = percentile(delays, 0.99)
     return [
@@ -69,6 +72,7 @@ async def followers(bench: Bench) -> list[Result]:
             notes=[
                 f"{len(delays)} changes, p50 {statistics.median(delays) * 1e3:.0f} ms",
                 "the clients share one process, which parses each version once",
+                f"that process computes for {statistics.median(spent_s) * 1e3:.0f} ms per change",
             ],
         )
     ]

@@ -12,11 +12,11 @@ from waiting import until
 
 import ssgovern
 from ssgovern.capabilities.configuration.sdk.values import Audience
-from ssgovern.capabilities.rules.book import RuleBook
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.language.model import RuleSet
 from ssgovern.capabilities.rules.sdk import following
 from ssgovern.capabilities.rules.sdk.following import RuleFeed
+from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.client.following.watches import Watches
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import ServiceKey
@@ -69,7 +69,7 @@ def test_every_way_of_publishing_checks_and_compiles() -> None:
             "belongs in": lambda: items.publish(ITEM, route("", "service: web")),
             "secret": lambda: items.publish(ITEM, route(""), secret=True),
             "is named": lambda: items.publish("@orders/ssg-rules.x.yaml", route("")),
-            "rule 'one' of orders.route comes before": lambda: RuleBook(admin).publish(
+            "rule 'one' of orders.route comes before": lambda: RuleStore(admin).publish(
                 check_text(route("", "service: orders, part: b"))
             ),
         }.items():
@@ -82,8 +82,8 @@ def test_every_way_of_publishing_checks_and_compiles() -> None:
         await items.restore(ITEM, 1)
         assert (await items.wait_applied(ITEM)).complete
         assert names(feed) == ["one", "all"]
-        await RuleBook(admin).delete(everywhere.name)
-        assert (await RuleBook(admin).wait_applied(everywhere.name, 5.0)).complete
+        await RuleStore(admin).delete(everywhere.name)
+        assert (await RuleStore(admin).wait_applied(everywhere.name, 5.0)).complete
         assert names(feed) == ["one"]
         await feed.close()
 
@@ -149,16 +149,16 @@ def test_clients_that_cannot_obey_are_named(monkeypatch: pytest.MonkeyPatch) -> 
         ):
             feed = await followed(old)
             await asyncio.sleep(1.0)
-            book = RuleBook(admin)
-            unable = await book.unable(check_text(route("mirror: {to: {v: 2}}")).document)
+            store = RuleStore(admin)
+            unable = await store.unable(check_text(route("mirror: {to: {v: 2}}")).document)
             assert [(each.client.client_name, each.reason) for each in unable] == [
                 ("old", "it does not know mirror"),
                 ("plain", "it follows the service, but no rules"),
             ]
             checked = check_text(route("name: a"))
-            await book.publish(checked)
-            await book.wait_applied(checked.name, 5.0)
-            assert [each.versions for each in await book.followers("orders")] == [
+            await store.publish(checked)
+            await store.wait_applied(checked.name, 5.0)
+            assert [each.versions for each in await store.followers("orders")] == [
                 {"orders.route": 1},
                 {},
             ]

@@ -13,10 +13,10 @@ from ssgovern.capabilities.configuration.commands.config import audience_of, aud
 from ssgovern.capabilities.configuration.commands.output import audience_text
 from ssgovern.capabilities.configuration.commands.text import show_difference
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
-from ssgovern.capabilities.rules.book import RuleBook, StoredDocument, UnableClient
 from ssgovern.capabilities.rules.commands.files import LocalDocument, check_together, read_documents
 from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.capabilities.rules.language.model import RuleDocument
+from ssgovern.capabilities.rules.store import RuleStore, StoredDocument, UnableClient
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.options import Target, client_command
@@ -65,18 +65,18 @@ class _RuleChange:
 
 
 async def _plan(
-    book: RuleBook, local: Mapping[DocumentName, LocalDocument], *, prune: bool
+    store: RuleStore, local: Mapping[DocumentName, LocalDocument], *, prune: bool
 ) -> tuple[list[_RuleChange], dict[DocumentName, StoredDocument]]:
     """Compare files with the stored documents, and check the state that would result."""
     services = () if prune else dict.fromkeys(name.service for name in local)
-    stored = {each.name: each for each in await book.stored(*services)}
+    stored = {each.name: each for each in await store.stored(*services)}
     changes = [
         _RuleChange(name, "change" if name in stored else "add")
         for name, (_, checked) in local.items()
         if name not in stored or stored[name].text.strip() != checked.text.strip()
     ]
     # Lanes and `*` are shared by all groups, so only the default group's files own them.
-    gone = [name for name in stored if prune and name not in local and book.is_own(name)]
+    gone = [name for name in stored if prune and name not in local and store.is_own(name)]
     kept = [each.document for name, each in stored.items() if name not in (*local, *gone)]
     check_together(local.values(), list(filter(None, kept)))
     return [*changes, *(_RuleChange(name, "delete") for name in gone)], stored
@@ -101,7 +101,7 @@ async def diff(target: Target, paths: tuple[str, ...], prune: bool) -> int:
     """Show what `apply` would change. The exit code is 1 if there is a difference."""
     local = read_documents(paths)
     async with connected(target) as registry:
-        changes, stored = await _plan(RuleBook(registry, target.group_name), local, prune=prune)
+        changes, stored = await _plan(RuleStore(registry, target.group_name), local, prune=prune)
     rows = []
     for change in changes:
         before, after = _texts(change.name, local, stored)
@@ -147,8 +147,8 @@ async def apply(
     local = read_documents(paths)
     audience = audience_of(names, zones, audience_labels, percent)
     async with connected(target) as registry:
-        book = RuleBook(registry, target.group_name)
-        changes, stored = await _plan(book, local, prune=prune)
+        store = RuleStore(registry, target.group_name)
+        changes, stored = await _plan(store, local, prune=prune)
         if audience is not None and (new := [c for c in changes if c.action != "change"]):
             raise click.UsageError(
                 f"a trial can only change a document, not {new[0].action} {new[0].name.title}: "
@@ -158,11 +158,11 @@ async def apply(
             name, before = change.name, stored.get(change.name)
             newest = 0 if before is None else before.trial or before.version.version
             if name in local:
-                change.unable = await book.unable(local[name].checked.document)
+                change.unable = await store.unable(local[name].checked.document)
             if dry_run and not target.json:
                 show_difference(*_texts(name, local, stored), name.title, "stored", "local")
             elif not dry_run and name in local:
-                change.version = await book.publish(
+                change.version = await store.publish(
                     local[name].checked,
                     comment=comment,
                     if_version=newest,
@@ -171,13 +171,13 @@ async def apply(
                     force=sum(each.name[:2] == name[:2] for each in changes) > 1,
                 )
             elif not dry_run:
-                change.version = await book.delete(name, comment=comment, if_version=newest)
-            _print_change(target, book, change)
+                change.version = await store.delete(name, comment=comment, if_version=newest)
+            _print_change(target, store, change)
         if not (changes or target.json):
             click.echo(f"nothing to change in {counted(len(local), 'document')}")
         # A repeated apply waits too, so that a pipeline can be run again after a time-out.
         same = [name for name in local if all(name != each.name for each in changes)]
-        return await _finish(target, book, changes, None if dry_run else wait_s, also=same)
+        return await _finish(target, store, changes, None if dry_run else wait_s, also=same)
 
 
 @click.command()
@@ -190,13 +190,13 @@ async def delete(
     """Delete documents, such as orders.route or lane.gray. `restore` brings one back."""
     changes = [_RuleChange(DocumentName.from_title(each), "delete") for each in documents]
     async with connected(target) as registry:
-        book = RuleBook(registry, target.group_name)
+        store = RuleStore(registry, target.group_name)
         for change in changes:
-            await book.get(change.name)
+            await store.get(change.name)
         for change in changes:
-            change.version = await book.delete(change.name, comment=comment)
-            _print_change(target, book, change)
-        return await _finish(target, book, changes, wait_s)
+            change.version = await store.delete(change.name, comment=comment)
+            _print_change(target, store, change)
+        return await _finish(target, store, changes, wait_s)
 
 
 @click.command()
@@ -210,15 +210,15 @@ async def restore(
     """Roll back: publish an earlier VERSION of a document again. This also ends a trial."""
     change = _RuleChange(DocumentName.from_title(document), "restore")
     async with connected(target) as registry:
-        book = RuleBook(registry, target.group_name)
-        change.version = await book.restore(change.name, version, comment=comment)
-        _print_change(target, book, change)
-        return await _finish(target, book, [change], wait_s)
+        store = RuleStore(registry, target.group_name)
+        change.version = await store.restore(change.name, version, comment=comment)
+        _print_change(target, store, change)
+        return await _finish(target, store, [change], wait_s)
 
 
 @click.command(
     epilog="""\b
-Example:
+Examples:
   ss-govern switch recommendations "rush hour" on --wait
 `ss-govern rules show SERVICE` shows a service's switches.
 """
@@ -233,29 +233,29 @@ async def switch(
 ) -> int:
     """Turn a service's switch on, so that callers get its answer instead of calling, or off."""
     async with connected(target) as registry:
-        book = RuleBook(registry, target.group_name)
-        thrown = await book.set_switch(service, name, on=state == "on", comment=comment)
+        store = RuleStore(registry, target.group_name)
+        thrown = await store.set_switch(service, name, on=state == "on", comment=comment)
         document: RuleDocument = thrown.checked.document
         change = _RuleChange(thrown.checked.name, "change" if thrown.is_changed else "none")
-        change.version, change.unable = thrown.version, await book.unable(document)
+        change.version, change.unable = thrown.version, await store.unable(document)
         if thrown.is_changed:
-            _print_change(target, book, change)
+            _print_change(target, store, change)
         if thrown.version.version and not target.json:
             click.echo(f"{visible(name)} is {state}{'' if thrown.is_changed else ' already'}")
-        code = await _finish(target, book, [change], wait_s)
+        code = await _finish(target, store, [change], wait_s)
     if thrown.rule.on and not thrown.rule.in_force(time.time()):
         raise NotFoundError(f"{thrown.rule.id} has no effect: its 'until' has passed", name=name)
     return code
 
 
-def _print_change(target: Target, book: RuleBook, change: _RuleChange) -> None:
+def _print_change(target: Target, store: RuleStore, change: _RuleChange) -> None:
     if target.json:
         return
     title, version = visible(change.name.title), change.version
     if version is None:
         click.echo(f"would {change.action} {title}")
     elif not version.version:
-        place = f"-n {target.namespace} -g {book.group_of(change.name)}"
+        place = f"-n {target.namespace} -g {store.group_of(change.name)}"
         command = f"ss-govern config approve {change.name.item} {version.proposal} {place}"
         click.echo(f"proposed {title}: somebody else has to approve it, with `{visible(command)}`")
     elif version.deleted:
@@ -273,7 +273,7 @@ def _print_change(target: Target, book: RuleBook, change: _RuleChange) -> None:
 
 async def _finish(
     target: Target,
-    book: RuleBook,
+    store: RuleStore,
     changes: Sequence[_RuleChange],
     wait_s: float | None,
     *,
@@ -286,7 +286,7 @@ async def _finish(
         pending = [each.name for each in changes if each.version and not each.version.version]
         failures = dict.fromkeys(pending, "it awaits approval")
         for name in [*(each.name for each in changes if each.name not in pending), *also]:
-            delivery = await book.wait_applied(name, max(1.0, deadline_s - time.monotonic()))
+            delivery = await store.wait_applied(name, max(1.0, deadline_s - time.monotonic()))
             if not delivery.complete:
                 failures[name] = missing(delivery)
             elif not target.json and name not in also:

@@ -9,7 +9,6 @@ from importlib import import_module
 import click
 
 from ssgovern.capabilities.configuration.commands.output import describe, document, published_at
-from ssgovern.capabilities.rules.book import RuleBook, rules_for
 from ssgovern.capabilities.rules.commands import changing
 from ssgovern.capabilities.rules.commands.files import LocalDocument, read_documents, read_text
 from ssgovern.capabilities.rules.explaining import explain, request_from
@@ -17,6 +16,7 @@ from ssgovern.capabilities.rules.importers.conversion import convert
 from ssgovern.capabilities.rules.java.checking import left_out
 from ssgovern.capabilities.rules.language.items import DocumentName, check_service
 from ssgovern.capabilities.rules.language.model import EVERY_SERVICE, RuleDocument
+from ssgovern.capabilities.rules.store import RuleStore, rules_for
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.options import Target, client_command, pairs
@@ -34,7 +34,7 @@ A file of rules, orders.yaml:
     - {to: {version: v1}, weight: 90}
     - {to: {version: v2}, weight: 10}
 \b
-Then:
+Examples:
   ss-govern rules check orders.yaml
   ss-govern rules apply orders.yaml --wait
   ss-govern rules explain --from web --to orders --path /orders/17
@@ -98,8 +98,8 @@ def _notes(local: LocalDocument) -> Iterator[str]:
 async def list_rules(target: Target, service: str | None) -> int:
     """List all documents, or those that apply to SERVICE."""
     async with connected(target) as registry:
-        book = RuleBook(registry, target.group_name)
-        found = await book.stored(*((service, EVERY_SERVICE) if service else ()))
+        store = RuleStore(registry, target.group_name)
+        found = await store.stored(*((service, EVERY_SERVICE) if service else ()))
     if target.json:
         rows = [
             document(each.name.item, each.version)
@@ -143,15 +143,15 @@ def _summary(parsed: RuleDocument | None) -> str:
 async def show(target: Target, what: str, version: int | None) -> int:
     """Print the YAML of a service's documents, or of one document such as orders.route."""
     async with connected(target) as registry:
-        book = RuleBook(registry, target.group_name)
+        store = RuleStore(registry, target.group_name)
         try:
             name = DocumentName.from_title(what)
         except InvalidArgumentError:
             if version:
                 raise
-            found = {each.name: each.version for each in await book.stored(what)}
+            found = {each.name: each.version for each in await store.stored(what)}
         else:
-            found = {name: await book.get(name, version or 0)}
+            found = {name: await store.get(name, version or 0)}
     if not found:
         raise NotFoundError(f"there are no rules for {what}", name=what)
     if target.json:
@@ -172,7 +172,7 @@ async def history(target: Target, title: str) -> int:
     """List the versions of a document, such as orders.route."""
     name = DocumentName.from_title(title)
     async with connected(target) as registry:
-        group = RuleBook(registry, target.group_name).group_of(name)
+        group = RuleStore(registry, target.group_name).group_of(name)
         found = await registry.configuration.history(name.item, group=group)
     if target.json:
         print_json({"versions": [document(name.item, each) for each in found]})
@@ -188,7 +188,7 @@ async def history(target: Target, title: str) -> int:
 async def followers(target: Target, service: str) -> int:
     """Show which version of each document every client of SERVICE has applied."""
     async with connected(target) as registry:
-        found = await RuleBook(registry, target.group_name).followers(service)
+        found = await RuleStore(registry, target.group_name).followers(service)
     if target.json:
         rows = [
             {
@@ -291,8 +291,8 @@ async def explain_call(
         found = explain(in_force, service, request, _imagined(instances) or None)
     else:
         async with connected(target) as registry:
-            book = RuleBook(registry, target.group_name)
-            found = await book.explain(service, request, time.time(), instead=local)
+            store = RuleStore(registry, target.group_name)
+            found = await store.explain(service, request, time.time(), instead=local)
     if target.json:
         print_json({"steps": [each._asdict() for each in found.steps], "result": found.result})
         return EXIT_OK

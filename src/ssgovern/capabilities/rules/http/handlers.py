@@ -7,18 +7,18 @@ from ssgovern.api.http.answers import Answer
 from ssgovern.api.http.context import ApiContext
 from ssgovern.api.http.request import WHO, ApiRequest, note_changed
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
-from ssgovern.capabilities.rules.book import RuleBook
 from ssgovern.capabilities.rules.checking.documents import CheckedDocument
 from ssgovern.capabilities.rules.explaining import request_from
 from ssgovern.capabilities.rules.http import bodies
 from ssgovern.capabilities.rules.language.model import EVERY_SERVICE
+from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.service.access import Principal
 
 
-async def book_of(context: ApiContext, request: ApiRequest) -> RuleBook:
+async def store_of(context: ApiContext, request: ApiRequest) -> RuleStore:
     """Return the rules of a path's namespace and group, to be changed in the caller's name."""
     principal: Principal | None = request.scope.get(WHO)
-    return RuleBook(
+    return RuleStore(
         await context.backend.gateway.registry(request.path["namespace"]),
         request.path["group"],
         author="" if principal is None else principal.name,
@@ -29,19 +29,19 @@ async def book_of(context: ApiContext, request: ApiRequest) -> RuleBook:
 
 async def documents(context: ApiContext, request: ApiRequest) -> Answer:
     """Return the documents that apply to a service."""
-    book = await book_of(context, request)
+    store = await store_of(context, request)
     found = [
         bodies.StoredRules(
             document=each.name.title,
             item=each.name.item,
-            group=book.group_of(each.name),
+            group=store.group_of(each.name),
             version=each.version.version,
             trial=each.trial or None,
             published_at_ms=each.version.published_at_ms,
             author=each.version.author,
             content=each.text,
         )
-        for each in await book.stored(request.path["service"], EVERY_SERVICE)
+        for each in await store.stored(request.path["service"], EVERY_SERVICE)
     ]
     return Answer(bodies.ServiceRules(documents=found))
 
@@ -55,16 +55,16 @@ async def explain(context: ApiContext, request: ApiRequest) -> Answer:
         headers=dict(each.partition("=")[::2] for each in query.header),
         caller_labels=dict(each.partition("=")[::2] for each in query.label),
     )
-    book = await book_of(context, request)
+    store = await store_of(context, request)
     now_s = context.backend.runtime.wall_ms() / 1000.0
-    found = await book.explain(request.path["service"], facts, now_s)
+    found = await store.explain(request.path["service"], facts, now_s)
     steps = [bodies.CallStep(**each._asdict()) for each in found.steps]
     return Answer(bodies.CallExplained(steps=steps, result=found.result))
 
 
 async def followers(context: ApiContext, request: ApiRequest) -> Answer:
     """List a service's clients with the versions that they use."""
-    found = await (await book_of(context, request)).followers(request.path["service"])
+    found = await (await store_of(context, request)).followers(request.path["service"])
     found.sort(key=lambda each: not each.problem)
     listed = [
         bodies.RuleClient(
@@ -83,32 +83,32 @@ async def publish(context: ApiContext, request: ApiRequest) -> Answer:
     """Check one document, and publish it unless this is a dry run."""
     body = request.body
     assert isinstance(body, bodies.RulesAsk), "parsed as the operation declares"
-    book = await book_of(context, request)
-    checked = await book.check(body.content)
+    store = await store_of(context, request)
+    checked = await store.check(body.content)
     if body.dry_run:
-        await book.try_publish(checked)
-        return await _published(book, request, checked, None)
-    version = await book.publish(checked, comment=body.comment, if_version=body.if_version)
-    return await _published(book, request, checked, version)
+        await store.try_publish(checked)
+        return await _published(store, request, checked, None)
+    version = await store.publish(checked, comment=body.comment, if_version=body.if_version)
+    return await _published(store, request, checked, version)
 
 
 async def switch(context: ApiContext, request: ApiRequest) -> Answer:
     """Turn a switch on or off."""
     body = request.body
     assert isinstance(body, bodies.SwitchAsk), "parsed as the operation declares"
-    book = await book_of(context, request)
-    thrown = await book.set_switch(body.service, body.name, on=body.on, comment=body.comment)
-    return await _published(book, request, thrown.checked, thrown.version)
+    store = await store_of(context, request)
+    thrown = await store.set_switch(body.service, body.name, on=body.on, comment=body.comment)
+    return await _published(store, request, thrown.checked, thrown.version)
 
 
 async def _published(
-    book: RuleBook, request: ApiRequest, checked: CheckedDocument, version: ConfigVersion | None
+    store: RuleStore, request: ApiRequest, checked: CheckedDocument, version: ConfigVersion | None
 ) -> Answer:
     title = checked.name.title
     if version is not None:
         result = f"version {version.version}" if version.version else f"proposal {version.proposal}"
         note_changed(request.scope, [(title, "", result)])
-    unable = await book.unable(checked.document)
+    unable = await store.unable(checked.document)
     body = bodies.RulesPublished(
         document=title,
         version=None if version is None else version.version or None,

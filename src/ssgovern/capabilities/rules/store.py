@@ -98,7 +98,7 @@ class RuleFollower(NamedTuple):
     """Why the client ignores rules; empty if it does not."""
 
 
-class RuleBook:
+class RuleStore:
     """The rules of one namespace and group."""
 
     def __init__(
