@@ -13,8 +13,10 @@ import grimp
 
 def main() -> None:
     graph = grimp.build_graph("ssgovern", cache_dir=None)
+    # grimp sees only .py files, so a package that imports its extension module seems to import
+    # itself.
     importers = {
-        module: sorted(graph.find_modules_that_directly_import(module))
+        module: sorted(graph.find_modules_that_directly_import(module) - {module})
         for module in sorted(graph.modules)
     }
     try:

@@ -134,7 +134,7 @@ class SubscriptionTable(Generic[S]):
         """Whether a service has any subscriber."""
         return (
             key in self._exact
-            or bool(_matching(self._patterns, key))
+            or bool(self._patterns and _matching(self._patterns, key))
             or (bool(self._masked or self._within) and bool(self._in_parts(key)))
         )
 
