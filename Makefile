@@ -3,6 +3,7 @@
 VENV := .venv
 BIN := $(VENV)/bin
 SEEDS ?= 0-1999
+DEMO ?= shop
 NODES ?= 1
 DEMO_EXIT ?=
 ARGS ?=
@@ -22,9 +23,9 @@ venv:
 venv-dev:
 	@scripts/venv.sh dev
 
-run: venv ## Install, start NODES=1 nodes and run a demo until Ctrl-C (DEMO_EXIT=1: exit after it)
-	@echo "==> run: a demonstration in .run/"
-	@$(BIN)/ss-govern demo --data-dir .run --nodes $(NODES) $(if $(DEMO_EXIT),--exit) $(ARGS)
+run: venv ## Install and run a demo until Ctrl-C: DEMO=shop or registry, NODES=1, DEMO_EXIT=1 to end
+	@echo "==> run: the $(DEMO) demo in .run/$(if $(filter shop,$(DEMO)), (for kill -9 and failover: make run DEMO=registry NODES=3))"
+	@$(BIN)/ss-govern demo $(DEMO) --data-dir .run --nodes $(NODES) $(if $(DEMO_EXIT),--exit) $(ARGS)
 
 test: venv-dev ## Everything that CI runs: lint, every test, simulation
 	@scripts/test.sh all

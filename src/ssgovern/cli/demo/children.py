@@ -4,25 +4,45 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import os
 import signal
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+from ssgovern.cli.demo import tether
 from ssgovern.errors import UnavailableError
 
-_STOP_TIMEOUT_S = 10.0
 _POLL_S = 0.02
 
 
-class Child:
-    """A child process, in its own session so that the terminal's Ctrl-C does not reach it."""
+@functools.cache
+def _lifeline() -> int:
+    """Return the reading end of a pipe that stays open for as long as this process lives."""
+    return os.pipe()[0]
 
-    def __init__(self, name: str, arguments: Sequence[str], log: Path) -> None:
+
+class Child:
+    """A child process, in its own session so that the terminal's Ctrl-C does not reach it.
+
+    It runs `python -m module`, by default `ss-govern`, and ends at the latest with this process.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        arguments: Sequence[str],
+        log: Path,
+        *,
+        module: str = "ssgovern.cli.main",
+        environ: Mapping[str, str] | None = None,
+    ) -> None:
         self.name = name
         self.arguments = tuple(arguments)
         self.log = log
+        self._module = module
+        self._environ = dict(environ or {})
         self._process: asyncio.subprocess.Process | None = None
 
     def __repr__(self) -> str:
@@ -39,19 +59,20 @@ class Child:
         return self._process is not None and self._process.returncode is None
 
     async def start(self) -> None:
-        """Start `ss-govern` with the arguments, sending its output to the log file."""
+        """Start the process, sending its output to the log file."""
         environ = {k: v for k, v in os.environ.items() if not k.startswith("SS_GOVERN_")}
         with self.log.open("ab") as output:
             self._process = await asyncio.create_subprocess_exec(
                 sys.executable,
                 "-m",
-                "ssgovern.cli.main",
+                tether.__name__,
+                self._module,
                 *self.arguments,
-                stdin=asyncio.subprocess.DEVNULL,
+                stdin=_lifeline(),
                 stdout=output,
                 stderr=output,
                 start_new_session=True,
-                env=environ,
+                env=environ | self._environ,
             )
 
     def send(self, number: signal.Signals) -> None:
@@ -76,7 +97,7 @@ class Child:
             return
         self.send(signal.SIGTERM)
         try:
-            await asyncio.wait_for(self.gone(), _STOP_TIMEOUT_S)
+            await asyncio.wait_for(self.gone(), tether.STOP_TIMEOUT_S)
         except TimeoutError:
             await self.kill()
 

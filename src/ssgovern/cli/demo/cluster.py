@@ -14,7 +14,7 @@ from ssgovern.cli.cluster.command import show_status
 from ssgovern.cli.demo.children import Child
 from ssgovern.cli.demo.steps import (
     HOST,
-    Demonstration,
+    RegistryDemonstration,
     all_instances,
     command,
     console_port,
@@ -39,22 +39,13 @@ _UNTIL_TIMEOUT_S = 120.0
 _POLL_S = 0.1
 
 
-class ClusterDemonstration(Demonstration):
+class ClusterDemonstration(RegistryDemonstration):
     """Demonstrates failover in a cluster of two to nine nodes on this machine."""
 
     def __init__(self, directory: Path, ports: Sequence[int]) -> None:
         self._ports = list(ports)
         self.console_port = console_port(ports[0], ports)
-        for number, text in enumerate(configurations(directory, ports), start=1):
-            (directory / f"node-{number}.toml").write_text(text, encoding="utf-8")
-        nodes = [
-            Child(
-                f"node {number}",
-                ("server", "--config", str(directory / f"node-{number}.toml")),
-                directory / f"node-{number}.log",
-            )
-            for number in range(1, len(ports) + 1)
-        ]
+        nodes = cluster_nodes(directory, ports)
         super().__init__(directory, nodes, ",".join(f"{HOST}:{port}" for port in ports))
 
     async def _run_steps(self) -> int:
@@ -64,14 +55,14 @@ class ClusterDemonstration(Demonstration):
             command(node.arguments)
             await node.start()
         async with self._connected() as registry:
-            found = await self._until(registry, self._is_served, "form a cluster")
+            found = await until(registry, self._nodes, self._is_served, "form a cluster")
             seconds = asyncio.get_running_loop().time() - began
             print_result(f"The cluster formed in {seconds:.1f} s.")
             if not self._is_whole(found):
                 print_result(
                     f"Copying {found.shards_below_copies} shards to the nodes that joined."
                 )
-                found = await self._until(registry, self._is_whole, "copy every shard")
+                found = await until(registry, self._nodes, self._is_whole, "copy every shard")
             seconds = asyncio.get_running_loop().time() - began
             print_result(f"Every shard has {found.copies} copies after {seconds:.1f} s.")
             click.echo()
@@ -87,41 +78,10 @@ class ClusterDemonstration(Demonstration):
     # --- the cluster -----------------------------------------------------------------------
 
     def _is_served(self, found: ClusterStatus) -> bool:
-        return (
-            found.controller_heard
-            and sum(node.live for node in found.nodes) == len(self._nodes)
-            and found.map_version > 0
-            and not found.shards_unavailable
-        )
+        return is_served(found, self._nodes)
 
     def _is_whole(self, found: ClusterStatus) -> bool:
         return self._is_served(found) and not found.shards_below_copies
-
-    async def _until(
-        self, registry: Registry, condition: Callable[[ClusterStatus], bool], what: str
-    ) -> ClusterStatus:
-        """Poll the status until the condition holds. Errors include the tails of the node logs."""
-        problem = ""
-        try:
-            async with asyncio.timeout(_UNTIL_TIMEOUT_S):
-                while True:
-                    for node in self._nodes:
-                        if not node.is_alive:
-                            raise click.ClickException(f"{node.name} ended:\n{node.log_tail()}")
-                    try:
-                        found = await registry.cluster_status(shards=True, timeout=2.0)
-                    except SsGovernError as error:
-                        problem = error.message
-                    else:
-                        problem = f"{sum(node.live for node in found.nodes)} nodes are live"
-                        if condition(found):
-                            return found
-                    await asyncio.sleep(_POLL_S)
-        except TimeoutError:
-            words = "\n".join(f"  {node.name}:\n{node.log_tail(4)}" for node in self._nodes)
-            raise click.ClickException(
-                f"the nodes did not {what} within {_UNTIL_TIMEOUT_S:g} s ({problem}):\n{words}"
-            ) from None
 
     async def _chosen(self, registry: Registry) -> tuple[int, Child]:
         """Return the service's shard and its primary, which is the node to kill."""
@@ -133,8 +93,11 @@ class ClusterDemonstration(Demonstration):
             # candidate must survive to choose the next primary.
             (other,) = (node.node_id for node in found.nodes if node.node_id != primary)
             print_result(await registry.cluster_transfer(shard, other))
-            found = await self._until(
-                registry, lambda seen: _primary(seen, shard) == other, "hand the shard over"
+            found = await until(
+                registry,
+                self._nodes,
+                lambda seen: _primary(seen, shard) == other,
+                "hand the shard over",
             )
             primary = other
         return shard, self._nodes[primary - 1]
@@ -168,7 +131,7 @@ class ClusterDemonstration(Demonstration):
             print_result(f"{victim.name} is started again.")
             began = loop.time()
             await victim.start()
-            await self._until(registry, self._is_whole, "get back in sync")
+            await until(registry, self._nodes, self._is_whole, "get back in sync")
             print_result(
                 f"After {loop.time() - began:.1f} s it has caught up: every shard is in sync."
             )
@@ -205,6 +168,60 @@ class ClusterDemonstration(Demonstration):
         last = self._nodes[-1]
         yield f"kill -9 {last.pid}                         that is {last.name}, and"
         yield f"{own} {' '.join(last.arguments)}"
+
+
+def cluster_nodes(directory: Path, ports: Sequence[int]) -> list[Child]:
+    """Write the configuration of each node, and return the nodes, not yet started."""
+    for number, text in enumerate(configurations(directory, ports), start=1):
+        (directory / f"node-{number}.toml").write_text(text, encoding="utf-8")
+    return [
+        Child(
+            f"node {number}",
+            ("server", "--config", str(directory / f"node-{number}.toml")),
+            directory / f"node-{number}.log",
+        )
+        for number in range(1, len(ports) + 1)
+    ]
+
+
+def is_served(found: ClusterStatus, nodes: Sequence[Child]) -> bool:
+    """Whether all nodes are live and every shard has a primary."""
+    return (
+        found.controller_heard
+        and sum(node.live for node in found.nodes) == len(nodes)
+        and found.map_version > 0
+        and not found.shards_unavailable
+    )
+
+
+async def until(
+    registry: Registry,
+    nodes: Sequence[Child],
+    condition: Callable[[ClusterStatus], bool],
+    what: str,
+) -> ClusterStatus:
+    """Poll the status until the condition holds. Errors include the tails of the node logs."""
+    problem = ""
+    try:
+        async with asyncio.timeout(_UNTIL_TIMEOUT_S):
+            while True:
+                for node in nodes:
+                    if not node.is_alive:
+                        raise click.ClickException(f"{node.name} ended:\n{node.log_tail()}")
+                try:
+                    found = await registry.cluster_status(shards=True, timeout=2.0)
+                except SsGovernError as error:
+                    problem = error.message
+                else:
+                    problem = f"{sum(node.live for node in found.nodes)} nodes are live"
+                    if condition(found):
+                        return found
+                await asyncio.sleep(_POLL_S)
+    except TimeoutError:
+        words = "\n".join(f"  {node.name}:\n{node.log_tail(4)}" for node in nodes)
+        raise click.ClickException(
+            f"the nodes did not {what} within {_UNTIL_TIMEOUT_S:g} s ({problem}):\n{words}"
+        ) from None
 
 
 def _primary(found: ClusterStatus, shard: int) -> int:

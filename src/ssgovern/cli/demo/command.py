@@ -1,10 +1,11 @@
-"""`demo`: a short demonstration of the registry that starts and kills real processes."""
+"""`demo`: short demonstrations with real processes, of the registry and of governed calls."""
 
 from __future__ import annotations
 
 import asyncio
 import sys
 from collections.abc import Iterator
+from importlib.util import find_spec
 from pathlib import Path
 
 import click
@@ -16,6 +17,7 @@ from ssgovern.cli.demo.steps import (
     HOST,
     START_TIMEOUT_S,
     Demonstration,
+    RegistryDemonstration,
     all_instances,
     command,
     console_port,
@@ -31,9 +33,11 @@ from ssgovern.cli.output import toned
 from ssgovern.client.following.subscription import PrefixSubscription
 from ssgovern.client.registry import Registry
 from ssgovern.client.values import Change
+from ssgovern.errors import ConfigError
 
 _HELP = """\b
 Examples:
+  ss-govern demo shop              five services, their rules and their live topology
   ss-govern demo                   keeps running so you can experiment; Ctrl-C stops it
   ss-govern demo --nodes 3         a cluster: one of its nodes is killed, and nothing is lost
   ss-govern demo --exit            exits when done
@@ -42,6 +46,9 @@ All files go into --data-dir, which is emptied at the start.
 
 
 @click.command(epilog=_HELP)
+@click.argument(
+    "name", type=click.Choice(["registry", "shop"], case_sensitive=False), default="registry"
+)
 @click.option(
     "-d",
     "--data-dir",
@@ -66,25 +73,38 @@ All files go into --data-dir, which is emptied at the start.
 @click.option("--exit", "leave", is_flag=True, help="Exit when the demonstration ends.")
 @click.option("--debug", is_flag=True, help="Show a traceback on errors.")
 def demo(
+    name: str,
     data_dir: Path,
     nodes: int,
     port: int | None,
     leave: bool,
     debug: bool,
 ) -> int:
-    """Run a one-minute demonstration: register instances, kill one, kill a node, lose nothing."""
+    """Run a one-minute demonstration with real processes.
+
+    \b
+    registry  register instances, kill one, kill a node, lose nothing (the default)
+    shop      a canary, a breaker, a limit and a switch in a shop of five services
+    """
     log_for(debug=debug)
+    if name == "shop" and not all(map(find_spec, ("httpx", "starlette", "uvicorn"))):
+        raise ConfigError("the shop needs more packages: pip install 'ss-govern[telemetry]'")
     empty(data_dir)
     ports = free_ports(port, nodes)
     story: Demonstration
-    if nodes == 1:
+    if name == "shop":
+        # Imported here because the other demonstration runs without httpx.
+        from ssgovern.cli.demo.shop import ShopDemonstration
+
+        story = ShopDemonstration(data_dir, ports)
+    elif nodes == 1:
         story = _NodeDemonstration(data_dir, ports[0])
     else:
         story = ClusterDemonstration(data_dir, ports)
     return asyncio.run(story.run(leave=leave))
 
 
-class _NodeDemonstration(Demonstration):
+class _NodeDemonstration(RegistryDemonstration):
     def __init__(self, directory: Path, port: int) -> None:
         self._port = port
         arguments = ["server", "--data-dir", str(directory / "node"), "--port", str(port)]

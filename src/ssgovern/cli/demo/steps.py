@@ -1,4 +1,4 @@
-"""The service processes, steps and output functions shared by both demonstrations.
+"""The service processes, steps and output functions shared by the demonstrations.
 
 A demonstration prints each command that a user would type, and its result. It verifies its claims:
 if an instance is lost or a dead one reappears, it exits with code 1.
@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import shlex
 import shutil
 import socket
 import sys
@@ -32,8 +33,9 @@ HOST = "127.0.0.1"
 START_TIMEOUT_S = 60.0
 _NOTIFY_TIMEOUT_S = 15.0
 _MARKER = ".ss-govern-demo"
-_PORT = 7420
+DEFAULT_PORT = 7420
 _PORT_STEP = 10
+_EPHEMERAL_PORT_MIN = 32_768
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,21 +60,13 @@ _VICTIM = 1
 class Demonstration(ABC):
     """A scripted demonstration and its child processes. Call `run` once."""
 
-    def __init__(self, directory: Path, nodes: Sequence[Child], address: str) -> None:
+    def __init__(
+        self, directory: Path, nodes: Sequence[Child], services: Sequence[Child], address: str
+    ) -> None:
         self._directory = directory
         self._nodes = nodes
         self._address = address
-        self._services = [
-            Child(
-                f"{s.service}-{s.port}",
-                (
-                    *("register", s.service, "--host", HOST, "--port", str(s.port)),
-                    *(*s.options, "--server", address),
-                ),
-                directory / f"{s.service}-{s.port}.log",
-            )
-            for s in SERVICES
-        ]
+        self._services = services
 
     console_port = 0
     """The first node's console port, or 0 if it has no console."""
@@ -118,7 +112,44 @@ class Demonstration(ABC):
     def _connected(self) -> Registry:
         return connect(self._address)
 
-    # --- steps -----------------------------------------------------------------------------
+    def _invite(self) -> None:
+        """Print the lines that lead to the suggestions."""
+        if self.console_port:
+            step("It keeps running. Open the console in a browser:")
+            click.echo(f"    {toned(f'http://{HOST}:{self.console_port}/', 'strong', sys.stdout)}")
+            click.echo()
+            print_result("And try, in another terminal:")
+        else:
+            step("It keeps running. Try, in another terminal:")
+
+    async def _stay(self) -> None:
+        self._invite()
+        for line in self._suggestions():
+            click.echo(f"    {line}")
+        print_result("Ctrl-C stops everything.")
+        async with TaskGroup() as tasks:
+            for child in (*self._nodes, *self._services):
+                if child.is_alive:
+                    tasks.create_task(_report_end(child))
+        print_result("All processes have ended.")
+
+
+class RegistryDemonstration(Demonstration):
+    """A demonstration of the registry, whose services only register."""
+
+    def __init__(self, directory: Path, nodes: Sequence[Child], address: str) -> None:
+        services = [
+            Child(
+                f"{s.service}-{s.port}",
+                (
+                    *("register", s.service, "--host", HOST, "--port", str(s.port)),
+                    *(*s.options, "--server", address),
+                ),
+                directory / f"{s.service}-{s.port}.log",
+            )
+            for s in SERVICES
+        ]
+        super().__init__(directory, nodes, services, address)
 
     async def _register(self, registry: Registry) -> None:
         """Start the service processes and print their registrations."""
@@ -155,23 +186,6 @@ class Demonstration(ABC):
             f"The watcher was notified after {toned(f'{ms:.0f} ms', 'good', sys.stdout)}"
             f" (a lost connection has 1 s to come back). Left: {left}"
         )
-
-    async def _stay(self) -> None:
-        if self.console_port:
-            step("It keeps running. Open the console in a browser:")
-            click.echo(f"    {toned(f'http://{HOST}:{self.console_port}/', 'strong', sys.stdout)}")
-            click.echo()
-            print_result("And try, in another terminal:")
-        else:
-            step("It keeps running. Try, in another terminal:")
-        for line in self._suggestions():
-            click.echo(f"    {line}")
-        print_result("Ctrl-C stops everything.")
-        async with TaskGroup() as tasks:
-            for child in (*self._nodes, *self._services):
-                if child.is_alive:
-                    tasks.create_task(_report_end(child))
-        print_result("All processes have ended.")
 
 
 async def _report_end(child: Child) -> None:
@@ -222,7 +236,7 @@ def free_ports(wanted: int | None, count: int) -> list[int]:
 
     Otherwise use the default ports, or let the OS choose if any of those is taken.
     """
-    for first in (_PORT, 0) if wanted is None else (wanted,):
+    for first in (DEFAULT_PORT, 0) if wanted is None else (wanted,):
         numbers = [first + number * _PORT_STEP if first else 0 for number in range(count)]
         with contextlib.ExitStack() as probes:
             try:
@@ -250,6 +264,21 @@ def console_port(port: int, others: Sequence[int] = ()) -> int:
             return 0
 
 
+def spare_ports(nodes: Sequence[int], count: int) -> list[int]:
+    """Return `count` free ports: those after the first node's, and any for one that is in use."""
+    ports = []
+    with contextlib.ExitStack() as probes:
+        for port in range(nodes[0] + 1, nodes[0] + 1 + count):
+            probe = probes.enter_context(socket.socket())
+            # Outgoing connections could take a fixed port in that range before its server does.
+            is_usable = port < _EPHEMERAL_PORT_MIN and port not in nodes
+            try:
+                ports.append(_bound(probe, port if is_usable else 0))
+            except OSError:
+                ports.append(_bound(probe, 0))
+    return ports
+
+
 def _bound(probe: socket.socket, port: int) -> int:
     # Bind like the node does, so that a port in TIME_WAIT counts as free.
     probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -274,7 +303,7 @@ def step(title: str) -> None:
 
 def command(arguments: Sequence[str]) -> None:
     """Print what a user would type."""
-    click.echo(f"  {toned('$', 'dim', sys.stdout)} ss-govern {' '.join(arguments)}")
+    click.echo(f"  {toned('$', 'dim', sys.stdout)} ss-govern {shlex.join(arguments)}")
 
 
 def print_result(text: str) -> None:

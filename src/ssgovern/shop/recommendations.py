@@ -1,0 +1,30 @@
+"""The slow service: its model needs a third of a second, and serves four users at a time."""
+
+import asyncio
+import os
+import random
+
+from starlette.applications import Starlette
+from starlette.requests import Request
+from starlette.responses import JSONResponse, Response
+from starlette.routing import Route
+
+import ssgovern
+
+http = ssgovern.httpx.client()
+model = asyncio.Semaphore(4)
+
+
+async def recommendations(request: Request) -> Response:
+    user = request.headers.get("x-user", "guest")
+    catalog = await http.get("http://catalog/products", headers={"x-user": user})
+    async with model:
+        await asyncio.sleep(random.uniform(0.25, 0.4))
+    return JSONResponse(random.sample(catalog.raise_for_status().json()["products"], 2))
+
+
+app = ssgovern.asgi.govern(
+    Starlette(routes=[Route("/recommendations", recommendations)]),
+    service="recommendations",
+    port=int(os.environ["UVICORN_PORT"]),
+)

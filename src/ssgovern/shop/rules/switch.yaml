@@ -1,0 +1,5 @@
+kind: switch
+service: recommendations
+rules:
+- name: rush-hour
+  answer: {status: 200, json: []}
