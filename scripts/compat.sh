@@ -17,6 +17,6 @@ if "${namespace[@]}" sh -c "$network" 2>/dev/null; then
     echo "==> compat: tests, in a network namespace; the programs' output is in .compat/logs/"
     COMPAT_ISOLATED=1 exec "${namespace[@]}" sh -c "$network"' && exec "$@"' sh "${tests[@]}"
 fi
-echo "==> compat: leaving out Dubbo: it needs a network namespace (Linux, unshare and ip)"
+echo "==> compat: leaving out Dubbo and Sentinel: they need a network namespace (Linux, unshare and ip)"
 echo "==> compat: tests, on the usual ports; the programs' output is in .compat/logs/"
 exec "${tests[@]}"

@@ -840,8 +840,10 @@ QUOTA_REPORT_MS = 100
 """How often a client that uses a shared limit reports its demand and receives its share."""
 QUOTA_LEASE_MS = 1_000
 """Silence after which the primary reassigns a share, and the client follows the rule's `alone`."""
-QUOTA_RECOVERY_MS = 3_000
-"""How long a new primary reserves the shares of clients that have not reported to it yet."""
+QUOTA_RECOVERY_MS = 5_000
+"""How long a new primary reserves the shares of clients that have not reported to it yet. It covers
+a client's pause between two attempts to connect.
+"""
 QUOTA_ASK_MS = 20
 """How long a call waits for the primary under a limit that is too small to divide."""
 QUOTA_REPORTS_MAX = 256

@@ -16,7 +16,7 @@ from ssgovern import limits
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.language.request import PlainRequest
 from ssgovern.capabilities.rules.quota import allowance, shares
-from ssgovern.capabilities.rules.quota.counters import CounterTable, Reading
+from ssgovern.capabilities.rules.quota.counters import CounterClaim, CounterTable
 from ssgovern.capabilities.rules.sdk.governor import Governor
 from ssgovern.capabilities.rules.sdk.guard import Admission
 from ssgovern.capabilities.rules.sdk.waiting import wait
@@ -310,6 +310,8 @@ def test_a_counter_that_restarts_empty_is_found(monkeypatch: pytest.MonkeyPatch)
     """Planted bug: a new primary ignores the client's estimate."""
     on_take = CounterTable.on_take
     monkeypatch.setattr(
-        CounterTable, "on_take", lambda self, *given: on_take(self, *given[:3], Reading(), given[4])
+        CounterTable,
+        "on_take",
+        lambda self, *given: on_take(self, *given[:3], CounterClaim(), given[4]),
     )
     assert small_in_failover(0)[1] > 50 + 2 * INSTANCES

@@ -46,7 +46,7 @@ class SharesResponse(_message.Message):
     def __init__(self, grants: _Optional[_Iterable[_Union[ShareGrant, _Mapping]]] = ...) -> None: ...
 
 class TakeRequest(_message.Message):
-    __slots__ = ("service", "counter", "calls_per_s", "burst", "wait_s", "used", "asked")
+    __slots__ = ("service", "counter", "calls_per_s", "burst", "wait_s", "used", "asked", "share")
     SERVICE_FIELD_NUMBER: _ClassVar[int]
     COUNTER_FIELD_NUMBER: _ClassVar[int]
     CALLS_PER_S_FIELD_NUMBER: _ClassVar[int]
@@ -54,6 +54,7 @@ class TakeRequest(_message.Message):
     WAIT_S_FIELD_NUMBER: _ClassVar[int]
     USED_FIELD_NUMBER: _ClassVar[int]
     ASKED_FIELD_NUMBER: _ClassVar[int]
+    SHARE_FIELD_NUMBER: _ClassVar[int]
     service: _model_pb2.ServiceKey
     counter: bytes
     calls_per_s: float
@@ -61,7 +62,8 @@ class TakeRequest(_message.Message):
     wait_s: float
     used: float
     asked: float
-    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., counter: _Optional[bytes] = ..., calls_per_s: _Optional[float] = ..., burst: _Optional[float] = ..., wait_s: _Optional[float] = ..., used: _Optional[float] = ..., asked: _Optional[float] = ...) -> None: ...
+    share: float
+    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., counter: _Optional[bytes] = ..., calls_per_s: _Optional[float] = ..., burst: _Optional[float] = ..., wait_s: _Optional[float] = ..., used: _Optional[float] = ..., asked: _Optional[float] = ..., share: _Optional[float] = ...) -> None: ...
 
 class TakeResponse(_message.Message):
     __slots__ = ("admitted", "used", "asked")

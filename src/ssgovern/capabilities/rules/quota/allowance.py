@@ -20,7 +20,8 @@ _SPARE_CALLS = 3.0
 _IDLE_S = 1.0
 _PEAK_S = 0.5
 _RECENT_S, _USUAL_S = 0.3, 2.0
-_JUMP_DEVIATIONS = 3.0
+_JUMP_DEVIATIONS = 4.0
+"""A false jump just before the primary fails would leave a share wrong until the failover."""
 
 
 class Verdict(NamedTuple):
@@ -57,7 +58,9 @@ class _DemandMeter:
 
     def add(self, calls: int, seconds: float) -> None:
         self._recent_per_s += (calls / seconds - self._recent_per_s) * _weight(seconds, _RECENT_S)
-        if not self._age_s or self._differs(calls / seconds, seconds):
+        # The period in which a jump was seen usually includes calls from before it.
+        is_fresh = self._age_s < 1.5 * limits.QUOTA_REPORT_MS / 1000.0
+        if not self._age_s or self._differs(calls / seconds, seconds * (4 if is_fresh else 1)):
             self.per_s = self._recent_per_s = calls / seconds
             self._age_s = seconds
         elif self._differs(self._recent_per_s, 2 * _RECENT_S):
@@ -87,6 +90,8 @@ class Allowance:
         self._peak = 0.0
         """The recent highest share, which sizes the bucket so that calls may come in batches."""
         self._due = 0.0
+        self._advance_until_s = 0.0
+        """After a jump of demand, the client uses its due until this time instead of its share."""
         self._tokens = 0.0
         self._borrowed = 0
         self._filled_s = self._reported_s = self._called_s = self._trusted_until_s = 0.0
@@ -105,6 +110,11 @@ class Allowance:
         self._calls_per_s = rule.rate.calls / rule.rate.per_s
         self._burst = rule.burst or self._calls_per_s * _BURST_S
         self._tokens = min(self._tokens, self._capacity)
+
+    @property
+    def is_hurried(self) -> bool:
+        """Whether to report early, because other clients are about to return what is due."""
+        return self._share < 0.75 * self._due
 
     @property
     def _share(self) -> float:
@@ -159,6 +169,8 @@ class Allowance:
         calls_per_s = self._calls_per_s * self._share
         if now_s > self._filled_s:
             earned = (now_s - self._filled_s) * calls_per_s
+            if (advance_s := min(now_s, self._advance_until_s) - self._filled_s) > 0.0:
+                earned += advance_s * self._calls_per_s * (self._due - self._share)
             self._tokens = min(self._tokens + earned, self._capacity)
             self._filled_s = now_s
         return calls_per_s
@@ -191,12 +203,15 @@ class Allowance:
         self._due = min(grant.due, WHOLE) / WHOLE
         self._peak = max(self._share, self._peak)
         self._tokens = min(self._tokens, self._capacity)
+        is_advanced = self.is_hurried and not self._meter.is_steady
+        self._advance_until_s = now_s + limits.QUOTA_REPORT_MS / 1000.0 if is_advanced else 0.0
         self._trusted_until_s = sent_s + limits.QUOTA_LEASE_MS / 1000.0
         self._is_cut_off = False
 
     def on_left(self) -> None:
         """Forget the share, which the primary has freed."""
-        self._held, self._peak = None, 0.0
+        self._held = None
+        self._peak = self._due = self._advance_until_s = 0.0
         self._is_cut_off = self._is_contended = False
 
     def on_failure(self, *, is_final: bool) -> None:

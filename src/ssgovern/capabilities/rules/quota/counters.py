@@ -1,7 +1,8 @@
 """The counters of limits that are too small to divide, on the primary of the service's shard.
 
 Pure. This is soft state: a primary that lacks a counter starts from the client's estimate, so that
-a failover does not give every key a new burst.
+a failover does not give every key a new burst. For a while it then admits only the parts of the
+rate that belong to the clients that have asked, because the others still admit theirs alone.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from ssgovern import limits
 
 _MEMORY_S = 5.0
 _MEMORY_CALLS = 20
+_RECOVERING_CLIENTS_MAX = 32
 _ROUNDING = 1e-9
 
 
@@ -49,11 +51,25 @@ class Reading(NamedTuple):
     asked: float = 0.0
 
 
+class CounterClaim(NamedTuple):
+    """What a client knows of a counter, and its part of the rate while it was alone."""
+
+    session: bytes = b""
+    reading: Reading = Reading()
+    share: float = 1.0
+
+
+class _Recovery(NamedTuple):
+    until_s: float
+    shares: dict[bytes, float]
+
+
 class _Counter(NamedTuple):
     used: float
     asked: float
     at_s: float
     unneeded_s: float
+    recovery: _Recovery | None
 
 
 class CounterTable:
@@ -71,7 +87,7 @@ class CounterTable:
         return f"<CounterTable counters={self.counters} evicted={self.evicted}>"
 
     def on_take(
-        self, owner: Hashable, name: bytes, bucket: Bucket, estimate: Reading, now_s: float
+        self, owner: Hashable, name: bytes, bucket: Bucket, claim: CounterClaim, now_s: float
     ) -> tuple[bool, Reading]:
         """Count a call if there is room. Return whether there was, and the new state."""
         self._drop_unneeded(owner, now_s)
@@ -83,16 +99,25 @@ class CounterTable:
         counter = counters.pop(name, None)
         if counter is None:
             self.counters += 1
-            used, asked = min(estimate.used, bucket.burst), estimate.asked
+            used, asked = min(claim.reading.used, bucket.burst), claim.reading.asked
+            recovery = _Recovery(now_s + limits.QUOTA_RECOVERY_MS / 1000.0, {}) if used else None
         else:
-            used = bucket.drained(counter.used, now_s - counter.at_s)
+            recovery, seconds = counter.recovery, now_s - counter.at_s
+            if recovery is not None:
+                reserved = max(0.0, 1.0 - sum(recovery.shares.values()))
+                seconds -= reserved * (min(now_s, recovery.until_s) - counter.at_s)
+            used = bucket.drained(counter.used, seconds)
             # The rule may have been changed to a smaller burst.
             used = min(used, bucket.burst + bucket.wait_s * bucket.calls_per_s)
             asked = bucket.faded(counter.asked, now_s - counter.at_s)
+        if recovery is not None:
+            recovery.shares.setdefault(claim.session, claim.share)
+            if now_s >= recovery.until_s or len(recovery.shares) > _RECOVERING_CLIENTS_MAX:
+                recovery = None
         admitted = bucket.has_room(used)
         reading = Reading(used + admitted, asked + 1.0)
         unneeded_s = now_s + max(_MEMORY_S, reading.used / bucket.calls_per_s)
-        counters[name] = _Counter(*reading, now_s, unneeded_s)
+        counters[name] = _Counter(*reading, now_s, unneeded_s, recovery)
         if len(counters) >= len(self._owners.get(self._largest, ())):
             self._largest = owner
         if self.counters > limits.QUOTA_COUNTERS_MAX:

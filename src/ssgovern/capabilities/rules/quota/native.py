@@ -23,7 +23,7 @@ def _share(side: LimitSide, call: NativeRequest[quota_pb2.SharesRequest]) -> Non
 
 def _take(side: LimitSide, call: NativeRequest[quota_pb2.TakeRequest]) -> None:
     service: QuotaService = call.service
-    call.reply(service.take(side, call.request, call.now_ms / 1000.0))
+    call.reply(service.take(side, call.session_id, call.request, call.now_ms / 1000.0))
 
 
 OPERATIONS: dict[str, NativeOperation[Any]] = {

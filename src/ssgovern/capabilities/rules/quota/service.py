@@ -7,7 +7,7 @@ from collections import Counter
 from typing import Literal
 
 from ssgovern import limits
-from ssgovern.capabilities.rules.quota.counters import Bucket, CounterTable, Reading
+from ssgovern.capabilities.rules.quota.counters import Bucket, CounterClaim, CounterTable, Reading
 from ssgovern.capabilities.rules.quota.shares import NO_GRANT, ShareTable
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
 from ssgovern.model import ServiceKey, shard_of
@@ -64,7 +64,7 @@ class QuotaService:
         return response
 
     def take(
-        self, side: LimitSide, request: quota_pb2.TakeRequest, now_s: float
+        self, side: LimitSide, session: bytes, request: quota_pb2.TakeRequest, now_s: float
     ) -> quota_pb2.TakeResponse:
         """Decide on one call."""
         key = self._led(request.service)
@@ -75,8 +75,9 @@ class QuotaService:
             _number("wait_s", request.wait_s, 0.0),
         )
         estimate = Reading(_number("used", request.used, 0.0), _number("asked", request.asked, 0.0))
+        claim = CounterClaim(session, estimate, _number("share", request.share, 0.0))
         admitted, reading = self.counters.on_take(
-            (key, side), request.counter, bucket, estimate, now_s
+            (key, side), request.counter, bucket, claim, now_s
         )
         self.answers["admitted" if admitted else "rejected"] += 1
         return quota_pb2.TakeResponse(admitted=admitted, used=reading.used, asked=reading.asked)

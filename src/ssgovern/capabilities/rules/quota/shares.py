@@ -64,6 +64,9 @@ class _Holding:
     reported_s: float = 0.0
     demand: int = 0
     share: int = 0
+    """The most that the client may be using."""
+    sent: int = 0
+    """The share in the last answer, which the client may not have received."""
 
 
 class ShareTable:
@@ -118,8 +121,11 @@ class ShareTable:
         due = division.due(demand, capacity)
         others = division.granted - holding.share
         share = min(due, capacity - others)
-        division.granted = others + share
-        holding.reported_s, holding.demand, holding.share = now_s, demand, share
+        # A client that missed the last answer may miss this one too, and keep what it holds.
+        kept = 0 if held == holding.sent else min(held, capacity - others)
+        holding.share, holding.sent = max(share, kept), share
+        holding.reported_s, holding.demand = now_s, demand
+        division.granted = others + holding.share
         return Grant(share, due, division.holders, contended=division.demand > capacity)
 
     def on_leave(self, limit: Hashable, session: bytes) -> None:

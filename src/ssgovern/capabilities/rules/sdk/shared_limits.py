@@ -45,7 +45,7 @@ DIVIDED_PER_S = 100.0
 _ASK_S = limits.QUOTA_ASK_MS / 1000.0
 _REQUEST_S = 0.5
 _HURRIED_S = 0.025
-"""The pause of a client that has much less than its due, which others are about to return."""
+"""The pause between reports while shares are moving between clients."""
 _SILENT_S = 0.1
 """Silence of the primary after which calls stop waiting for it."""
 _REJECTED_S = 5.0
@@ -161,7 +161,7 @@ class SharedLimits:
             await asyncio.sleep(max(next_s, self._paused_until_s) - self.now_s())
 
     async def _report(self, batch: list[tuple[bytes, Allowance]]) -> bool:
-        """Exchange demands for shares; return whether a share is much less than its due."""
+        """Exchange demands for shares; return whether the next report is urgent."""
         request = quota_pb2.SharesRequest(service=key_to_wire(self.service))
         with self.lock:
             sent_s = self.now_s()
@@ -181,7 +181,7 @@ class SharedLimits:
                     allowance.on_grant(share, sent_s, now_s)
                 else:
                     allowance.on_failure(is_final=now_s < self._paused_until_s)
-        return any(4 * each.share < 3 * each.due for each in grants)
+            return bool(grants) and any(each.is_hurried for _, each in batch)
 
     # --- small limits ----------------------------------------------------------------------
 
@@ -202,8 +202,9 @@ class SharedLimits:
             calls_per_s=bucket.calls_per_s,
             burst=bucket.burst,
             wait_s=bucket.wait_s,
-            used=estimate.used_alone,
+            used=estimate.used_alone if estimate.asked else 0.0,
             asked=estimate.asked,
+            share=estimate.share,
         )
         alone = estimates.take_alone(estimate)
         if not may_send:

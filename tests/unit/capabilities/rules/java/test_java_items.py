@@ -1,0 +1,98 @@
+"""The items for Sentinel and Dubbo on a node's Nacos port."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import json
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+import httpx
+from foreign import GUARDED, Served
+from nacos_clients import with_nacos
+
+import ssgovern
+from ssgovern import limits
+from ssgovern.client.operating.access import AccessAdministration
+
+CONFIGS = "/nacos/v1/cs/configs"
+LIMITS, ROUTES = "@orders/ssg-rules.limit.yaml", "@orders/ssg-rules.route.yaml"
+
+
+def limit(calls: int, more: str = "") -> str:
+    return f"{{kind: limit, service: orders, rules: [{{rate: {calls}/s, {more}}}]}}"
+
+
+class Listener:
+    """A Nacos client of one item."""
+
+    def __init__(self, served: Served, name: str, group: str) -> None:
+        self._http = served.http["nacos"]
+        self._item = {"dataId": name, "group": group}
+        self.text = ""
+
+    async def get(self, **more: str) -> httpx.Response:
+        return await self._http.get(CONFIGS, params=self._item | more)
+
+    async def changed(self) -> object:
+        """Wait until the node reports a change; return the new content, or None if it is gone."""
+        md5 = self.text and hashlib.md5(self.text.encode(), usedforsecurity=False).hexdigest()
+        listened = {"Listening-Configs": "\x02".join((*self._item.values(), md5)) + "\x01"}
+        # Longer than the test may take, so that only a notification ends the wait.
+        headers = {"Long-Pulling-Timeout": "600000"}
+        assert (await self._http.post(f"{CONFIGS}/listener", data=listened, headers=headers)).text
+        response = await self.get()
+        assert response.status_code in (200, 404), response.text
+        self.text = response.text if response.is_success else ""
+        return json.loads(self.text) if self.text else None
+
+
+def test_listeners_follow_the_rules_unless_an_item_is_stored(tmp_path: Path) -> None:
+    """Publishing, long documents and the end of a rule reach a listener; trials do not."""
+
+    async def body(served: Served) -> None:
+        centre = served.registry.configuration
+        sentinel = Listener(served, "orders-system-rules", "SENTINEL_GROUP")
+        assert (await sentinel.get()).status_code == 404
+        waiting = asyncio.create_task(sentinel.changed())
+        await centre.publish(LIMITS, limit(1))
+        assert await waiting == [{"qps": 1}]
+        assert (await sentinel.get(tenant="other")).status_code == 404
+
+        await centre.publish("orders-system-rules", "[]", group="SENTINEL_GROUP")
+        assert await sentinel.changed() == []
+        await centre.delete("orders-system-rules", group="SENTINEL_GROUP")
+        assert await sentinel.changed() == [{"qps": 1}]
+
+        await centre.publish(LIMITS, limit(2), audience=ssgovern.Audience(percent=99))
+        await centre.publish(LIMITS, limit(3) + "\n#" + "x" * limits.CONFIG_PUSH_BYTES_MAX)
+        assert await sentinel.changed() == [{"qps": 3}]
+
+        soon = (datetime.now(UTC) + timedelta(seconds=1)).isoformat()
+        await centre.publish(LIMITS, limit(3, f"until: '{soon}'"))
+        assert await sentinel.changed() is None
+
+    with_nacos(tmp_path, body)
+
+
+def test_an_interface_gets_the_rules_of_its_only_application(tmp_path: Path) -> None:
+    """The item follows Dubbo's mapping, and needs the right to read its own name."""
+
+    async def body(served: Served) -> None:
+        centre = served.registry.configuration
+        access = AccessAdministration(served.registry)
+        await access.set_role("java", [("default", "dubbo/*", ["config-read"])])
+        token = (await access.create_token(roles=["java"])).token
+        served.http["nacos"].headers["accessToken"] = token
+        await centre.publish(ROUTES, "{kind: route, service: orders, rules: [{to: {zone: a}}]}")
+        dubbo = Listener(served, "a.B::.condition-router", "dubbo")
+        assert (await dubbo.get()).status_code == 404
+        await centre.publish("a.B", "orders", group="mapping")
+        assert "true => zone = a" in str(await dubbo.changed())
+        await centre.publish("a.B", "orders,payments", group="mapping")
+        assert await dubbo.changed() is None
+        denied = await Listener(served, "orders-flow-rules", "SENTINEL_GROUP").get()
+        assert denied.status_code == 403
+
+    with_nacos(tmp_path, body, GUARDED)

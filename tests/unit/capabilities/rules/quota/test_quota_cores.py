@@ -1,0 +1,178 @@
+"""The pure parts of shared limits: shares, counters, and a client's view of both."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from ssgovern import limits
+from ssgovern.capabilities.rules.language.model import LimitRule, Rate
+from ssgovern.capabilities.rules.quota.allowance import Allowance
+from ssgovern.capabilities.rules.quota.counters import Bucket, CounterClaim, CounterTable, Reading
+from ssgovern.capabilities.rules.quota.estimates import Estimates
+from ssgovern.capabilities.rules.quota.shares import NO_GRANT, WHOLE, Grant, ShareTable
+
+RECOVERY_S = limits.QUOTA_RECOVERY_MS / 1000
+HALF = WHOLE // 2
+
+
+def rule(calls: int, **more: Any) -> LimitRule:
+    return LimitRule(rate=Rate(calls, 1.0), shared=True, **more)
+
+
+def admitted(allowance: Allowance, calls: int, now_s: float) -> int:
+    return sum(allowance.take(now_s).admitted for _ in range(calls))
+
+
+@given(
+    st.lists(
+        st.tuples(
+            st.sampled_from("ab"),
+            st.binary(min_size=1, max_size=1).map(lambda each: bytes([each[0] % 5])),
+            st.none() | st.integers(0, 3 * WHOLE) | st.integers(0, 2**64),
+            st.integers(0, WHOLE) | st.integers(0, 2**32),
+            st.floats(0.0, 0.6),
+        ),
+        max_size=40,
+    )
+)
+def test_shares_never_exceed_the_whole(
+    reports: list[tuple[str, bytes, int | None, int, float]],
+) -> None:
+    """The invariants hold after any reports, including false ones."""
+    table, now_s = ShareTable(), 0.0
+    for limit, session, demand, held, pause_s in reports:
+        now_s += pause_s
+        if demand is None:
+            table.on_leave(limit, session)
+        else:
+            grant = table.on_report(limit, session, demand, held, now_s, 0.0)
+            assert 0 <= grant.share <= grant.due <= WHOLE
+        table.validate()
+
+
+def test_a_share_grows_only_after_another_has_shrunk() -> None:
+    """Overload is divided by demand, and spare capacity evenly."""
+    table = ShareTable()
+    assert table.on_report("l", b"a", WHOLE, 0, 0.0).share == WHOLE
+    assert table.on_report("l", b"b", 3 * WHOLE, 0, 0.0) == Grant(0, 750_000, 2, contended=True)
+    assert table.on_report("l", b"a", WHOLE, WHOLE, 0.1).share == 250_000
+    assert table.on_report("l", b"b", 3 * WHOLE, 0, 0.1).share == 750_000
+    table.on_report("l", b"a", 100_000, 250_000, 0.2)
+    assert table.on_report("l", b"b", HALF, 750_000, 0.2).due == 700_000
+
+
+@pytest.mark.parametrize(("held", "took_over_s"), [(0, 10.0), (100_000, None)])
+def test_a_recovering_primary_reserves_unknown_shares(held: int, took_over_s: float | None) -> None:
+    """The first client gets its old share, or a tenth if it is new, until the recovery ends."""
+    table = ShareTable()
+    for step in range(int(RECOVERY_S * 2)):
+        grant = table.on_report("l", b"a", 5 * WHOLE, held, 10.0 + step / 2, took_over_s)
+        assert grant.share == 100_000
+    assert table.on_report("l", b"a", 5 * WHOLE, held, 10.0 + RECOVERY_S).share == WHOLE
+
+
+def test_shares_are_bounded_per_session_and_per_node(monkeypatch: pytest.MonkeyPatch) -> None:
+    """One session cannot fill the table, and room returns when leases end."""
+    monkeypatch.setattr(limits, "QUOTA_SESSION_HOLDERS_MAX", 2)
+    monkeypatch.setattr(limits, "QUOTA_HOLDERS_MAX", 3)
+    table = ShareTable()
+    reports = [("x", b"a"), ("y", b"a"), ("z", b"a"), ("z", b"b"), ("z", b"c")]
+    refused = [table.on_report(*each, 1, 0, 0.0) == NO_GRANT for each in reports]
+    assert refused == [False, False, True, False, True]
+    assert table.on_report("z", b"c", 1, 0, 5.0).share == WHOLE
+    assert (table.limits, table.holders) == (1, 1)
+
+
+def test_a_counter_admits_its_burst_and_then_its_rate() -> None:
+    """A lost counter continues from the client's estimate, which never changes a known one."""
+    table, bucket = CounterTable(), Bucket(2.0, 3.0)
+
+    def take(name: bytes, now_s: float, used: float = 0.0) -> bool:
+        return table.on_take("orders", name, bucket, CounterClaim(reading=Reading(used)), now_s)[0]
+
+    assert [take(b"ann", at) for at in (0, 0, 0, 0, 0.4, 0.5)] == [True] * 3 + [False, False, True]
+    assert [take(b"bob", 1.0, used=2.0), take(b"bob", 1.0)] == [True, False]
+
+
+def test_a_flood_of_keys_evicts_only_its_own_counters(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Another service keeps its counter, and drained counters are dropped."""
+    monkeypatch.setattr(limits, "QUOTA_COUNTERS_MAX", 10)
+    table, bucket = CounterTable(), Bucket(1.0, 1.0)
+    assert table.on_take("quiet", b"k", bucket, CounterClaim(), 0.0)[0]
+    for number in range(100):
+        table.on_take("flooded", b"%d" % number, bucket, CounterClaim(), 0.0)
+    assert (table.counters, table.evicted) == (10, 91)
+    assert not table.on_take("quiet", b"k", bucket, CounterClaim(), 0.0)[0]
+    for _ in range(10):
+        table.on_take("later", b"k", bucket, CounterClaim(), 60.0)
+    assert table.counters == 1
+
+
+@pytest.mark.parametrize(("contended", "later"), [(True, 0), (False, 20)])
+def test_calls_before_the_first_share_are_repaid(contended: bool, later: int) -> None:
+    """They are admitted at once, and count against the share only if others need the limit."""
+    allowance = Allowance(rule(1000))
+    assert admitted(allowance, 50, 0.0) == 50
+    allowance.report(0.0)
+    allowance.on_grant(Grant(HALF, HALF, 2, contended), 0.0, 0.0)
+    assert admitted(allowance, 20, 0.1) == later
+
+
+def test_a_new_rate_keeps_the_share() -> None:
+    """A change of the rule needs no answer from the primary."""
+    allowance = Allowance(rule(1000))
+    allowance.take(0.0)
+    allowance.on_grant(Grant(HALF, HALF, 2, contended=True), 0.0, 0.0)
+    allowance.configure(rule(200))
+    assert 995 <= sum(admitted(allowance, 20, step / 10) for step in range(1, 101)) <= 1000
+
+
+def test_a_call_waits_for_its_share_only_as_long_as_the_rule_allows() -> None:
+    """Delays grow by one interval of the share, up to `wait`."""
+    allowance = Allowance(rule(200, wait_s=0.045))
+    allowance.take(0.0)
+    allowance.on_grant(Grant(HALF, HALF, 2, contended=True), 0.0, 0.0)
+    verdicts = [allowance.take(0.0) for _ in range(4)]
+    assert [each.admitted for each in verdicts] == [True, True, True, False]
+    assert [each.delay_s for each in verdicts] == pytest.approx([0.02, 0.03, 0.04, 0.05])
+
+
+def test_alone_a_client_admits_its_part_of_a_small_limit() -> None:
+    """A client that made a quarter of the requests admits a quarter of the rate."""
+    estimates, table = Estimates(rule(20)), CounterTable()
+    for step in range(2000):
+        reading = table.on_take("o", b"k", estimates.bucket, CounterClaim(), step / 80)[1]
+        if step % 4 == 3:
+            estimates.on_answer(b"k", reading, step / 80)
+    assert estimates.certain_rejection(estimates.of(b"k", 1999 / 80)) is not None
+    alone = [estimates.take_alone(estimates.of(b"k", 25 + step / 20)) for step in range(400)]
+    assert 95 <= sum(each.admitted for each in alone) <= 102
+
+
+def test_a_restored_counter_reserves_the_rate_of_absent_clients() -> None:
+    """It drains at the sum of the parts that clients have shown, until the recovery ends."""
+    table, bucket = CounterTable(), Bucket(40.0, 40.0)
+
+    def second(start: int, *sessions: bytes) -> int:
+        claims = [CounterClaim(each, Reading(40.0, 500.0), 0.25) for each in sessions]
+        times = [start + step / 100 for step in range(100)]
+        return sum(table.on_take("o", b"k", bucket, c, at)[0] for at in times for c in claims)
+
+    seconds = [second(0, b"a"), second(1, b"a", b"b"), *(second(at, b"a") for at in range(2, 6))]
+    assert seconds == pytest.approx([10, 20, 20, 20, 20, 40], abs=1)
+
+
+def test_a_client_that_misses_answers_keeps_its_share_reserved() -> None:
+    """What it still holds is not given to another client."""
+    table = ShareTable()
+    table.on_report("l", b"a", WHOLE, 0, 0.0)
+    table.on_report("l", b"b", WHOLE, 0, 0.0)
+    for _ in range(2):
+        assert table.on_report("l", b"a", WHOLE, WHOLE, 0.1).share == HALF
+    assert table.on_report("l", b"b", WHOLE, 0, 0.1).share == 0
+    table.on_report("l", b"a", WHOLE, HALF, 0.2)
+    assert table.on_report("l", b"b", WHOLE, 0, 0.2).share == HALF
