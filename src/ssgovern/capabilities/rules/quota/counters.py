@@ -111,7 +111,10 @@ class CounterTable:
             used = min(used, bucket.burst + bucket.wait_s * bucket.calls_per_s)
             asked = bucket.faded(counter.asked, now_s - counter.at_s)
         if recovery is not None:
-            recovery.shares.setdefault(claim.session, claim.share)
+            if claim.session not in recovery.shares:
+                recovery.shares[claim.session] = claim.share
+                # A client with few calls underestimates the level, and may be the first to ask.
+                used = max(used, min(claim.reading.used, bucket.burst))
             if now_s >= recovery.until_s or len(recovery.shares) > _RECOVERING_CLIENTS_MAX:
                 recovery = None
         admitted = bucket.has_room(used)
