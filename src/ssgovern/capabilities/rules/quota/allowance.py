@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from ssgovern import limits
 from ssgovern.capabilities.rules.language.model import LimitRule
-from ssgovern.capabilities.rules.quota.shares import DEMAND_MAX, WHOLE, Grant
+from ssgovern.capabilities.rules.quota.shares import DEMAND_MAX, WHOLE, GrantedShare
 
 _BURST_S = 0.2
 """The default burst, in seconds of the rate. It evens out the noise between two reports."""
@@ -24,15 +24,15 @@ _JUMP_DEVIATIONS = 4.0
 """A false jump just before the primary fails would leave a share wrong until the failover."""
 
 
-class Verdict(NamedTuple):
+class CallVerdict(NamedTuple):
     """Whether a call is admitted, and how long it waits before it starts or should be retried."""
 
     admitted: bool
     delay_s: float = 0.0
 
 
-ADMITTED = Verdict(admitted=True)
-CLOSED = Verdict(admitted=False, delay_s=limits.QUOTA_LEASE_MS / 1000.0)
+ADMITTED = CallVerdict(admitted=True)
+CLOSED = CallVerdict(admitted=False, delay_s=limits.QUOTA_LEASE_MS / 1000.0)
 
 
 class Demand(NamedTuple):
@@ -129,7 +129,7 @@ class Allowance:
 
     # --- calls -----------------------------------------------------------------------------
 
-    def take(self, now_s: float) -> Verdict:
+    def take(self, now_s: float) -> CallVerdict:
         """Decide on one call."""
         if not self.is_active:
             self._wake(now_s)
@@ -141,11 +141,11 @@ class Allowance:
         verdict = ADMITTED
         if self._tokens < 1.0:
             if not calls_per_s:
-                return Verdict(admitted=False, delay_s=limits.QUOTA_REPORT_MS / 1000.0)
+                return CallVerdict(admitted=False, delay_s=limits.QUOTA_REPORT_MS / 1000.0)
             delay_s = (1.0 - self._tokens) / calls_per_s
             if delay_s > self._rule.wait_s:
-                return Verdict(admitted=False, delay_s=min(delay_s, CLOSED.delay_s))
-            verdict = Verdict(admitted=True, delay_s=delay_s)
+                return CallVerdict(admitted=False, delay_s=min(delay_s, CLOSED.delay_s))
+            verdict = CallVerdict(admitted=True, delay_s=delay_s)
         self._tokens -= 1.0
         self._borrowed += 1
         return verdict
@@ -193,7 +193,7 @@ class Allowance:
         demand = math.ceil(WHOLE * self._meter.per_s / self._calls_per_s)
         return Demand(min(demand, DEMAND_MAX), self._held or 0, leaves=False)
 
-    def on_grant(self, grant: Grant, sent_s: float, now_s: float) -> None:
+    def on_grant(self, grant: GrantedShare, sent_s: float, now_s: float) -> None:
         """Use a new share. The lease counts from `sent_s`, so it ends here first."""
         self._fill(now_s)
         if self._held is None and grant.contended:

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from ssgovern import limits
 from ssgovern.capabilities.rules.language.model import LimitRule
-from ssgovern.capabilities.rules.quota.allowance import ADMITTED, CLOSED, Verdict
+from ssgovern.capabilities.rules.quota.allowance import ADMITTED, CLOSED, CallVerdict
 from ssgovern.capabilities.rules.quota.counters import Bucket, Reading
 
 
@@ -63,11 +63,11 @@ class Estimates:
             estimate.asked_here = self.bucket.faded(estimate.asked_here, seconds)
         return estimate
 
-    def certain_rejection(self, estimate: Estimate) -> Verdict | None:
+    def certain_rejection(self, estimate: Estimate) -> CallVerdict | None:
         """Return the rejection that the primary would send, or None if it may have room."""
         return None if self.bucket.has_room(estimate.used) else self._rejection(estimate.used)
 
-    def take_alone(self, estimate: Estimate) -> Verdict:
+    def take_alone(self, estimate: Estimate) -> CallVerdict:
         """Decide on one call by the rule's `alone`. The next answer replaces what this counts."""
         if self._alone != "last-share":
             return ADMITTED if self._alone == "open" else CLOSED
@@ -76,7 +76,7 @@ class Estimates:
         if not self.bucket.has_room(before):
             return self._rejection(before)
         estimate.used_alone += 1.0 / estimate.share
-        return Verdict(admitted=True, delay_s=self.bucket.delay_s(before + 1.0))
+        return CallVerdict(admitted=True, delay_s=self.bucket.delay_s(before + 1.0))
 
     def on_answer(self, counter: bytes, reading: Reading, now_s: float) -> None:
         """Record the primary's state of a counter."""
@@ -88,5 +88,5 @@ class Estimates:
         estimate.share = min(1.0, max(estimate.asked_here, 0.5) / earlier) if earlier > 0.5 else 1.0
         estimate.asked_here += 1.0
 
-    def _rejection(self, used: float) -> Verdict:
-        return Verdict(admitted=False, delay_s=self.bucket.delay_s(used + 1.0))
+    def _rejection(self, used: float) -> CallVerdict:
+        return CallVerdict(admitted=False, delay_s=self.bucket.delay_s(used + 1.0))

@@ -22,7 +22,7 @@ _UNCLAIMED = WHOLE // 10
 """What a recovering primary divides while no client has shown a share of its predecessor."""
 
 
-class Grant(NamedTuple):
+class GrantedShare(NamedTuple):
     """The primary's answer to a report; see `ShareGrant` in quota.proto."""
 
     share: int
@@ -31,7 +31,7 @@ class Grant(NamedTuple):
     contended: bool
 
 
-NO_GRANT = Grant(0, 0, 0, contended=False)
+NO_GRANT = GrantedShare(0, 0, 0, contended=False)
 """The answer to a client that leaves or for which there is no room."""
 
 
@@ -99,7 +99,7 @@ class ShareTable:
         held: int,
         now_s: float,
         took_over_s: float | None = None,
-    ) -> Grant:
+    ) -> GrantedShare:
         """Record a client's demand and return its new share.
 
         `took_over_s` is when this node followed another primary of the limit's shard.
@@ -126,7 +126,7 @@ class ShareTable:
         holding.share, holding.sent = max(share, kept), share
         holding.reported_s, holding.demand = now_s, demand
         division.granted = others + holding.share
-        return Grant(share, due, division.holders, contended=division.demand > capacity)
+        return GrantedShare(share, due, division.holders, contended=division.demand > capacity)
 
     def on_leave(self, limit: Hashable, session: bytes) -> None:
         """Free a client's share, if it has one."""

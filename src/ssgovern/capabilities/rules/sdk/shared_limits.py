@@ -23,10 +23,10 @@ from google.protobuf.message import Message
 
 from ssgovern import limits
 from ssgovern.capabilities.rules.language.model import LimitRule
-from ssgovern.capabilities.rules.quota.allowance import Allowance, Verdict
+from ssgovern.capabilities.rules.quota.allowance import Allowance, CallVerdict
 from ssgovern.capabilities.rules.quota.counters import Reading
 from ssgovern.capabilities.rules.quota.estimates import Estimates
-from ssgovern.capabilities.rules.quota.shares import Grant
+from ssgovern.capabilities.rules.quota.shares import GrantedShare
 from ssgovern.capabilities.rules.sdk.limiting import RateLimiter, Ticket
 from ssgovern.client.base import RegistryBase
 from ssgovern.client.capability import CapabilityClient
@@ -177,7 +177,7 @@ class SharedLimits:
                 if grant is not None and request.reports[index].leaves:
                     allowance.on_left()
                 elif grant is not None and grant.holders:
-                    share = Grant(grant.share, grant.due, grant.holders, grant.contended)
+                    share = GrantedShare(grant.share, grant.due, grant.holders, grant.contended)
                     allowance.on_grant(share, sent_s, now_s)
                 else:
                     allowance.on_failure(is_final=now_s < self._paused_until_s)
@@ -185,7 +185,7 @@ class SharedLimits:
 
     # --- small limits ----------------------------------------------------------------------
 
-    def ask(self, estimates: Estimates, counter: bytes) -> Verdict | Ticket:
+    def ask(self, estimates: Estimates, counter: bytes) -> CallVerdict | Ticket:
         """Decide on one call under a small limit. The caller holds the lock."""
         now_s = self.now_s()
         estimate, bucket = estimates.of(counter, now_s), estimates.bucket
@@ -222,7 +222,7 @@ class SharedLimits:
         estimates: Estimates,
         request: quota_pb2.TakeRequest,
         ticket: Ticket | None,
-        alone: Verdict,
+        alone: CallVerdict,
     ) -> None:
         # A ticket that may be delayed lasts longer than the call may wait for the primary.
         timer = None
@@ -237,13 +237,13 @@ class SharedLimits:
             else:
                 self._awaited_since_s = now_s if self._asks else None
                 estimates.on_answer(request.counter, Reading(response.used, response.asked), now_s)
-                verdict = Verdict(response.admitted, estimates.bucket.delay_s(response.used))
+                verdict = CallVerdict(response.admitted, estimates.bucket.delay_s(response.used))
         if timer is not None:
             timer.cancel()
         if ticket is not None and (timer is None or now_s < timer.when()):
             self._settle(ticket, verdict)
 
-    def _settle(self, ticket: Ticket, verdict: Verdict) -> None:
+    def _settle(self, ticket: Ticket, verdict: CallVerdict) -> None:
         if verdict.admitted and verdict.delay_s:
             ticket.granted = True
             self._loop.call_later(verdict.delay_s, ticket.settle, verdict.admitted)
@@ -272,7 +272,7 @@ class SharedLimiter:
             if isinstance(state, Allowance):
                 if not state.is_active:
                     shared.activate(self._name, state)
-                found: Verdict | Ticket = state.take(shared.now_s())
+                found: CallVerdict | Ticket = state.take(shared.now_s())
             else:
                 # Keys may be credentials, and of any length.
                 text = key.encode(errors="replace")

@@ -13,7 +13,7 @@ from ssgovern.capabilities.rules.language.model import LimitRule, Rate
 from ssgovern.capabilities.rules.quota.allowance import Allowance
 from ssgovern.capabilities.rules.quota.counters import Bucket, CounterClaim, CounterTable, Reading
 from ssgovern.capabilities.rules.quota.estimates import Estimates
-from ssgovern.capabilities.rules.quota.shares import NO_GRANT, WHOLE, Grant, ShareTable
+from ssgovern.capabilities.rules.quota.shares import NO_GRANT, WHOLE, GrantedShare, ShareTable
 
 RECOVERY_S = limits.QUOTA_RECOVERY_MS / 1000
 HALF = WHOLE // 2
@@ -58,7 +58,9 @@ def test_a_share_grows_only_after_another_has_shrunk() -> None:
     """Overload is divided by demand, and spare capacity evenly."""
     table = ShareTable()
     assert table.on_report("l", b"a", WHOLE, 0, 0.0).share == WHOLE
-    assert table.on_report("l", b"b", 3 * WHOLE, 0, 0.0) == Grant(0, 750_000, 2, contended=True)
+    assert table.on_report("l", b"b", 3 * WHOLE, 0, 0.0) == GrantedShare(
+        0, 750_000, 2, contended=True
+    )
     assert table.on_report("l", b"a", WHOLE, WHOLE, 0.1).share == 250_000
     assert table.on_report("l", b"b", 3 * WHOLE, 0, 0.1).share == 750_000
     table.on_report("l", b"a", 100_000, 250_000, 0.2)
@@ -118,7 +120,7 @@ def test_calls_before_the_first_share_are_repaid(contended: bool, later: int) ->
     allowance = Allowance(rule(1000))
     assert admitted(allowance, 50, 0.0) == 50
     allowance.report(0.0)
-    allowance.on_grant(Grant(HALF, HALF, 2, contended), 0.0, 0.0)
+    allowance.on_grant(GrantedShare(HALF, HALF, 2, contended), 0.0, 0.0)
     assert admitted(allowance, 20, 0.1) == later
 
 
@@ -126,7 +128,7 @@ def test_a_new_rate_keeps_the_share() -> None:
     """A change of the rule needs no answer from the primary."""
     allowance = Allowance(rule(1000))
     allowance.take(0.0)
-    allowance.on_grant(Grant(HALF, HALF, 2, contended=True), 0.0, 0.0)
+    allowance.on_grant(GrantedShare(HALF, HALF, 2, contended=True), 0.0, 0.0)
     allowance.configure(rule(200))
     assert 995 <= sum(admitted(allowance, 20, step / 10) for step in range(1, 101)) <= 1000
 
@@ -135,7 +137,7 @@ def test_a_call_waits_for_its_share_only_as_long_as_the_rule_allows() -> None:
     """Delays grow by one interval of the share, up to `wait`."""
     allowance = Allowance(rule(200, wait_s=0.045))
     allowance.take(0.0)
-    allowance.on_grant(Grant(HALF, HALF, 2, contended=True), 0.0, 0.0)
+    allowance.on_grant(GrantedShare(HALF, HALF, 2, contended=True), 0.0, 0.0)
     verdicts = [allowance.take(0.0) for _ in range(4)]
     assert [each.admitted for each in verdicts] == [True, True, True, False]
     assert [each.delay_s for each in verdicts] == pytest.approx([0.02, 0.03, 0.04, 0.05])
