@@ -144,7 +144,7 @@ class Console:
         if gate is not None:
             gate.stylesheet = self._assets.address("console.css")
             gate.listeners.append(self.streams.refresh)
-        self._site = Site(backend, None if gate is None else gate.access, self._whole)
+        self._site = Site(backend, gate and gate.access, self._summary, self._whole)
         self._add_pages(self._site)
         self._add_handlers(self._site)
         for capability, each in extensions():

@@ -6,6 +6,7 @@ Invariant: templates autoescape every value, so user-supplied names and metadata
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
@@ -50,6 +51,7 @@ class _Compiled(BytecodeCache):
 
 
 _COMPILED = _Compiled()
+_MACRO = re.compile(r"{%[-+]?\s*macro\s+(\w+)")
 
 
 @cache
@@ -74,13 +76,11 @@ class Renderer:
     def __init__(self, language: Language, assets: Assets) -> None:
         self.language = language
         self.assets = assets
+        packages = (__package__, *(each.package for _, each in extensions()))
+        loader = ChoiceLoader([PackageLoader(each) for each in packages])
         self._environment = Environment(
-            loader=ChoiceLoader(
-                [
-                    PackageLoader(each)
-                    for each in (__package__, *(b.package for _, b in extensions()))
-                ]
-            ),
+            loader=loader,
+            auto_reload=False,
             bytecode_cache=_COMPILED,
             autoescape=True,
             undefined=StrictUndefined,
@@ -109,8 +109,14 @@ class Renderer:
             if each.template_globals:
                 self._environment.globals |= capability.load(each.template_globals)(self)
         # Compile at startup: doing it on first use would stall the event loop.
-        templates = map(self._environment.get_template, self._environment.list_templates(["html"]))
-        self._pieces = [each for each in templates if (each.name or "").endswith("pieces.html")]
+        late = tuple(f"{each.menu}_" for _, each in extensions() if each.compiles_late)
+        self._files_of: dict[str, list[str]] = {}
+        for name in self._environment.list_templates(["html"]):
+            if not name.startswith(late):
+                self._environment.get_template(name)
+            if name.endswith("pieces.html"):
+                for macro in _MACRO.findall(loader.get_source(self._environment, name)[0]):
+                    self._files_of.setdefault(macro, []).append(name)
 
     def say(self, key: str, **values: object) -> str:
         """Return a text in this language."""
@@ -131,9 +137,8 @@ class Renderer:
 
     def piece(self, macro: str, *values: object) -> Markup:
         """Render one HTML fragment of a page."""
-        [make] = (
-            getattr(each.module, macro) for each in self._pieces if hasattr(each.module, macro)
-        )
+        [file] = self._files_of[macro]
+        make = getattr(self._environment.get_template(file).module, macro)
         return Markup(str(make(*values)).strip())
 
 

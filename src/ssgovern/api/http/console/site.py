@@ -12,6 +12,7 @@ from ssgovern import limits
 from ssgovern.api.http.backend import Backend
 from ssgovern.api.http.console.calls import ConsoleCall
 from ssgovern.api.http.console.rendering import View
+from ssgovern.api.http.console.summary import ClusterSummary
 from ssgovern.api.http.port.routing import Routes
 from ssgovern.service.access import Access
 
@@ -42,10 +43,12 @@ class Site:
         self,
         backend: Backend,
         access: Access | None,
+        summary: ClusterSummary,
         whole: Callable[[ConsoleCall, str, str, dict[str, object]], Response],
     ) -> None:
         self.backend = backend
         self.access = access
+        self.summary = summary
         self.whole = whole
         """Renders a static page from a template, a menu entry and template values."""
         self.pages: Routes[Page] = Routes()
