@@ -827,6 +827,12 @@ TELEMETRY_ROWS_MAX = 100_000
 TELEMETRY_TRACE_SPANS_MAX = 2_000
 TELEMETRY_ANSWER_BYTES_MAX = 32 << 20
 TELEMETRY_COLLECTORS_MAX = 64
+TELEMETRY_SUBSCRIPTIONS_MAX = 10_000
+"""Subscriptions, and instances, that a node reads for the topology's dotted edges."""
+TELEMETRY_PAGE_WAIT_MS = 2_000
+"""How long loading a console page waits for the collectors."""
+TELEMETRY_PAGE_TEXT_BYTES_MAX = 150_000
+"""Text from services in one list of a console page; the rest is on the next page."""
 TELEMETRY_CONNECT_MS = 2_000
 TELEMETRY_RIGHTS_MS = 5_000
 """How often a collector renews its admission, and how long it caches the rights of a token."""

@@ -7,7 +7,7 @@ subscribes to the rest on other nodes) and to a reach (the services that the cli
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Generic, TypeVar
 
@@ -129,6 +129,10 @@ class SubscriptionTable(Generic[S]):
                 del audience_of_masks[subscriber]
                 _forget_empty(self._masked, target.pattern)
         self.count -= 1
+
+    def exact(self) -> Iterator[tuple[ServiceKey, S]]:
+        """Yield each subscription to a single service. Do not change the table meanwhile."""
+        return ((key, each) for key, audience in self._exact.items() for each in audience)
 
     def has_audience(self, key: ServiceKey) -> bool:
         """Whether a service has any subscriber."""

@@ -30,8 +30,10 @@ from ssgovern.errors import (
 )
 from ssgovern.model import Outcome, Reach, ServiceKey
 from ssgovern.registry.sessions import ServerSession
+from ssgovern.registry.subscriptions import SubscriptionTable
 from ssgovern.replication.primary import Proposal, Waiter
 from ssgovern.service.audit import Changed
+from ssgovern.service.receiver import PushReceiver
 from ssgovern.service.registry import RegistryService
 from ssgovern.wire.codec import decode, error_to_wire
 from ssgovern.wire.frames import MessageType
@@ -139,6 +141,11 @@ class NativeRequest(Generic[R]):
     def gateway(self) -> Gateway:
         """The client for calls to other nodes."""
         return self._connection.host.offloader.gateway
+
+    @property
+    def subscriptions(self) -> SubscriptionTable[PushReceiver]:
+        """The subscriptions of this node's clients."""
+        return self._connection.host.push.subscriptions
 
     # --- answering -------------------------------------------------------------------------
 

@@ -24,6 +24,7 @@ CAPABILITY = Capability(
     companion=f"{_HERE}.child:running",
     operations=f"{_HERE}.native:OPERATIONS",
     http=f"{_HERE}.http:OPERATIONS",
+    console=f"{_HERE}.console:CONSOLE",
     commands={
         "telemetry": (
             f"{_HERE}.commands.telemetry:telemetry",

@@ -10,6 +10,7 @@ from ssgovern import limits
 from ssgovern.api.native.capabilities import NativeOperation, NativeRequest
 from ssgovern.capabilities.telemetry.sdk.collectors import COLLECTORS
 from ssgovern.capabilities.telemetry.service import TelemetryService
+from ssgovern.capabilities.telemetry.subscribed import clients_here
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, UnsupportedTypeError
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import model_pb2
@@ -59,12 +60,20 @@ def _query(call: NativeRequest[pb.TelemetryQueryRequest]) -> None:
     call.wait(lambda: service.ask_json(call.gateway, query, reach), then=reply)
 
 
+def _clients(call: NativeRequest[pb.ServiceClientsRequest]) -> None:
+    if call.try_admit():
+        service: TelemetryService = call.service
+        namespace, reach = call.request.namespace, call.reach_of("read")
+        call.reply(clients_here(service.registry, call.subscriptions, namespace, reach))
+
+
 def _about_collectors(_request: object) -> model_pb2.ServiceKey:
     return key_to_wire(COLLECTORS)
 
 
 OPERATIONS: dict[str, NativeOperation[Any]] = {
     "collectors": NativeOperation(pb.CollectorsRequest, _collectors, ""),
+    "clients": NativeOperation(pb.ServiceClientsRequest, _clients, "read"),
     "query": NativeOperation(pb.TelemetryQueryRequest, _query, ""),
     "admit": NativeOperation(
         pb.AdmitCollectorRequest, _admit, "telemetry-collect", _about_collectors

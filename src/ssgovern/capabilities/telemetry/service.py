@@ -37,7 +37,7 @@ if TYPE_CHECKING:
 
 A = TypeVar("A", bound="TelemetryAnswer")
 
-_NONE = (
+NO_COLLECTOR = (
     "no telemetry collector is running: install `ss-govern[telemetry]` and restart a single node, "
     "or run `ss-govern telemetry`"
 )
@@ -52,7 +52,8 @@ def child_id(node_id: int) -> str:
 class TelemetryService:
     """One per node. Used from the node's loop only."""
 
-    def __init__(self, _registry: RegistryService) -> None:
+    def __init__(self, registry: RegistryService) -> None:
+        self.registry = registry
         self.access: Access
         self.runtime: Runtime
         self.node_id = 0
@@ -137,7 +138,9 @@ class TelemetryService:
         collectors = await self.collectors(gateway)
         down = ", ".join(each.id for each in collectors)
         why = (
-            f"the telemetry collector is starting or down ({down}): see its log" if down else _NONE
+            f"the telemetry collector is starting or down ({down}): see its log"
+            if down
+            else NO_COLLECTOR
         )
         available = [each for each in collectors if each.is_available]
         # Starting at a different one each time spreads the merging and gets past a hung collector.

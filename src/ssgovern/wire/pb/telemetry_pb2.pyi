@@ -218,6 +218,30 @@ class SenderRightsResponse(_message.Message):
     services: _containers.RepeatedCompositeFieldContainer[_model_pb2.ServiceKey]
     def __init__(self, refusal: _Optional[str] = ..., services: _Optional[_Iterable[_Union[_model_pb2.ServiceKey, _Mapping]]] = ...) -> None: ...
 
+class ServiceClientsRequest(_message.Message):
+    __slots__ = ("namespace",)
+    NAMESPACE_FIELD_NUMBER: _ClassVar[int]
+    namespace: str
+    def __init__(self, namespace: _Optional[str] = ...) -> None: ...
+
+class ServiceClientsResponse(_message.Message):
+    __slots__ = ("clients",)
+    CLIENTS_FIELD_NUMBER: _ClassVar[int]
+    clients: _containers.RepeatedCompositeFieldContainer[ServiceClient]
+    def __init__(self, clients: _Optional[_Iterable[_Union[ServiceClient, _Mapping]]] = ...) -> None: ...
+
+class ServiceClient(_message.Message):
+    __slots__ = ("session_id", "client_name", "follows", "registers")
+    SESSION_ID_FIELD_NUMBER: _ClassVar[int]
+    CLIENT_NAME_FIELD_NUMBER: _ClassVar[int]
+    FOLLOWS_FIELD_NUMBER: _ClassVar[int]
+    REGISTERS_FIELD_NUMBER: _ClassVar[int]
+    session_id: bytes
+    client_name: str
+    follows: _containers.RepeatedScalarFieldContainer[str]
+    registers: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, session_id: _Optional[bytes] = ..., client_name: _Optional[str] = ..., follows: _Optional[_Iterable[str]] = ..., registers: _Optional[_Iterable[str]] = ...) -> None: ...
+
 class TelemetryQueryRequest(_message.Message):
     __slots__ = ("kind", "query_json")
     KIND_FIELD_NUMBER: _ClassVar[int]

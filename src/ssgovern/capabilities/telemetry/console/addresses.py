@@ -1,0 +1,102 @@
+"""The URLs of the telemetry pages, and the choices that a page reads from its own URL. Pure.
+
+Invariant: no URL is rejected. Long values are cut, and invalid ones are replaced by defaults.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from urllib.parse import quote, urlencode
+
+from ssgovern import limits
+from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey
+
+HOME = "/telemetry"
+RANGES_S = {
+    "1m": 60,
+    "15m": 900,
+    "1h": 3_600,
+    "6h": 21_600,
+    "24h": 86_400,
+    "7d": 604_800,
+    "30d": 2_592_000,
+}
+LONG_RANGES = tuple(RANGES_S)[1:]
+_MS_MAX = 10**13 - 1
+
+
+def url(path: str, **parameters: object) -> str:
+    """Return a URL with the parameters that are not empty."""
+    query = urlencode({name: value for name, value in parameters.items() if value})
+    return f"{path}?{query}" if query else path
+
+
+def service_path(namespace: str, service: str) -> str:
+    """Return the path of a service's charts."""
+    return f"{HOME}/services/{quote(namespace, safe='')}/{quote(service, safe='')}"
+
+
+def of_service(key: ServiceKey) -> str:
+    """Return the URL of the charts of a service in the registry."""
+    group = "" if key.group == DEFAULT_GROUP else key.group
+    return url(service_path(key.namespace, key.service), group=group)
+
+
+@dataclass(frozen=True, slots=True)
+class PageAddress:
+    """A page's path and parameters. `ranges` are those that it offers, the default first."""
+
+    path: str
+    parameters: tuple[tuple[str, str], ...]
+    namespace: str
+    ranges: tuple[str, ...]
+
+    @classmethod
+    def of(
+        cls, path: str, names: Mapping[str, str], query: Mapping[str, str], ranges: Sequence[str]
+    ) -> PageAddress:
+        """Read a request's path, the names in it, and its query."""
+        kept = {
+            name: value.strip()[: limits.NAME_CHARS_MAX]
+            for name, value in sorted(query.items())
+            if value.strip() and name not in ("lang", "token")
+        }
+        namespace = names.get("namespace") or kept.get("ns", DEFAULT_NAMESPACE)
+        return cls(path, tuple(kept.items()), namespace, tuple(ranges))
+
+    def text(self, name: str) -> str:
+        """Return a parameter; empty if it is absent."""
+        return dict(self.parameters).get(name, "")
+
+    def choice(self, name: str, allowed: Sequence[str]) -> str:
+        """Return a parameter if it is allowed, in any letter case, or else the first allowed."""
+        given = self.text(name).lower()
+        return given if given in allowed else allowed[0]
+
+    def number(self, name: str, most: int = _MS_MAX) -> int:
+        """Return a whole number up to `most`; 0 if the parameter is none."""
+        given = self.text(name)
+        return min(int(given), most) if given.isascii() and given.isdigit() else 0
+
+    @property
+    def range(self) -> str:
+        """The chosen range, as a key of `RANGES_S`."""
+        return self.choice("range", self.ranges)
+
+    def but(self, **changes: object) -> str:
+        """Return this page's URL with other parameters. It starts a paged list afresh."""
+        kept = {k: v for k, v in self.parameters if k not in ("first", "before", "skip")}
+        return url(self.path, **{**kept, **changes})
+
+    def to(self, page: str, **parameters: object) -> str:
+        """Return the URL of another telemetry page, for the same namespace and time."""
+        namespace = "" if self.namespace == DEFAULT_NAMESPACE else self.namespace
+        return url(f"{HOME}{page}", **{"ns": namespace, **self._time(), **parameters})
+
+    def service(self, name: str, **parameters: object) -> str:
+        """Return the URL of a service's charts, for the same time."""
+        return url(service_path(self.namespace, name), **self._time(), **parameters)
+
+    def _time(self) -> dict[str, str]:
+        return {"range": self.text("range"), "until": self.text("until")}

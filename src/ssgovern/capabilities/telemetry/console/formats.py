@@ -1,0 +1,73 @@
+"""Writes rates, shares and durations briefly enough for a node of the topology. Pure."""
+
+from __future__ import annotations
+
+import math
+
+from ssgovern.api.http.console.rendering import Renderer, size, span
+from ssgovern.capabilities.telemetry.answers import CallFigures
+from ssgovern.capabilities.telemetry.console.addresses import RANGES_S
+from ssgovern.capabilities.telemetry.console.graph import is_failing, is_slow
+
+NOTHING = "–"
+
+
+def brief(value: float) -> str:
+    """Format a number with about three digits."""
+    for unit, name in ((1e9, "G"), (1e6, "M"), (1e3, "k")):
+        if abs(value) >= unit * 0.9995:
+            return f"{value / unit:.3g}{name}"
+    if 0 < abs(value) < 0.001:
+        return "<0.001"
+    return f"{value:.3g}" if abs(value) >= 1 else f"{value:.2g}"
+
+
+def rate(per_s: float) -> str:
+    """Format a number of events per second."""
+    return f"{brief(per_s)}/s"
+
+
+def percent(share: float) -> str:
+    """Format a share of 1."""
+    return f"{brief(round(share * 100, 2))}%"
+
+
+def duration(ms: float) -> str:
+    """Format a duration from microseconds to days."""
+    if ms >= 60_000:
+        return span(ms)
+    if ms >= 999.5:
+        return f"{ms / 1000:.3g} s"
+    if 0 < ms < 0.9995:
+        return f"{ms * 1000:.0f} µs"
+    return f"{ms:.2g} ms" if ms < 9.95 else f"{ms:.0f} ms"
+
+
+def success(figures: CallFigures) -> str:
+    """Format the share of calls that succeeded. It is rounded down, so 100% means no error."""
+    if not figures.calls:
+        return NOTHING
+    return f"{math.floor(1000 * (figures.calls - figures.errors) / figures.calls) / 10:g}%"
+
+
+def bytes_per_s(value: float) -> str:
+    """Format a throughput."""
+    return f"{size(value)}/s"
+
+
+def cut(text: str, most: int) -> str:
+    """Shorten a text to `most` characters."""
+    return text if len(text) <= most else f"{text[: most - 1]}…"
+
+
+def fitted(name: str, width: int) -> str:
+    """Shorten a name in its middle to `width` Latin letters; a Chinese one counts as two."""
+    most = width // 2 if any(ord(each) >= 0x2E80 for each in name) else width
+    tail = (most - 1) // 2
+    return name if len(name) <= most else f"{name[: most - 1 - tail]}…{name[-tail:]}"
+
+
+def template_globals(_renderer: Renderer) -> dict[str, object]:
+    """Return the formats for templates, as attributes of `tm`."""
+    formats = (brief, rate, percent, duration, success, cut, fitted, is_failing, is_slow)
+    return {"tm": {"ranges_s": RANGES_S, **{each.__name__: each for each in formats}}}

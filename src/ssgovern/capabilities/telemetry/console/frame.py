@@ -1,0 +1,169 @@
+"""What all telemetry pages share: tabs, the range of time, queries, and the cache of views.
+
+Invariants: rights are checked for every view, also a cached one; a page whose query fails shows
+the reason and none of its earlier data; every collector that is missing from an answer is named.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any, NamedTuple, TypeVar
+
+from markupsafe import Markup
+
+from ssgovern import limits
+from ssgovern.api.http.console.calls import ConsoleCall
+from ssgovern.api.http.console.rendering import View
+from ssgovern.api.http.console.site import Page, Site
+from ssgovern.capabilities.telemetry.answers import TelemetryAnswer
+from ssgovern.capabilities.telemetry.console.addresses import LONG_RANGES, RANGES_S, PageAddress
+from ssgovern.capabilities.telemetry.http import ask
+from ssgovern.capabilities.telemetry.queries import TelemetryQuery
+from ssgovern.capabilities.telemetry.service import NO_COLLECTOR
+from ssgovern.errors import SsGovernError
+from ssgovern.model import Reach
+
+A = TypeVar("A", bound=TelemetryAnswer)
+
+TABS = (
+    ("topology", ""),
+    ("traces", "/traces"),
+    ("logs", "/logs"),
+    ("machines", "/machines"),
+    ("collectors", "/collectors"),
+)
+"""Each tab's name, whose text is `telemetry_NAME`, and its path below `/telemetry`."""
+
+_INTERVAL_MS = 10_000
+_FRESH_S, _FRESH_S_OF_LONG_RANGES = 3.0, 30.0
+_SLICE = 25
+_SECTION = Markup('<div id="tm-{}">{}</div>')
+
+
+class TimeWindow(NamedTuple):
+    """A range of time."""
+
+    since_ms: int
+    until_ms: int
+
+
+class PageVisit:
+    """One computation of a page's view."""
+
+    def __init__(self, site: Site, call: ConsoleCall, address: PageAddress) -> None:
+        self.site, self.call, self.address = site, call, address
+        self.now_ms = site.backend.runtime.wall_ms()
+        self.sections: dict[str, Markup] = {}
+        self.missing: dict[str, str] = {}
+        """Why each collector is missing from an answer."""
+        self.shown: TimeWindow | None = None
+        """The range of time that the page names as that of its data."""
+
+    def window(self, range_: str = "", *, settled: bool = False) -> TimeWindow:
+        """Return the chosen range.
+
+        With `settled` it ends at the last interval that all services have reported, because a rate
+        would otherwise seem to fall at its end.
+        """
+        latest_ms = (self.now_ms // _INTERVAL_MS - 1) * _INTERVAL_MS if settled else self.now_ms + 1
+        length_ms = RANGES_S[range_ or self.address.range] * 1000
+        until_ms = min(self.address.number("until") or latest_ms, latest_ms)
+        until_ms = max(until_ms, length_ms)
+        self.shown = TimeWindow(until_ms - length_ms, until_ms)
+        return self.shown
+
+    def scope(self, window: TimeWindow) -> dict[str, Any]:
+        """Return the fields that limit a query to the page's namespace and a range."""
+        # Thirteen digits are read as milliseconds, however small the number.
+        since, until = (f"{max(each, 0):013d}" for each in window)
+        return {"namespace": self.address.namespace, "since": since, "until": until}
+
+    async def ask(self, query: TelemetryQuery[A]) -> A:
+        """Answer a query with what the visitor may see."""
+        answer = await ask(self.site.backend, self.call.who, query)
+        self.missing |= {each.id: each.reason for each in answer.missing}
+        return answer
+
+    def reach(self, action: str = "read") -> Reach | None:
+        """Return the services for which the visitor has a right; None means all."""
+        return _reach(self.site, self.call, action)
+
+    def show(self, section: str, macro: str, *values: object) -> None:
+        """Render a section with the macro `telemetry_MACRO`, which also receives the address."""
+        self.sections[section] = self._render(macro, *values)
+
+    async def rendered(self, macro: str, items: Sequence[object], *values: object) -> Markup:
+        """Render a long list in slices, between which the node serves its clients."""
+        parts = []
+        for first in range(0, len(items), _SLICE):
+            await asyncio.sleep(0)
+            parts.append(self._render(macro, items[first : first + _SLICE], *values))
+        return Markup().join(parts)
+
+    def _render(self, macro: str, *values: object) -> Markup:
+        return self.call.renderer.piece(f"telemetry_{macro}", self.address, *values)
+
+
+class TelemetryPage(NamedTuple):
+    """A live page. `fill` renders the `sections`, which its template places as `tm-SECTION`."""
+
+    template: str
+    tab: str
+    sections: Sequence[str]
+    fill: Callable[[PageVisit], Awaitable[None]]
+    ranges: Sequence[str] = LONG_RANGES
+    action: str = "read"
+
+    def at(self, site: Site) -> Page:
+        """Return the page for a console."""
+
+        def values(call: ConsoleCall) -> dict[str, object]:
+            namespaces = site.summary.within(_reach(site, call, self.action)).namespaces
+            return frame_values(call, self.tab, self.ranges) | {"namespaces": namespaces}
+
+        return Page(
+            f"telemetry_{self.template}",
+            lambda call: self._view(site, call),
+            values,
+            menu="telemetry",
+            wait_ms=limits.TELEMETRY_PAGE_WAIT_MS,
+        )
+
+    async def _view(self, site: Site, call: ConsoleCall) -> View:
+        address = PageAddress.of(call.path, call.names, call.query, self.ranges)
+        rights = _reach(site, call, self.action), call.who and call.who.credential
+
+        async def fill() -> View:
+            visit = PageVisit(site, call, address)
+            await self.fill(visit)
+            notice = call.renderer.piece("telemetry_missing", visit.missing)
+            shown = call.renderer.piece("telemetry_window", address, visit.shown, visit.now_ms)
+            return self._view_of({**visit.sections, "notice": notice, "window": shown})
+
+        is_long = RANGES_S[address.range] > RANGES_S["1h"]
+        found = await call.queries.fetch(
+            ("telemetry", address, call.renderer.language, rights),
+            fill,
+            fresh_s=_FRESH_S_OF_LONG_RANGES if is_long else _FRESH_S,
+        )
+        if not isinstance(found, SsGovernError):
+            return found
+        fault = "" if found.message == NO_COLLECTOR else call.renderer.fault(found)
+        return self._view_of({"notice": call.renderer.piece("telemetry_fault", fault)})
+
+    def _view_of(self, sections: dict[str, Markup]) -> View:
+        names = ("notice", "window", *self.sections)
+        return View({f"tm-{name}": _SECTION.format(name, sections.get(name, "")) for name in names})
+
+
+def frame_values(
+    call: ConsoleCall, tab: str, ranges: Sequence[str] = LONG_RANGES
+) -> dict[str, object]:
+    """Return the values that `telemetry_base.html` needs."""
+    address = PageAddress.of(call.path, call.names, call.query, ranges)
+    return {"at": address, "names": call.names, "tab": tab, "tabs": TABS, "namespaces": ()}
+
+
+def _reach(site: Site, call: ConsoleCall, action: str) -> Reach | None:
+    return None if site.access is None else site.access.reach(call.who, action)

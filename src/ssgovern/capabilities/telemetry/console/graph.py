@@ -1,0 +1,126 @@
+"""Reads a graph of calls: which services are in trouble, and which edges to show. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+from typing import Literal, NamedTuple
+
+from ssgovern.capabilities.telemetry.answers import CallEdge, CallFigures, CallGraph, ServiceCalls
+from ssgovern.capabilities.telemetry.console.layout import Pair
+
+Condition = Literal["failing", "slow", "waiting", "ok", "idle"]
+
+FAILING_SHARE = 0.02
+SLOW_MS = 250
+"""A p99 from which calls count as slow."""
+_EXPLAINING_SHARE = 0.5
+"""A callee explains its caller's p99 if its own is at least this share of it."""
+_KEPT_RANK = 1.3
+"""A shown edge stays until its rank exceeds the limit by this factor, so the picture is calm."""
+
+
+class JudgedService(NamedTuple):
+    """A service with the calls that it received."""
+
+    calls: ServiceCalls
+    condition: Condition
+    waits_for: str
+    """The callee that explains most of its p99; empty if the time is its own."""
+
+
+def is_failing(figures: CallFigures) -> bool:
+    """Whether enough calls fail to deserve attention."""
+    return figures.errors >= FAILING_SHARE * figures.calls > 0
+
+
+def is_slow(figures: CallFigures) -> bool:
+    """Whether the slowest calls deserve attention."""
+    return figures.p99_ms >= SLOW_MS
+
+
+def condition_of(figures: CallFigures) -> Condition:
+    """Judge some calls by themselves."""
+    if not figures.calls:
+        return "idle"
+    if is_failing(figures):
+        return "failing"
+    return "slow" if is_slow(figures) else "ok"
+
+
+def judged(graph: CallGraph) -> dict[str, JudgedService]:
+    """Judge each service. One that is slow only because of a callee is `waiting`."""
+    received = {each.service: each for each in graph.services}
+    waits: dict[str, str] = {}
+    for edge in sorted(graph.edges, key=lambda each: each.p99_ms):
+        own = received.get(edge.caller)
+        # Calls that are rarer than one in a hundred cannot move the caller's p99.
+        if own is None or edge.callee == edge.caller or not 0 < own.calls <= 100 * edge.calls:
+            continue
+        if edge.p99_ms >= _EXPLAINING_SHARE * own.p99_ms:
+            waits[edge.caller] = edge.callee
+    found = {}
+    for name, calls in received.items():
+        condition = condition_of(calls)
+        is_waiting = condition == "slow" and name in waits
+        found[name] = JudgedService(
+            calls, "waiting" if is_waiting else condition, waits.get(name, "")
+        )
+    return found
+
+
+def slowest(services: Iterable[JudgedService]) -> list[JudgedService]:
+    """Sort the called services by p99, those that spend the time themselves first."""
+    called = (each for each in services if each.calls.calls)
+    return sorted(called, key=lambda each: (bool(each.waits_for), -each.calls.p99_ms))
+
+
+def failing(services: Iterable[JudgedService]) -> list[JudgedService]:
+    """Sort the services with errors by their share of errors."""
+    found = (each for each in services if each.calls.errors)
+    return sorted(found, key=lambda each: -each.calls.errors / each.calls.calls)
+
+
+def near(pairs: Collection[Pair], start: str, depth: int) -> dict[Pair, int]:
+    """Return the edges that lead to or from a service within `depth` hops, with their hop."""
+    hops: dict[Pair, int] = {}
+    for side in (0, 1):
+        reached = {start}
+        for hop in range(depth):
+            found = [pair for pair in pairs if pair[side] in reached]
+            for pair in found:
+                hops[pair] = min(hop, hops.get(pair, hop))
+            reached = {pair[1 - side] for pair in found} - {""}
+    return hops
+
+
+def chosen(
+    hops: Mapping[Pair, int], edges: Mapping[Pair, CallEdge], top: int, shown: Collection[Pair]
+) -> list[Pair]:
+    """Return the `top` nearest and busiest pairs. A third may be there for being in trouble.
+
+    `shown` are the pairs of the previous picture.
+    """
+    busiest = sorted(hops, key=lambda p: (hops[p], -edges[p].calls if p in edges else 0, p))
+    # An arrow from unknown callers comes with its service, so it needs no rank of its own.
+    callers = {caller for caller, _ in hops}
+    busiest = [pair for pair in busiest if pair[0] or pair[1] not in callers]
+    troubled = [p for p in busiest if p in edges and condition_of(edges[p]) != "ok"][: top // 3]
+    ranked = list(dict.fromkeys([*troubled, *busiest]))
+    kept = [pair for pair in ranked[: int(top * _KEPT_RANK)] if pair in shown]
+    pairs = list(dict.fromkeys([*troubled, *kept, *ranked]))[:top]
+    entries = [("", name) for pair in pairs for name in pair if ("", name) in hops]
+    return list(dict.fromkeys([*pairs, *entries]))
+
+
+def version_shares(edges: Iterable[CallEdge]) -> dict[str, list[tuple[str, float]]]:
+    """Return, for each callee, its versions with their shares of the calls, the largest first."""
+    calls: dict[str, dict[str, int]] = {}
+    for edge in edges:
+        for layer in edge.layers:
+            if layer.version:
+                of_callee = calls.setdefault(edge.callee, {})
+                of_callee[layer.version] = of_callee.get(layer.version, 0) + layer.calls
+    return {
+        name: sorted(((v, n / sum(some.values())) for v, n in some.items()), key=lambda e: -e[1])
+        for name, some in calls.items()
+    }

@@ -1,0 +1,212 @@
+"""The topology page: the picture, the services that need a look, and the table of all services."""
+
+from __future__ import annotations
+
+from collections import Counter, OrderedDict
+from collections.abc import Callable, Collection, Mapping
+from typing import NamedTuple
+
+from ssgovern import limits
+from ssgovern.capabilities.telemetry.answers import CallEdge, CallGraph
+from ssgovern.capabilities.telemetry.console import graph
+from ssgovern.capabilities.telemetry.console.frame import PageVisit, TimeWindow
+from ssgovern.capabilities.telemetry.console.graph import JudgedService
+from ssgovern.capabilities.telemetry.console.layout import Pair
+from ssgovern.capabilities.telemetry.console.picture import TopologyPicture, layout_of, picture_of
+from ssgovern.capabilities.telemetry.queries import TopologyQuery
+from ssgovern.capabilities.telemetry.subscribed import subscribed_pairs
+from ssgovern.errors import SsGovernError
+from ssgovern.runtime import Runtime
+from ssgovern.transport.worker_queue import WorkerQueue
+from ssgovern.wire.capability import request_to
+from ssgovern.wire.frames import MessageType
+from ssgovern.wire.pb import telemetry_pb2 as pb
+
+SECTIONS = ("findings", "choices", "picture", "caption", "services")
+_TOPS = ("40", "100", "300", "1000")
+_DEPTHS = ("1", "2", "3")
+_WIDER = ("15m", "24h")
+_EDGES_MAX = 2_000
+_LAID_OUT_HERE_MAX = 100
+"""More edges are laid out in the helper process, because that would stall the event loop."""
+_PICTURES_MAX = 16
+_LAYERS_MAX = 8
+_FINDINGS = 3
+_CLIENTS_FRESH_S = 5.0
+_ORDERS: dict[str, Callable[[JudgedService], float]] = {
+    "rate": lambda each: -each.calls.calls,
+    "name": lambda _: 0,
+    "errors": lambda each: -each.calls.errors / (each.calls.calls or 1),
+    "p50": lambda each: -each.calls.p50_ms,
+    "p99": lambda each: -each.calls.p99_ms,
+}
+
+
+class TopologyScene(NamedTuple):
+    """What the picture's template needs. Edges and services are those of the chosen layer."""
+
+    picture: TopologyPicture
+    services: Mapping[str, JudgedService]
+    versions: Mapping[str, list[tuple[str, float]]]
+    dotted: Collection[Pair]
+    around: str
+    has_layer: bool
+
+
+class TopologyPage:
+    """Remembers recent pictures, so that the next one moves as little as possible."""
+
+    def __init__(self, runtime: Runtime) -> None:
+        self._worker_queue = WorkerQueue(runtime)
+        self._pictures: OrderedDict[object, TopologyPicture] = OrderedDict()
+
+    async def fill(self, visit: PageVisit) -> None:
+        """Render the sections."""
+        at = visit.address
+        window, widened, whole = await _latest_graph(visit)
+        registered = visit.site.summary.within(visit.reach()).of_namespace(at.namespace)
+        known = {each.key.service for each in registered} | {e.service for e in whole.services}
+        around = at.text("around") or next(
+            (name for name in sorted(known) if name.casefold() == at.text("q").casefold()), ""
+        )
+        depth = int(at.choice("depth", _DEPTHS))
+        # A complete graph is cut here; one hop more shows which of the outer services only wait.
+        focus = (around, depth + 1) if around and whole.more else ("", 1)
+        if focus[0]:
+            whole = await _graph(visit, window, focus)
+        lane, version = at.text("lane"), at.text("version")
+        layer = await _graph(visit, window, focus, lane, version) if lane or version else whole
+        services, measured = graph.judged(layer), _by_pair(whole)
+        # If edges were left out, a subscription may well have calls.
+        dotted = set() if whole.more else await _subscribed(visit, known) - measured.keys()
+        pairs = [*measured, *dotted]
+        hops = graph.near(pairs, around, depth) if around else dict.fromkeys(pairs, 0)
+        top = int(at.choice("top", _TOPS))
+        if not hops and not around:
+            visit.show("findings", "no_calls")
+            return
+        picture = await self._picture(visit, hops, measured, _by_pair(layer), around, top)
+        versions = graph.version_shares(layer.edges)
+        scene = TopologyScene(picture, services, versions, dotted, around, layer is not whole)
+        slowest, failing = graph.slowest(services.values()), graph.failing(services.values())
+        visit.show("findings", "findings", slowest[:_FINDINGS], failing[:_FINDINGS], widened)
+        tops = [each for each in _TOPS if len(hops) > int(_TOPS[0])]
+        visit.show("choices", "choices", around, depth, top, tops, *_layers(whole))
+        await _show_picture(visit, scene)
+        limits_ = graph.FAILING_SHARE, graph.SLOW_MS
+        visit.show("caption", "caption", len(picture.edges), len(hops), whole.more, *limits_)
+        _show_table(visit, services)
+
+    async def _picture(
+        self,
+        visit: PageVisit,
+        hops: Mapping[Pair, int],
+        measured: Mapping[Pair, CallEdge],
+        in_layer: Mapping[Pair, CallEdge],
+        around: str,
+        top: int,
+    ) -> TopologyPicture:
+        at = visit.address
+        key = at.namespace, at.range, at.text("depth"), around, top, visit.reach()
+        last = self._pictures.get(key)
+        shown = {each.pair for each in last.edges} if last else set()
+        pairs = graph.chosen(hops, measured, top, shown)
+        given = pairs, [around] if around else [], last.layout if last else None
+        if len(pairs) > _LAID_OUT_HERE_MAX and set(pairs) != shown:
+            layout = await self._worker_queue.do("console", layout_of, *given)
+        else:
+            layout = layout_of(*given)
+        picture = picture_of(pairs, in_layer, layout)
+        self._pictures[key] = picture
+        self._pictures.move_to_end(key)
+        if len(self._pictures) > _PICTURES_MAX:
+            self._pictures.popitem(last=False)
+        return picture
+
+
+async def _latest_graph(visit: PageVisit) -> tuple[TimeWindow, str, CallGraph]:
+    """Return the graph and its range. An empty default range is widened, and then also named."""
+    at = visit.address
+    for wider in ("", *(() if at.text("range") or at.text("until") else _WIDER)):
+        window = visit.window(wider, settled=True)
+        found = await _graph(visit, window, ("", 1))
+        if found.edges:
+            return window, wider, found
+    return visit.window(settled=True), "", found
+
+
+async def _graph(
+    visit: PageVisit, window: TimeWindow, focus: tuple[str, int], lane: str = "", version: str = ""
+) -> CallGraph:
+    query = TopologyQuery(
+        **visit.scope(window),
+        around=focus[0],
+        depth=focus[1],
+        top=_EDGES_MAX,
+        layers=True,
+        lane=lane,
+        version=version,
+    )
+    return await visit.ask(query)
+
+
+def _by_pair(found: CallGraph) -> dict[Pair, CallEdge]:
+    return {(each.caller, each.callee): each for each in found.edges}
+
+
+async def _subscribed(visit: PageVisit, known: Collection[str]) -> set[Pair]:
+    """Return the subscriptions to known services, from the nodes that answer."""
+    namespace, queries = visit.address.namespace, visit.call.queries
+
+    async def ask() -> list[pb.ServiceClientsResponse]:
+        answers = await queries.gateway.ask_all(
+            MessageType.CAPABILITY,
+            request_to("telemetry", "clients", pb.ServiceClientsRequest(namespace=namespace)),
+            pb.ServiceClientsResponse,
+            timeout_ms=limits.CONSOLE_TIMEOUT_MS // 2,
+        )
+        return [each for each in answers.values() if not isinstance(each, SsGovernError)]
+
+    found = await queries.fetch(("telemetry-clients", namespace), ask, fresh_s=_CLIENTS_FRESH_S)
+    if isinstance(found, SsGovernError):
+        return set()
+    pairs = subscribed_pairs(found, known)
+    if (reach := visit.reach()) is None:
+        return pairs
+    readable = {e.key.service for e in visit.site.summary.within(reach).of_namespace(namespace)}
+    return {pair for pair in pairs if pair[1] in readable}
+
+
+def _layers(found: CallGraph) -> tuple[list[str], list[str]]:
+    """Return the busiest lanes and versions, by name."""
+    lanes, versions = Counter[str](), Counter[str]()
+    for layer in (layer for edge in found.edges for layer in edge.layers):
+        lanes[layer.lane] += layer.calls
+        versions[layer.version] += layer.calls
+    del lanes[""], versions[""]
+    return (
+        sorted(name for name, _ in lanes.most_common(_LAYERS_MAX)),
+        sorted(name for name, _ in versions.most_common(_LAYERS_MAX)),
+    )
+
+
+async def _show_picture(visit: PageVisit, scene: TopologyScene) -> None:
+    edges, nodes = scene.picture.edges, list(scene.picture.layout.nodes.items())
+    shapes = (
+        await visit.rendered("edges", edges, scene)
+        + await visit.rendered("nodes", nodes, scene)
+        + await visit.rendered("labels", edges)
+    )
+    visit.show("picture", "picture", scene.picture, shapes)
+
+
+def _show_table(visit: PageVisit, services: Mapping[str, JudgedService]) -> None:
+    at = visit.address
+    wanted, order = at.text("q").casefold(), at.choice("sort", tuple(_ORDERS))
+    rows = [services[name] for name in sorted(services) if wanted in name.casefold()]
+    rows.sort(key=_ORDERS[order])
+    first, size = at.number("first", max(len(rows) - 1, 0)), limits.CONSOLE_PAGE
+    page = rows[first : first + size]
+    visit.show("services", "services", page, order, first, size, len(rows))
+    if wanted:
+        visit.show("findings", "matches", rows[: 4 * _FINDINGS])

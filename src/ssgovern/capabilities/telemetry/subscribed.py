@@ -1,0 +1,78 @@
+"""Which services subscribe to which: the edges that the registry knows before the first call.
+
+A client belongs to the service that its name names, as governed servers arrange, and otherwise to
+the services that it registers. Its subscriptions and its instances may be on different nodes.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable
+from itertools import islice
+
+from ssgovern import limits
+from ssgovern.model import SHARDS, Reach, ServiceKey, ShardId
+from ssgovern.model.topics import split_group
+from ssgovern.registry.subscriptions import SubscriptionTable
+from ssgovern.service.receiver import PushReceiver
+from ssgovern.service.registry import RegistryService
+from ssgovern.wire.pb import telemetry_pb2 as pb
+
+
+def clients_here(
+    registry: RegistryService,
+    subscriptions: SubscriptionTable[PushReceiver],
+    namespace: str,
+    reach: Reach | None,
+) -> pb.ServiceClientsResponse:
+    """Return this node's clients with the services in `reach` that they follow and register."""
+
+    def is_wanted(key: ServiceKey) -> bool:
+        is_service = key.namespace == namespace and not split_group(key.group)[0]
+        return is_service and (reach is None or reach.matches(key))
+
+    most = limits.TELEMETRY_SUBSCRIPTIONS_MAX
+    clients: defaultdict[bytes, pb.ServiceClient] = defaultdict(pb.ServiceClient)
+    for key, subscriber in islice(subscriptions.exact(), most):
+        if is_wanted(key):
+            who = subscriber.who
+            clients[who.session_id].client_name = who.client_name
+            clients[who.session_id].follows.append(key.service)
+    owned = (
+        (session_id, instance.key)
+        for shard in map(ShardId, range(SHARDS))
+        if registry.placement.holds(shard)
+        for session_id, instances in registry.state_at(shard).owned.items()
+        for instance in instances
+    )
+    for owner, key in dict.fromkeys(islice(owned, most)):
+        if is_wanted(key):
+            clients[owner].registers.append(key.service)
+    for session_id, client in clients.items():
+        client.session_id = session_id
+    return pb.ServiceClientsResponse(clients=clients.values())
+
+
+def subscribed_pairs(
+    answers: Iterable[pb.ServiceClientsResponse], services: Collection[str]
+) -> set[tuple[str, str]]:
+    """Return the pairs of a subscriber and the service that it follows, among `services`."""
+    clients = [client for each in answers for client in each.clients]
+    registered: defaultdict[bytes, set[str]] = defaultdict(set)
+    for client in clients:
+        registered[client.session_id].update(client.registers)
+    pairs = (
+        (caller, callee)
+        for client in clients
+        for caller in (
+            [client.client_name]
+            if client.client_name in services
+            else registered[client.session_id]
+        )
+        for callee in client.follows
+    )
+    return {
+        (caller, callee)
+        for caller, callee in islice(pairs, limits.TELEMETRY_SUBSCRIPTIONS_MAX)
+        if caller != callee and caller in services and callee in services
+    }
