@@ -14,6 +14,7 @@ from collections.abc import AsyncIterator, Sequence
 from benchmarks.contender import HOST, Address, Place, Process, free_port, running
 from benchmarks.load import ClosedLoop, LoadError, Tally, connect
 from ssgovern.cli.bench.load import hello, registrations
+from ssgovern.compiled import HOT_PATH
 from ssgovern.version import __version__
 from ssgovern.wire.frames import FrameReader, Kind, MessageType, encode_frame
 from ssgovern.wire.pb import model_pb2, native_pb2
@@ -105,7 +106,7 @@ class OurNode:
         return None
 
     def version(self) -> str:
-        return __version__
+        return f"{__version__} ({HOT_PATH})"
 
     @contextlib.asynccontextmanager
     async def start(self, place: Place) -> AsyncIterator["OurServer"]:

@@ -12,6 +12,7 @@ from benchmarks.contender import Address, Place
 from benchmarks.load import ClosedLoop, LoadError, Tally
 from benchmarks.nodes import NODES, Names, Nodes, cluster
 from benchmarks.ours import Registering, status, until_quiet
+from ssgovern.compiled import HOT_PATH
 from ssgovern.version import __version__
 
 _SESSIONS_END_S_MAX = 90.0
@@ -33,7 +34,7 @@ class OurCluster:
         return None
 
     def version(self) -> str:
-        return __version__
+        return f"{__version__} ({HOT_PATH})"
 
     @contextlib.asynccontextmanager
     async def start(self, place: Place) -> AsyncIterator["OurClusterServer"]:

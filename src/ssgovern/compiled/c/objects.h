@@ -38,21 +38,17 @@ typedef struct {
 // Declares, for example, `Proposal.class` and `Proposal.shard`.
 #define S(slot) Slot slot;
 #define X(name, is_created, slots) \
-    extern struct name##Slots { \
-        Class class; \
-        slots \
+    extern struct name##Slots {    \
+        Class class;               \
+        slots                      \
     } name;
 CLASSES(X)
 #undef X
 #undef S
 
 #define X(name) PyObject *name;
-extern struct Objects {
-    OBJECTS(X)
-} shared;
-extern struct Names {
-    NAMES(X)
-} names;
+extern struct Objects { OBJECTS(X) } shared;
+extern struct Names { NAMES(X) } names;
 #undef X
 
 bool prepare_names(void);

@@ -7,4 +7,6 @@
 enum { POSITION_EPOCH, POSITION_REVISION, POSITION_ITEMS };
 
 // Call before adding the document to the topic.
-bool note_document(PyObject *topics, PyObject *topic, PyObject *revision, PyObject *id, PyObject *encoded);
+bool note_document(
+    PyObject *topics, PyObject *topic, PyObject *revision, PyObject *id, PyObject *encoded
+);
