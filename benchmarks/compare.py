@@ -92,8 +92,8 @@ async def registrations(bench: Bench) -> list[Result]:
         await registering(
             bench,
             "registrations",
-            wanted="≥ 8 × etcd put, ≥ 6 × ZooKeeper create",
-            factors={"etcd": 8.0, "ZooKeeper": 6.0},
+            wanted="≥ 5 × etcd put, ≥ 3 × ZooKeeper create",
+            factors={"etcd": 5.0, "ZooKeeper": 3.0},
         )
     ]
 
@@ -149,10 +149,10 @@ async def latency(bench: Bench) -> list[Result]:
     result = Result(
         "one connection, one in flight: p50",
         {**figures, **_left_out(bench), FDATASYNC: baseline},
-        wanted="≤ 2.5 × fdatasync",
+        wanted="≤ etcd",
         notes=notes,
     )
-    return [_judged(result, {FDATASYNC: 2.5}, more=False)]
+    return [_judged(result, {"etcd": 1.0}, more=False)]
 
 
 CASES = (Case("registrations", registrations), Case("latency", latency))

@@ -71,7 +71,7 @@ class Proposer(Protocol):
         """Queue a record for the log; the waiter receives its outcome exactly once."""
 
 
-RegistrationRun = tuple["RegistryService", Proposer, list[ShardState], SessionId, int, int]
+RegistrationStreak = tuple["RegistryService", Proposer, list[ShardState], SessionId, int, int]
 """What the compiled path needs to propose a session's consecutive registrations: the registry, its
 proposer and states, the session's id, the wall time in milliseconds, and the version of the rules.
 """
@@ -226,11 +226,11 @@ class RegistryService:
         self.registrations += len(proposals)
         return proposals
 
-    def begin_run(self, session: ServerSession) -> RegistrationRun:
+    def begin_streak(self, session: ServerSession) -> RegistrationStreak:
         """Return what the compiled path needs to do the work of `register` for a session."""
         return self, self._proposer, self._states, session.id, self._wall_ms(), self.placement.rules
 
-    def admit_to_run(self, session: ServerSession, shard: ShardId) -> None:
+    def admit_to_streak(self, session: ServerSession, shard: ShardId) -> None:
         """Raise unless the shard is writable here. A registration must be proposed next."""
         self.placement.check_write(shard)
         if self._pending_ends.by_shard:

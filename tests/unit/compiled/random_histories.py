@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import random
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from typing import Any, NamedTuple, cast
 
@@ -18,7 +18,7 @@ from ssgovern.api.native.offloader import Offloader
 from ssgovern.api.native.server import NativeServer
 from ssgovern.capabilities.configuration.secrets import Keys
 from ssgovern.controller.access import EMPTY_ACCESS, AccessState, Grant, Role, User
-from ssgovern.errors import DiskFullError, ShardUnavailableError
+from ssgovern.errors import DiskFullError, ShardUnavailableError, SsGovernError
 from ssgovern.model import ORIGIN, NodeId, ShardId
 from ssgovern.node.membership.identity import Identity
 from ssgovern.node.membership.metadata import Metadata
@@ -153,6 +153,20 @@ class RecordingTransport(asyncio.Transport):
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None: ...
 
 
+class InlineWorker:
+    """Stands in for the helper process, so that its results arrive at the same step every time."""
+
+    def run_in_worker(
+        self, function: Callable[..., object], *args: object
+    ) -> asyncio.Future[object]:
+        future: asyncio.Future[object] = asyncio.get_running_loop().create_future()
+        try:
+            future.set_result(function(*args))
+        except SsGovernError as error:
+            future.set_exception(error)
+        return future
+
+
 class ShiftingPlacement(ShardPlacement):
     """Rejects writes to one shard, as a node of a cluster may."""
 
@@ -199,7 +213,7 @@ class HistoryNode:
             status=lambda _: native_pb2.StatusResponse(),
             end_refused=SessionDriver(self.registry, 250.0),
             wake_push=lambda: None,
-            offloader=Offloader(cast("Any", None)),
+            offloader=Offloader(cast("Any", InlineWorker())),
             audit=Audit(self.wall_ms),
         )
         self.server.audit.on_entry = self.audit.append

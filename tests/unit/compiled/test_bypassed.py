@@ -16,7 +16,7 @@ from ssgovern.sim.taps import Taps
 
 pytestmark = pytest.mark.usefixtures("twins")
 
-ONCE_PER_RUN = {
+ONCE_PER_STREAK = {
     "Access.allows",
     "Access.check",
     "ClusterSettings.rules",
@@ -59,7 +59,7 @@ def test_the_list_of_bypassed_functions_is_complete() -> None:
             expected = calls_in(seed)
         found = calls_in(seed)
         bypassed |= {name for name, count in expected.items() if found.get(name, 0) < count}
-    assert sorted(bypassed - BYPASSED - ONCE_PER_RUN - compiled.handled_calls().keys()) == []
+    assert sorted(bypassed - BYPASSED - ONCE_PER_STREAK - compiled.handled_calls().keys()) == []
 
 
 def test_a_bug_planted_in_bypassed_code_takes_effect() -> None:

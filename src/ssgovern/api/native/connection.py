@@ -52,7 +52,7 @@ from ssgovern.service.access import INTERNAL, Access, Principal
 from ssgovern.service.audit import Audit
 from ssgovern.service.push import PushService
 from ssgovern.service.receiver import SubscriberIdentity
-from ssgovern.service.registry import RegistrationRun, RegistryService
+from ssgovern.service.registry import RegistrationStreak, RegistryService
 from ssgovern.transport.connection import FrameConnection
 from ssgovern.wire.codec import decode, error_to_wire
 from ssgovern.wire.frames import (
@@ -600,10 +600,10 @@ class NativeConnection(FrameConnection):
             waiter.expect(proposals)
         self.in_flight += 1
 
-    def _begin_run(self) -> RegistrationRun | None:
+    def _begin_streak(self) -> RegistrationStreak | None:
         """Do for consecutive registrations what `on_frame` does for each; None if it would reject.
 
-        Only the twin of `_handle_frames` calls this and `_admit_to_run`.
+        Only the twin of `_handle_frames` calls this and `_admit_to_streak`.
         """
         session, host, transport = self.session, self.host, self.transport
         if session is None or session.connection is not self or self._write_paused or host.stopping:
@@ -611,15 +611,15 @@ class NativeConnection(FrameConnection):
         if transport is None or transport.is_closing():
             return None
         host.registry.sessions.touch(session, host.now_ms())
-        return host.registry.begin_run(session)
+        return host.registry.begin_streak(session)
 
-    def _admit_to_run(self, key: ServiceKey, shard: ShardId) -> None:
+    def _admit_to_streak(self, key: ServiceKey, shard: ShardId) -> None:
         """Raise unless the client may register instances of a service on this node."""
         host, session = self.host, self.session
-        assert session is not None, "a run has begun"
+        assert session is not None, "a streak has begun"
         if host.access.enforced:
             host.access.check(self.principal, "register", *key)
-        host.registry.admit_to_run(session, shard)
+        host.registry.admit_to_streak(session, shard)
 
     def _on_deregister(self, session: ServerSession, request_id: int, body: bytes) -> None:
         self.take_slot()

@@ -103,8 +103,9 @@ PyObject *new_tuple(PyObject *type, PyObject *const *values, size_t count) {
 bool as_span(PyObject *object, Span *span) {
     char *at;
     Py_ssize_t size;
-    if (!PyBytes_CheckExact(object) || PyBytes_AsStringAndSize(object, &at, &size) < 0)
+    if (!PyBytes_CheckExact(object) || PyBytes_AsStringAndSize(object, &at, &size) < 0) {
         return false;
+    }
     *span = (Span){(const uint8_t *)at, (size_t)size};
     return true;
 }

@@ -230,8 +230,9 @@ static bool parse_version(Span from, PublishedEntry *entry) {
     entry->content = span_between(start, from);
 
     start = from;
-    if (!read_optional_number(&from, VERSION_SIZE_BYTES, INT64_MAX, &entry->size_bytes))
+    if (!read_optional_number(&from, VERSION_SIZE_BYTES, INT64_MAX, &entry->size_bytes)) {
         return false;
+    }
     if (!read_optional_bytes(&from, VERSION_CHECKSUM, &entry->checksum)) return false;
     entry->size_and_checksum = span_between(start, from);
 

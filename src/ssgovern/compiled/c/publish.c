@@ -60,8 +60,9 @@ static PyObject *put(PyObject *items, PyObject *item, const PublishedEntry *entr
     OWNED revision = new_number(stamp.revision);
     OWNED kept = new_number(entry->versions_kept);
     OWNED kept_after_ms = new_number(entry->kept_after_ms);
-    if (!encoded || !described || !checksum || !number || !revision || !kept || !kept_after_ms)
+    if (!encoded || !described || !checksum || !number || !revision || !kept || !kept_after_ms) {
         return NULL;
+    }
     OWNED pushed = NEW_TUPLE(shared.PushedVersion, number, encoded);
     OWNED stored = Py_NewRef(get(item, Item.stored));
     OWNED previous = Py_NewRef(PyList_GetItem(stored, PyList_Size(stored) - 1));

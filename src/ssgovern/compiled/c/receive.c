@@ -1,24 +1,25 @@
 // Handles the frames that a client has sent: the twin of `NativeConnection._handle_frames`.
 //
-// Consecutive usual registrations form a run. Python decides once per run whether the connection
-// may write (`_begin_run`), and once per service of the run whether it may write there
-// (`_admit_to_run`). Every other frame ends the run and goes to `on_frame`, as does a registration
-// that any check rejects, so that Python reports the error.
+// Consecutive usual registrations form a streak. Python decides once per streak whether the
+// connection may write (`_begin_streak`), and once per service of the streak whether it may write
+// there
+// (`_admit_to_streak`). Every other frame ends the streak and goes to `on_frame`, as does a
+// registration that any check rejects, so that Python reports the error.
 #include "twins.h"
 
 #include "frames.h"
 
 typedef enum { FAILED, UNUSUAL, HANDLED } Handling;
 
-// The items of the tuple that `_begin_run` returns.
-enum { RUN_REGISTRY, RUN_PROPOSER, RUN_STATES, RUN_SESSION_ID, RUN_TIME_MS, RUN_RULES, RUN_ITEMS };
 // The items of the tuple that `place_of` returns.
 enum { PLACE_KEY, PLACE_SHARD, PLACE_ITEMS };
 
 typedef struct {
     PyObject *connection;
-    // Owned; NULL outside a run.
+    // Owned; the tuple that `_begin_streak` returned, or NULL outside a streak.
     PyObject *context;
+    // Its items.
+    PyObject *registry, *proposer, *states, *session_id, *time_ms, *rules;
     // Owned; the place that was last admitted, or NULL.
     PyObject *admitted;
     // Owned; the encoded service key of the last registration and its place, or NULL.
@@ -27,42 +28,40 @@ typedef struct {
     bool has_limits;
     InstanceLimits limits;
     uint64_t in_flight_max, service_bytes_max;
-} Run;
+} Streak;
 
-static void clear_run(Run *run) {
-    Py_CLEAR(run->context);
-    Py_CLEAR(run->admitted);
-    Py_CLEAR(run->service);
-    Py_CLEAR(run->place);
-    run->registrations = 0;
+static void clear_streak(Streak *streak) {
+    Py_CLEAR(streak->context);
+    Py_CLEAR(streak->admitted);
+    Py_CLEAR(streak->service);
+    Py_CLEAR(streak->place);
+    streak->registrations = 0;
 }
 
-static bool end_run(Run *run) {
-    bool is_counted = run->registrations == 0 || add_to_attribute(
-                                                     PyTuple_GetItem(run->context, RUN_REGISTRY),
-                                                     names.registrations, run->registrations
-                                                 );
-    clear_run(run);
+static bool end_streak(Streak *streak) {
+    int64_t count = streak->registrations;
+    bool is_counted = count == 0 || add_to_attribute(streak->registry, names.registrations, count);
+    clear_streak(streak);
     return is_counted;
 }
 
-static bool read_limits(Run *run) {
-    InstanceLimits *limits = &run->limits;
+static bool read_limits(Streak *streak) {
+    InstanceLimits *limits = &streak->limits;
     OWNED weight_max = PyObject_GetItem(shared.limits, names.WEIGHT_MAX);
     if (weight_max == NULL) return false;
     limits->weight_max = PyFloat_AsDouble(weight_max);
-    run->has_limits = !PyErr_Occurred() &&
-                      read_limit(names.INSTANCE_ID_CHARS_MAX, &limits->id_chars_max) &&
-                      read_limit(names.HOST_BYTES_MAX, &limits->host_bytes_max) &&
-                      read_limit(names.ZONE_BYTES_MAX, &limits->zone_bytes_max) &&
-                      read_limit(names.VERSION_BYTES_MAX, &limits->version_bytes_max) &&
-                      read_limit(names.METADATA_PAIRS_MAX, &limits->pairs_max) &&
-                      read_limit(names.METADATA_KEY_BYTES_MAX, &limits->key_bytes_max) &&
-                      read_limit(names.METADATA_VALUE_BYTES_MAX, &limits->value_bytes_max) &&
-                      read_limit(names.INSTANCE_BYTES_MAX, &limits->bytes_max) &&
-                      read_limit(names.IN_FLIGHT_PER_CONNECTION_MAX, &run->in_flight_max) &&
-                      read_limit(names.SERVICE_BYTES_MAX, &run->service_bytes_max);
-    return run->has_limits;
+    streak->has_limits = !PyErr_Occurred() &&
+                         read_limit(names.INSTANCE_ID_CHARS_MAX, &limits->id_chars_max) &&
+                         read_limit(names.HOST_BYTES_MAX, &limits->host_bytes_max) &&
+                         read_limit(names.ZONE_BYTES_MAX, &limits->zone_bytes_max) &&
+                         read_limit(names.VERSION_BYTES_MAX, &limits->version_bytes_max) &&
+                         read_limit(names.METADATA_PAIRS_MAX, &limits->pairs_max) &&
+                         read_limit(names.METADATA_KEY_BYTES_MAX, &limits->key_bytes_max) &&
+                         read_limit(names.METADATA_VALUE_BYTES_MAX, &limits->value_bytes_max) &&
+                         read_limit(names.INSTANCE_BYTES_MAX, &limits->bytes_max) &&
+                         read_limit(names.IN_FLIGHT_PER_CONNECTION_MAX, &streak->in_flight_max) &&
+                         read_limit(names.SERVICE_BYTES_MAX, &streak->service_bytes_max);
+    return streak->has_limits;
 }
 
 // Call after a check has raised. Python repeats the check, and sends its error to the client.
@@ -72,34 +71,38 @@ static Handling rejected(void) {
     return UNUSUAL;
 }
 
-static Handling begin_run(Run *run) {
-    if (run->context != NULL) return HANDLED;
-    OWNED context = CALL(run->connection, names._begin_run);
+static Handling begin_streak(Streak *streak) {
+    if (streak->context != NULL) return HANDLED;
+    OWNED context = CALL(streak->connection, names._begin_streak);
     if (context == NULL) return FAILED;
-    if (!is_tuple_of(context, RUN_ITEMS)) return UNUSUAL;
-    run->context = Py_NewRef(context);
+    if (context == Py_None) return UNUSUAL;
+    int is_unpacked = PyArg_UnpackTuple(
+        context, "_begin_streak", 6, 6, &streak->registry, &streak->proposer, &streak->states,
+        &streak->session_id, &streak->time_ms, &streak->rules
+    );
+    if (!is_unpacked) return FAILED;
+    streak->context = Py_NewRef(context);
     return HANDLED;
 }
 
-static Handling find_place(Run *run, Span wanted) {
+static Handling find_place(Streak *streak, Span wanted) {
     Span last;
-    if (run->place != NULL && as_span(run->service, &last) && span_equals(last, wanted))
-        return HANDLED;
-    Py_CLEAR(run->service);
-    Py_CLEAR(run->place);
-    run->service = new_bytes(wanted);
-    if (run->service == NULL) return FAILED;
-    OWNED place = PyObject_CallFunctionObjArgs(shared.place_of, run->service, NULL);
+    bool has_last = streak->place != NULL && as_span(streak->service, &last);
+    if (has_last && span_equals(last, wanted)) return HANDLED;
+    Py_CLEAR(streak->service);
+    Py_CLEAR(streak->place);
+    streak->service = new_bytes(wanted);
+    if (streak->service == NULL) return FAILED;
+    OWNED place = PyObject_CallFunctionObjArgs(shared.place_of, streak->service, NULL);
     if (place == NULL) return rejected();
     if (!is_tuple_of(place, PLACE_ITEMS)) return UNUSUAL;
-    run->place = Py_NewRef(place);
+    streak->place = Py_NewRef(place);
     return HANDLED;
 }
 
 // The first test of `sizes.check_registered`.
-static Handling check_service_size(const Run *run, PyObject *place, size_t added_bytes) {
-    PyObject *states = PyTuple_GetItem(run->context, RUN_STATES);
-    OWNED state = PyObject_GetItem(states, PyTuple_GetItem(place, PLACE_SHARD));
+static Handling check_service_size(const Streak *streak, PyObject *place, size_t added_bytes) {
+    OWNED state = PyObject_GetItem(streak->states, PyTuple_GetItem(place, PLACE_SHARD));
     if (state == NULL) return FAILED;
     if (!is_a(state, &ShardState.class)) return UNUSUAL;
     PyObject *services = get(state, ShardState.services);
@@ -108,41 +111,41 @@ static Handling check_service_size(const Run *run, PyObject *place, size_t added
     uint64_t size_bytes;
     bool fits = is_a(service, &Service.class) &&
                 as_number(get(service, Service.size_bytes), &size_bytes) &&
-                size_bytes + added_bytes <= run->service_bytes_max;
+                size_bytes + added_bytes <= streak->service_bytes_max;
     return fits ? HANDLED : UNUSUAL;
 }
 
 // Admission comes last, because it makes the session responsible for the shard.
-static Handling admit(Run *run, PyObject *place, size_t size_bytes) {
+static Handling admit(Streak *streak, PyObject *place, size_t size_bytes) {
     uint64_t in_flight;
-    if (!as_number(get(run->connection, NativeConnection.in_flight), &in_flight)) return UNUSUAL;
-    if (in_flight >= run->in_flight_max) return UNUSUAL;
+    if (!as_number(get(streak->connection, NativeConnection.in_flight), &in_flight)) return UNUSUAL;
+    if (in_flight >= streak->in_flight_max) return UNUSUAL;
 
-    Handling handling = check_service_size(run, place, size_bytes);
+    Handling handling = check_service_size(streak, place, size_bytes);
     if (handling != HANDLED) return handling;
 
     OWNED one = new_number(1);
     OWNED size = new_number(size_bytes);
     if (one == NULL || size == NULL) return FAILED;
-    PyObject *proposer = PyTuple_GetItem(run->context, RUN_PROPOSER);
-    if (!PERFORM(proposer, names.check_room, one, size)) return rejected();
+    if (!PERFORM(streak->proposer, names.check_room, one, size)) return rejected();
 
-    if (place == run->admitted) return HANDLED;
+    if (place == streak->admitted) return HANDLED;
     PyObject *key = PyTuple_GetItem(place, PLACE_KEY);
     PyObject *shard = PyTuple_GetItem(place, PLACE_SHARD);
-    if (!PERFORM(run->connection, names._admit_to_run, key, shard)) return rejected();
-    OWNED before = run->admitted;
-    run->admitted = Py_NewRef(place);
+    if (!PERFORM(streak->connection, names._admit_to_streak, key, shard)) return rejected();
+    OWNED before = streak->admitted;
+    streak->admitted = Py_NewRef(place);
     return HANDLED;
 }
 
-static bool propose(Run *run, PyObject *shard, PyObject *record, uint64_t request_id) {
+static bool propose(Streak *streak, PyObject *shard, PyObject *record, uint64_t request_id) {
     OWNED id = new_number(request_id);
-    OWNED waiter = id == NULL ? NULL : NEW(SingleRegisterReply, run->connection, id, Py_False);
-    PyObject *proposer = PyTuple_GetItem(run->context, RUN_PROPOSER);
-    if (waiter == NULL || !PERFORM(proposer, names.propose, shard, record, waiter)) return false;
-    run->registrations++;
-    return add_to_slot(run->connection, NativeConnection.in_flight, 1);
+    OWNED waiter = id == NULL ? NULL : NEW(SingleRegisterReply, streak->connection, id, Py_False);
+    if (waiter == NULL || !PERFORM(streak->proposer, names.propose, shard, record, waiter)) {
+        return false;
+    }
+    streak->registrations++;
+    return add_to_slot(streak->connection, NativeConnection.in_flight, 1);
 }
 
 static PyObject *new_encoded_instance(const Instance *instance) {
@@ -154,49 +157,48 @@ static PyObject *new_encoded_instance(const Instance *instance) {
 }
 
 // `body` is immutable bytes, so that the parser's spans stay valid while Python code runs.
-static Handling handle_registration(Run *run, uint64_t request_id, PyObject *body) {
+static Handling handle_registration(Streak *streak, uint64_t request_id, PyObject *body) {
     Span request;
     Registration registration;
     const Instance *instance = &registration.instance;
-    if (!run->has_limits && !read_limits(run)) return FAILED;
+    if (!streak->has_limits && !read_limits(streak)) return FAILED;
     if (!as_span(body, &request)) return UNUSUAL;
-    if (!parse_registration(request, &run->limits, &registration)) return UNUSUAL;
+    if (!parse_registration(request, &streak->limits, &registration)) return UNUSUAL;
 
-    Handling handling = begin_run(run);
-    if (handling == HANDLED) handling = find_place(run, registration.service);
+    Handling handling = begin_streak(streak);
+    if (handling == HANDLED) handling = find_place(streak, registration.service);
     if (handling != HANDLED) return handling;
-    PyObject *place = run->place;
+    PyObject *place = streak->place;
 
     OWNED id = new_text(instance->id);
     OWNED encoded = new_encoded_instance(instance);
     OWNED lease_ms = new_number(0);
     if (id == NULL || encoded == NULL || lease_ms == NULL) return FAILED;
-    handling = admit(run, place, (size_t)PyBytes_Size(encoded));
+    handling = admit(streak, place, (size_t)PyBytes_Size(encoded));
     if (handling != HANDLED) return handling;
 
     OWNED record =
-        NEW(InstanceToRegister, PyTuple_GetItem(place, PLACE_KEY), id, encoded,
-            PyTuple_GetItem(run->context, RUN_SESSION_ID),
-            PyTuple_GetItem(run->context, RUN_TIME_MS), boolean(instance->persistent),
-            boolean(instance->in_traffic), lease_ms, Py_None,
-            PyTuple_GetItem(run->context, RUN_RULES), Py_False);
+        NEW(InstanceToRegister, PyTuple_GetItem(place, PLACE_KEY), id, encoded, streak->session_id,
+            streak->time_ms, boolean(instance->persistent), boolean(instance->in_traffic), lease_ms,
+            Py_None, streak->rules, Py_False);
     if (record == NULL) return FAILED;
-    return propose(run, PyTuple_GetItem(place, PLACE_SHARD), record, request_id) ? HANDLED : FAILED;
+    return propose(streak, PyTuple_GetItem(place, PLACE_SHARD), record, request_id) ? HANDLED
+                                                                                    : FAILED;
 }
 
-static bool handle_frame(Run *run, const Frame *frame, PyObject *body) {
+static bool handle_frame(Streak *streak, const Frame *frame, PyObject *body) {
     if (frame->kind == KIND_REQUEST && frame->type == TYPE_REGISTER) {
-        Handling handling = handle_registration(run, frame->request_id, body);
+        Handling handling = handle_registration(streak, frame->request_id, body);
         if (handling != UNUSUAL) return handling == HANDLED;
     }
-    if (!end_run(run)) return false;
+    if (!end_streak(streak)) return false;
     OWNED whole = Py_BuildValue(
         "iiiKO", (int)frame->kind, 0, (int)frame->type, (unsigned long long)frame->request_id, body
     );
-    return whole != NULL && PERFORM(run->connection, names.on_frame, whole);
+    return whole != NULL && PERFORM(streak->connection, names.on_frame, whole);
 }
 
-static Handling handle_frames(Run *run, PyObject *reader) {
+static Handling handle_frames(Streak *streak, PyObject *reader) {
     for (;;) {
         Span unread;
         uint64_t body_bytes_max;
@@ -209,7 +211,7 @@ static Handling handle_frames(Run *run, PyObject *reader) {
         OWNED body = new_bytes(frame.body);
         int64_t frame_bytes = FRAME_HEADER_BYTES + (int64_t)frame.body.size;
         if (body == NULL || !add_to_slot(reader, FrameReader._offset, frame_bytes)) return FAILED;
-        if (!handle_frame(run, &frame, body)) return FAILED;
+        if (!handle_frame(streak, &frame, body)) return FAILED;
     }
 }
 
@@ -218,8 +220,8 @@ static Handling handle_frames(Run *run, PyObject *reader) {
 PyObject *twin_handle_frames(PyObject *connection, PyObject *const *arguments) {
     if (!is_a(connection, &NativeConnection.class)) return DECLINED;
     OWNED reader = Py_NewRef(get(connection, NativeConnection._reader));
-    __attribute__((cleanup(clear_run))) Run run = {.connection = connection};
-    Handling handling = handle_frames(&run, reader);
-    if (handling == FAILED || !end_run(&run)) return NULL;
+    __attribute__((cleanup(clear_streak))) Streak streak = {.connection = connection};
+    Handling handling = handle_frames(&streak, reader);
+    if (handling == FAILED || !end_streak(&streak)) return NULL;
     return handling == HANDLED ? NONE : DECLINED;
 }

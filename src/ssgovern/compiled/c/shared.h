@@ -25,7 +25,8 @@
     X(ServerSession, false, S(connection) S(quiet_ms)) \
     X(Service, false, S(key) S(instances) S(available) S(size_bytes) S(decisions)) \
     X(ShardLog, false, S(_entries)) \
-    X(ShardState, false, S(position) S(services) S(owned) S(instances) S(events) S(parts) S(_rules)) \
+    X(ShardState, false, \
+      S(position) S(services) S(owned) S(instances) S(events) S(parts) S(_rules)) \
     X(SingleRegisterReply, true, S(_connection) S(_request_id) S(_tell_before)) \
     X(StoredInstance, true, \
       S(key) S(id) S(encoded) S(session_id) S(persistent) S(available) S(lease_ms)) \
@@ -49,7 +50,8 @@
     X(METADATA_PAIRS_MAX) X(METADATA_VALUE_BYTES_MAX) X(OUTBOUND_SOFT_BYTES) X(SERVICE_BYTES_MAX) \
     X(UNCOMMITTED_BYTES_MAX) X(UNCOMMITTED_ENTRIES_MAX) X(VERSION_BYTES_MAX) \
     X(WAL_RECORD_BYTES_MAX) X(WEIGHT_MAX) X(ZONE_BYTES_MAX) \
-    X(_admit_to_run) X(_begin_run) X(_wake) X(append) X(apply) X(check_room) X(compact) \
-    X(digest) X(forget_superseded) X(heartbeat_body) X(heartbeats) X(in_flight) X(is_closing) X(is_needed) \
+    X(_admit_to_streak) X(_begin_streak) X(_wake) X(append) X(apply) X(check_room) X(compact) \
+    X(digest) X(forget_superseded) X(heartbeat_body) \
+    X(heartbeats) X(in_flight) X(is_closing) X(is_needed) \
     X(now_ms) X(on_frame) X(on_outcome) X(pop) X(popleft) X(prepared) X(preparing) X(propose) \
     X(registrations) X(registry) X(reply) X(retains) X(sessions) X(touch) X(write)

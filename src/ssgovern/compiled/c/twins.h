@@ -20,7 +20,8 @@ enum { ENTRY_SHARD, ENTRY_EPOCH, ENTRY_REVISION, ENTRY_BODY, ENTRY_KIND, ENTRY_I
       "FrameReader InstanceToRegister NativeConnection Service SingleRegisterReply " \
       "ShardState SsGovernError limits place_of") \
     X(check_room, "LogDriver.check_room", 2, "LogDriver limits") \
-    X(propose, "LogDriver.propose", 3, "LogDriver Proposal ReplicatedPrimary ShardLog encode_record") \
+    X(propose, "LogDriver.propose", 3, \
+      "LogDriver Proposal ReplicatedPrimary ShardLog encode_record") \
     X(log_entries, "_log_entries", 1, "ENTRY LogEntry Proposal") \
     X(encode_records, "encode_records", 4, "limits") \
     X(encode_record, "encode_record", 1, "InstanceToRegister PartRecord service_field") \
