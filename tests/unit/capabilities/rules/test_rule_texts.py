@@ -128,3 +128,10 @@ def test_damaged_input_gives_a_message(tool: str) -> None:
         with suppress(InvalidArgumentError):
             checked = check_text(damaged(document))
             assert read_canonical(checked.canonical) == (checked.document, ())
+
+
+@pytest.mark.parametrize("rate", ["5/min", "5 / Minute", "5/60 seconds"])
+def test_units_of_time_may_be_spelled_out(rate: str) -> None:
+    """A longer name of a unit means the same as its letter."""
+    limit = "kind: limit\nservice: orders\nrules:\n- rate: "
+    assert check_text(limit + rate).document == check_text(limit + "5/m").document

@@ -20,11 +20,18 @@ Read = Callable[[Any], T]
 DataPath = tuple[str | int, ...]
 
 _TEXT_CHARS_MAX = 2_000
-_UNITS_S = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3_600.0, "d": 86_400.0}
+_UNITS_S = {
+    "ms": 0.001,
+    **dict.fromkeys(("s", "sec", "second", "seconds"), 1.0),
+    **dict.fromkeys(("m", "min", "minute", "minutes"), 60.0),
+    **dict.fromkeys(("h", "hour", "hours"), 3_600.0),
+    **dict.fromkeys(("d", "day", "days"), 86_400.0),
+}
+_UNIT = f"({'|'.join(_UNITS_S)})"
 _NUMBER = r"([0-9]{1,9}(?:\.[0-9]{1,9})?)"
-_DURATION = re.compile(rf"{_NUMBER} ?(ms|s|m|h|d)")
+_DURATION = re.compile(rf"{_NUMBER} ?{_UNIT}")
 _SHARE = re.compile(rf"{_NUMBER} ?%")
-_RATE = re.compile(rf"([0-9]{{1,10}}) ?/ ?{_NUMBER}?(ms|s|m|h|d)")
+_RATE = re.compile(rf"([0-9]{{1,10}}) ?/ ?{_NUMBER}? ?{_UNIT}")
 
 
 class RuleSyntaxError(ValueError):
