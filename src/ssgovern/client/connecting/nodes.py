@@ -512,7 +512,8 @@ class Nodes:
                 _logger.info("no connection to %s: %s", address, reason)
             return
         if was.connected and not self._closed and not isinstance(cause, ClosedError):
-            _logger.warning("connection to %s lost: %s", address, reason)
+            why = reason.removeprefix(f"connection to {address}: ")
+            _logger.warning("connection to %s lost: %s", address, why)
         elif was.reason != reason and not self._closed:
             _logger.info("no connection to %s: %s", address, reason)
         self.state = ConnectionState(
