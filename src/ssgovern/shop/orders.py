@@ -1,5 +1,8 @@
 """Places orders. It calls the other services through declared, typed clients."""
 
+# The methods of a declared client have no bodies.
+# mypy: disable-error-code=empty-body
+
 import logging
 import os
 from dataclasses import dataclass
