@@ -63,9 +63,7 @@ async def idle(bench: Bench) -> list[Result]:
             {OURS: Figure(share, "share")},
             wanted="≤ 20 % of one core",
             met=share <= 0.2 and not lost,
-            notes=[
-                f"{rate:,.0f} heartbeats/s, half of them one-way; {lost} instances were lost"
-            ],
+            notes=[f"{rate:,.0f} heartbeats/s, half of them one-way; {lost} instances were lost"],
         )
     ]
 
