@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Mapping, Sequence
+from functools import cache
 from itertools import count
 from typing import Any, Protocol
 
@@ -75,6 +76,7 @@ _REQUEST = int(Kind.REQUEST)
 _PUSH = int(Kind.PUSH)
 _RESPONSE = int(Kind.RESPONSE)
 _HEARTBEAT = int(MessageType.HEARTBEAT)
+_ONLY_FOLLOWS = native_pb2.HeartbeatRequest(only_follows=True).SerializeToString()
 
 
 class ConnectionHost(Protocol):
@@ -315,10 +317,10 @@ class NativeConnection(FrameConnection):
 
     def _on_quiet_heartbeat(self, session: ServerSession, request_id: int, body: bytes) -> None:
         """Answer a heartbeat that begins, renews or ends the session's quiet time."""
-        wanted = decode(native_pb2.HeartbeatRequest, body).only_follows
-        response = native_pb2.HeartbeatResponse.FromString(self.host.heartbeat_body)
-        response.quiet_ms = self.host.registry.sessions.set_quiet(session, wanted=wanted)
-        self.reply(_HEARTBEAT, request_id, response.SerializeToString())
+        # Avoid protobuf in the usual case: with cold caches it adds half to the heartbeat's cost.
+        wanted = body == _ONLY_FOLLOWS or decode(native_pb2.HeartbeatRequest, body).only_follows
+        quiet_ms = self.host.registry.sessions.set_quiet(session, wanted=wanted)
+        self.reply(_HEARTBEAT, request_id, self.host.heartbeat_body + _encode_grant(quiet_ms))
 
     def _on_push(self, kind: int, type_: int, body: bytes) -> None:
         """Handle a non-request frame. Clients may push only heartbeats and applied positions."""
@@ -676,6 +678,12 @@ class NativeConnection(FrameConnection):
             raise NotFoundError(f"no subscription {number} on this connection")
         self.host.push.unsubscribe(self, target)
         self.reply(MessageType.UNSUBSCRIBE, request_id, b"")
+
+
+@cache
+def _encode_grant(quiet_ms: int) -> bytes:
+    """Return the field to append to an encoded HeartbeatResponse."""
+    return native_pb2.HeartbeatResponse(quiet_ms=quiet_ms).SerializeToString()
 
 
 Handler = Callable[[NativeConnection, ServerSession, int, bytes], None]
