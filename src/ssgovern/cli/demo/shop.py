@@ -168,7 +168,7 @@ class ShopDemonstration(Demonstration):
         await self._apply("canary.yaml")
         count = await on_v2()
         _verified(
-            f"{count} of 200 users get v2, and each user stays with one version.",
+            f"{count} of 200 users get v2.",
             holds=10 <= count <= 30,
         )
         self._link_rules("catalog", "route")
