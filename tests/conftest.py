@@ -20,6 +20,7 @@ sys.dont_write_bytecode = False
 
 # Hundreds of nodes are started; only the tests of telemetry want a collector with theirs.
 os.environ["SS_GOVERN_TELEMETRY_START"] = "never"
+os.environ["SS_GOVERN_REPORT"] = "off"
 
 # The same examples in every run, and no deadlines, which a busy machine would miss.
 settings.register_profile(

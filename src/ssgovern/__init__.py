@@ -52,6 +52,7 @@ if TYPE_CHECKING:
         lane,
         time_left,
     )
+    from ssgovern.capabilities.telemetry.sdk.reporter import configure_reporting, flush_reports
     from ssgovern.client.connecting.tls import Tls
     from ssgovern.client.following.balancer import Strategy
     from ssgovern.client.following.subscription import PrefixSubscription, Subscription
@@ -170,11 +171,13 @@ __all__ = [
     "asgi",
     "blocking",
     "carry",
+    "configure_reporting",
     "connect",
     "current_lane",
     "current_trace_id",
     "delete",
     "fallback",
+    "flush_reports",
     "get",
     "head",
     "lane",
@@ -248,11 +251,13 @@ _HOMES = {
     "UnauthenticatedError": "ssgovern.errors",
     "UnavailableError": "ssgovern.errors",
     "carry": "ssgovern.capabilities.rules.sdk.context",
+    "configure_reporting": "ssgovern.capabilities.telemetry.sdk.reporter",
     "connect": "ssgovern.client.registry",
     "current_lane": "ssgovern.capabilities.rules.sdk.context",
     "current_trace_id": "ssgovern.capabilities.rules.sdk.context",
     "delete": "ssgovern.capabilities.rules.hooks.declared.api",
     "fallback": "ssgovern.capabilities.rules.hooks.fallbacks",
+    "flush_reports": "ssgovern.capabilities.telemetry.sdk.reporter",
     "get": "ssgovern.capabilities.rules.hooks.declared.api",
     "head": "ssgovern.capabilities.rules.hooks.declared.api",
     "lane": "ssgovern.capabilities.rules.sdk.context",

@@ -840,6 +840,20 @@ TELEMETRY_STALE_RIGHTS_MS = 600_000
 """How long cached rights stay valid while no node answers."""
 TELEMETRY_TOKENS_MAX = 10_000
 
+REPORT_INBOX_MAX = 2_048
+"""Spans, and log lines, that wait for the reporter's thread. Further ones are dropped."""
+REPORT_SPANS_MAX = 2_048
+"""Unsent spans of a service: so many sampled ones, and so many others. The oldest are dropped."""
+REPORT_LOG_CHARS_MAX = 1 << 20
+REPORT_SAMPLES_MAX = 4_096
+REPORT_INTERVALS_MAX = 90
+REPORT_KINDS_MAX = 12_000
+REPORT_CELLS_MAX = 100_000
+"""Unsent intervals of calls, their histograms and their cells. Beyond, intervals are merged."""
+REPORTS_IN_DOUBT_MAX = 3
+REPORT_DOUBT_S = 900.0
+"""How long an unacknowledged report waits for its collector while another one works."""
+
 # --- shared rate limits ------------------------------------------------------------------------
 
 QUOTA_REPORT_MS = 100

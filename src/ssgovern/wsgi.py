@@ -39,7 +39,7 @@ def govern(
     if not isinstance(registry, (blocking.Registry, type(None))):
         raise TypeError("a WSGI application needs a registry from ssgovern.blocking.connect")
     served = ServedService(registry, service, options)
-    served.identify()
+    served.identify(port)
     if port is None:
         return GovernedWsgi(app, served, None)
     # A connection of its own, made after any fork.

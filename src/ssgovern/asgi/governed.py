@@ -24,6 +24,7 @@ from ssgovern.capabilities.rules.hooks.asgi_middleware import (
     serve,
 )
 from ssgovern.capabilities.rules.hooks.serving import Options, ServedService
+from ssgovern.capabilities.telemetry.sdk.reporter import flush_reports_soon
 from ssgovern.client.registering.listening import is_reached, listening_at, place_of
 from ssgovern.client.registering.presence import DRAIN_S, GRACE_S, Presence
 from ssgovern.client.registry import Registry, connect
@@ -92,7 +93,7 @@ class Governed:
         self._grace_s = grace_s
         self._is_named = True
         try:
-            served.identify()
+            served.identify(port)
         except SsGovernError:
             # The lifespan's startup fails with the same error.
             self._is_named = False
@@ -179,6 +180,8 @@ class Governed:
 
     async def _disconnect(self, *, was_open: bool) -> None:
         """Close the connection of governed calls, unless the program opened it beforehand."""
+        # A server that raises its stop signal again ends without `atexit`.
+        await flush_reports_soon()
         if self._registry is None:
             self._served.governor.close()
         elif not was_open and self._registry.is_open:

@@ -18,6 +18,7 @@ CAPABILITY = Capability(
         "telemetry-writer": ("telemetry-write",),
         "telemetry-collector": ("read", "register", "telemetry-collect"),
     },
+    implied_rights=f"{_HERE}.sdk.settings:implied_rights",
     settings=f"{_HERE}.settings:TelemetrySettings",
     service=f"{_HERE}.service:TelemetryService",
     configure=f"{_HERE}.service:configure",

@@ -261,10 +261,11 @@ class TelemetryLoss(TelemetryBody):
     """Items that were dropped, refused or altered, for one reason."""
 
     service: str = Field(description="empty if it is not known")
-    what: str = Field(description="calls, spans, logs, samples or requests")
+    what: str = Field(description="calls, spans, logs, samples, intervals or requests")
     why: str = Field(
         description="dropped: sender, storage, invalid, denied, cardinality, ignored; "
-        "refused, so the sender may retry: overload, unstored; kept but altered: cut, clock"
+        "refused, so the sender may retry: overload, unstored; "
+        "kept but altered: cut, clock, merged"
     )
     count: int
 

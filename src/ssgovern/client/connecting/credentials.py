@@ -48,6 +48,11 @@ class Credential:
         self._session_id = session_id
         self._last = "" if isinstance(source, ChallengeResponder) else token_of(source, session_id)
 
+    @property
+    def token(self) -> str:
+        """The token of the latest hello; empty if tokens answer challenges."""
+        return self._last
+
     async def show(self, channel: Channel, expected_node: int, deadline: float) -> str:
         """Return the token to send in the hello of a new connection.
 

@@ -89,6 +89,9 @@ class ClientSession:
             session_id=self._session_id,
             session_secret=secret,
         )
+        self.tls = tls
+        # Validates the token, so that a bad one fails early.
+        self.credential = Credential(token, self._session_id)
         self._nodes = Nodes(
             addresses,
             hello,
@@ -99,8 +102,7 @@ class ClientSession:
             on_state=on_state,
             on_moved=on_moved,
             tls=tls,
-            # Validates the token, so that a bad one fails early.
-            credential=Credential(token, self._session_id),
+            credential=self.credential,
         )
         self.map = self._nodes.map
         self._links = self._nodes.links

@@ -39,6 +39,8 @@ _CLIENT_VARIABLES = frozenset(
     for name in (
         *("CONFIG", "SERVER", "NAMESPACE", "GROUP", "TIMEOUT", "DEBUG", "CACHE_DIR"),
         *("FAILPOINTS", "TLS", "TOKEN", "TOKEN_FILE", "PURE_PYTHON"),
+        *("REPORT", "REPORT_INTERVAL", "REPORT_TRACE_SHARE", "REPORT_SAMPLES"),
+        *("REPORT_LOG_LEVEL", "REPORT_LOG_SHARE"),
     )
 )
 """Variables of the command line and the SDK, which may share the environment with a node."""

@@ -11,7 +11,7 @@ from typing import Any, TypeAlias
 
 from ssgovern.capabilities.rules.hooks.facts import LazyFacts, raw_header
 from ssgovern.capabilities.rules.hooks.routes import asgi_route
-from ssgovern.capabilities.rules.sdk.context import CARRIED_RAW, CURRENT
+from ssgovern.capabilities.rules.sdk.context import CARRIED_RAW, CURRENT, note_raised
 from ssgovern.capabilities.rules.sdk.guard import Admission, ServiceGuard
 from ssgovern.capabilities.rules.sdk.refusal import CallRefusal
 from ssgovern.capabilities.rules.sdk.waiting import wait
@@ -101,7 +101,8 @@ async def serve(
             await app(scope, receive, request.send)
         else:
             await _refuse(admission.refusal, scope, receive, request.send)
-    except Exception:
+    except Exception as error:
+        note_raised(error)
         request.end(500)
         raise
     finally:

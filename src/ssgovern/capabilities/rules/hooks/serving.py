@@ -7,6 +7,7 @@ from typing import TypedDict, cast
 
 from ssgovern.capabilities.rules.hooks.exchange import AnyRegistry
 from ssgovern.capabilities.rules.sdk.governor import Governor, governor_of
+from ssgovern.capabilities.rules.sdk.state import ServedPlace
 from ssgovern.client.connecting.credentials import TokenSource
 from ssgovern.client.connecting.tls import TlsOption
 from ssgovern.client.registering.presence import Place
@@ -52,9 +53,11 @@ class ServedService:
         self.connecting = cast("Connecting", connecting)
         """The arguments for the connection that registers."""
 
-    def identify(self) -> None:
+    def identify(self, port: int | None) -> None:
         """Make this the caller of the process's calls. Raises InvalidArgumentError."""
         place = self.place
         own = {key: str(place.get(key) or "") for key in ("host", "version", "zone")}
         labels = {**(place.get("metadata") or {}), **{k: v for k, v in own.items() if v}}
         self.governor.identify(self.name, labels, group=self.group)
+        instance_id = place.get("instance_id") or ""
+        self.governor.places[self.name] = ServedPlace(instance_id, own["host"], port or 0)

@@ -31,7 +31,6 @@ from ssgovern.capabilities.rules.sdk.counts import (
     REFUSED,
     RETRIED_SIDE,
     STATUS_CLASSES,
-    CallSpan,
     SeriesKey,
     template_of,
 )
@@ -48,6 +47,7 @@ from ssgovern.capabilities.rules.sdk.plans import (
 )
 from ssgovern.capabilities.rules.sdk.refusal import CallRefusal, refusal_by
 from ssgovern.capabilities.rules.sdk.routing import LaneMap, Selection
+from ssgovern.capabilities.rules.sdk.spans import RELATED_CALLS_MAX, span_of_call
 from ssgovern.capabilities.rules.sdk.surroundings import Surroundings
 
 AttemptError = Literal["connect", "refused", "reset", "timeout"]
@@ -611,35 +611,32 @@ class GovernedCall(Passage):
         )
 
     def _maybe_send_span(self, key: SeriesKey, duration_s: float) -> None:
-        counts, refusal = self._surroundings.counts, self.refusal
+        surroundings, context = self._surroundings, self._context
         traceparent = self._traceparent or self._start_trace()
-        kept = counts.why_kept(key, duration_s, traceparent[-1] == "1")
-        if not kept or self._parent is not None or counts.span_sink is None:
+        kept = surroundings.counts.why_kept(key, duration_s, traceparent[-1] == "1")
+        if self._parent is not None or (not kept and context.identity is None):
             return
-        _, trace_id, span_id, _ = traceparent.split("-")
-        error = self._error or ("" if self._status else "cancelled")
-        upstream = getattr(self, "upstream", None)
-        span = CallSpan(
-            trace_id=trace_id,
-            span_id=span_id,
-            parent_id=self._context.span().span_id if self._context.identity else "",
-            side=CALLER_SIDE,
-            caller=key[0],
-            callee=key[1],
-            route=key[2],
-            method=key[3],
-            lane=key[5],
-            version=key[6],
-            address="" if upstream is None else upstream.address,
-            status=self._status if refusal is None else refusal.status,
-            error=error if refusal is None else refusal.kind,
-            rule="" if refusal is None else refusal.rule,
-            attempts=0 if upstream is None else self.attempt,
-            started_s=self._surroundings.wall_s() - duration_s,
-            duration_s=duration_s,
-            kept=kept,
+        ended = (
+            kept,
+            key,
+            traceparent,
+            getattr(self, "upstream", None),
+            self._status,
+            self._error,
+            self.refusal,
+            len(self._tried),
+            self._started_s,
+            duration_s,
         )
-        counts.span_sink(span)
+        calls = context.calls
+        if not kept:
+            if len(calls) < RELATED_CALLS_MAX:
+                calls.append(ended)
+        elif (sink := surroundings.counts.span_sink) is not None:
+            parent_id = context.span().span_id if context.identity else ""
+            if parent_id and not (calls and calls[0][0]):
+                calls.insert(0, ended)
+            sink(span_of_call(ended, parent_id, surroundings.wall_s() - surroundings.clock()))
 
 
 @lru_cache(maxsize=2048)

@@ -20,6 +20,7 @@ from typing import NamedTuple, ParamSpec, TypeVar
 from urllib.parse import quote, unquote
 
 from ssgovern import limits
+from ssgovern.capabilities.rules.sdk.spans import EndedCall
 from ssgovern.client import arguments
 from ssgovern.errors import InvalidArgumentError
 
@@ -55,6 +56,7 @@ _INVALID_TRACE_ID, _INVALID_SPAN_ID = "0" * 32, "0" * 16
 _SAMPLED_AT = slice(54, 55)
 _ODD_DIGITS = frozenset("13579bdf")
 _DIGITS_MAX = 9
+_RAISED_IN = "_ssgovern_request"
 
 
 class CallerIdentity:
@@ -91,6 +93,7 @@ class CallContext:
         "_span",
         "attempt",
         "baggage",
+        "calls",
         "deadline",
         "identity",
         "is_sampled",
@@ -110,6 +113,10 @@ class CallContext:
         self.lane = self.baggage = ""
         """`baggage` holds all members except the lane."""
         self.attempt = 1
+        self.calls: list[EndedCall] = []
+        """The first calls that the request made, in case it turns out slow or fails. A call whose
+        span was kept comes first. Copies share the list.
+        """
         self.deadline: list[float] | None = None
         """One monotonic time. Copies share the list, which is emptied when the response has been
         sent, so that background work is not bound by the deadline of a caller that has left.
@@ -207,6 +214,19 @@ def time_left() -> float | None:
     for deadline_s in CURRENT.get().deadline or ():
         return max(0.0, deadline_s - monotonic_s())
     return None
+
+
+def note_raised(error: BaseException) -> None:
+    """Mark an exception with the present request, which has ended when the server logs it."""
+    context = CURRENT.get()
+    if context.identity is not None:
+        span = opentelemetry_parent() or context.span()
+        vars(error)[_RAISED_IN] = context.identity.name, span.trace_id, span.span_id, context.lane
+
+
+def request_that_raised(error: BaseException) -> tuple[str, str, str, str] | None:
+    """Return the service, trace, span and lane that `note_raised` recorded."""
+    return vars(error).get(_RAISED_IN)
 
 
 # --- headers -------------------------------------------------------------------------------

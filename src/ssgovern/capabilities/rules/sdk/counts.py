@@ -66,7 +66,7 @@ class CallSeries(NamedTuple):
 
 
 class CallSpan(NamedTuple):
-    """One call. Ids are hex digits. `kept` is `sampled`, `error` or `slow`."""
+    """One call. Ids are hex digits. `kept` is `sampled`, `error`, `slow` or `related`."""
 
     trace_id: str
     span_id: str
@@ -109,6 +109,11 @@ class CallCounts:
 
     def __repr__(self) -> str:
         return f"<CallCounts series={len(self._series)}>"
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether no call has been counted since the last drain."""
+        return not self._series
 
     def add(self, key: SeriesKey, duration_s: float) -> None:
         """Count one call. The caller holds `lock`."""

@@ -28,9 +28,10 @@ from ssgovern.capabilities.rules.sdk.follower import ServiceFollower
 from ssgovern.capabilities.rules.sdk.guard import ServiceGuard
 from ssgovern.capabilities.rules.sdk.link import RegistryLink
 from ssgovern.capabilities.rules.sdk.probing import LoopLag
-from ssgovern.capabilities.rules.sdk.state import GovernorState, state_of
+from ssgovern.capabilities.rules.sdk.state import GovernorState, ServedPlace, loads_of, state_of
 from ssgovern.capabilities.rules.sdk.surroundings import Surroundings
 from ssgovern.capabilities.rules.sdk.target import CallTarget
+from ssgovern.capabilities.telemetry.sdk.reporter import report_for
 from ssgovern.client.registry import Registry
 from ssgovern.errors import ClosedError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey, check_name
@@ -49,6 +50,8 @@ class Governor:
     def __init__(self, registry: Registry | blocking.Registry | None = None) -> None:
         """Use `governor_of`: two governors of one client would each apply the limits."""
         self.counts = CallCounts()
+        self.places: dict[str, ServedPlace] = {}
+        """By served service, for the instance that its reports name."""
         self._registry = registry
         self._options: Mapping[str, Any] = {}
         self._identities: dict[str, CallerIdentity] = {}
@@ -237,6 +240,15 @@ class Governor:
         with self._surroundings.lock:
             return state_of(self._targets.values(), self._guards.values(), monotonic_s())
 
+    def loads(self) -> dict[str, float]:
+        """Return the used share of the places of each served service that has a limit."""
+        with self._surroundings.lock:
+            return loads_of(self._guards.values())
+
+    def identity(self, service: str = "") -> CallerIdentity:
+        """Return the identity of a served service, or else of the process."""
+        return self._identities.get(service) or self._surroundings.identity
+
     def _open(self, link: RegistryLink) -> Registry:
         registry = link.open()
         surroundings = self._surroundings
@@ -244,6 +256,7 @@ class Governor:
         name = registry._client_name
         if not surroundings.identity.name and not name.startswith(_DEFAULT_CLIENT_NAME):
             surroundings.identity = CallerIdentity(name)
+        report_for(self, link, registry)
         return registry
 
     def _block_until_ready(self, follower: ServiceFollower) -> None:

@@ -38,6 +38,7 @@ from ssgovern.capabilities.rules.sdk.plans import (
     plan_limits,
 )
 from ssgovern.capabilities.rules.sdk.refusal import CallRefusal
+from ssgovern.capabilities.rules.sdk.spans import RELATED, span_of_call
 from ssgovern.capabilities.rules.sdk.surroundings import Surroundings
 
 _TOO_LATE = CannedAnswer(status=504)
@@ -186,9 +187,16 @@ class Admission(Passage):
     def _maybe_send_span(self, key: SeriesKey, status: int, duration_s: float) -> None:
         counts, context, refusal = self._surroundings.counts, self.context, self.refusal
         kept = counts.why_kept(key, duration_s, context.is_sampled)
-        if not kept or counts.span_sink is None or opentelemetry_parent() is not None:
+        if not kept and not (context.calls and context.calls[0][0]):
+            return
+        sink = counts.span_sink
+        if sink is None or opentelemetry_parent() is not None:
             return
         own = context.span()
+        wall_ahead_s = self._surroundings.wall_s() - self._surroundings.clock()
+        for call in tuple(context.calls):
+            if not call[0]:
+                sink(span_of_call(call, own.span_id, wall_ahead_s))
         span = CallSpan(
             trace_id=own.trace_id,
             span_id=own.span_id,
@@ -205,8 +213,8 @@ class Admission(Passage):
             error="" if refusal is None else refusal.kind,
             rule="" if refusal is None else refusal.rule,
             attempts=context.attempt,
-            started_s=self._surroundings.wall_s() - duration_s,
+            started_s=self._started_s + wall_ahead_s,
             duration_s=duration_s,
-            kept=kept,
+            kept=kept or RELATED,
         )
-        counts.span_sink(span)
+        sink(span)

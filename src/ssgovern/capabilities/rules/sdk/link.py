@@ -35,7 +35,7 @@ class RegistryLink:
         self._owned: blocking.Registry | None = None
         self._opened: tuple[Registry, asyncio.AbstractEventLoop] | None = None
         self._opening: asyncio.Task[None] | None = None
-        self._is_inherited = False
+        self._is_inherited = self._is_left = False
         self.unanswered: tuple[asyncio.Event, float] | None = None
         """The last lookup that timed out: the event of its answer, and when it was abandoned."""
 
@@ -60,8 +60,16 @@ class RegistryLink:
 
     def close(self) -> None:
         """Close the client if the link made it."""
+        self._is_left = True
         if self._owned is not None:
             self._owned.close()
+
+    @property
+    def is_closed(self) -> bool:
+        """Whether the client was opened and has ended, or its governor has left it."""
+        if self._opened is None:
+            return False
+        return self._is_left or self._opened[0]._closed is not None or self._opened[1].is_closed()
 
     @property
     def is_own_thread(self) -> bool:

@@ -10,6 +10,15 @@ from ssgovern.capabilities.rules.sdk.target import CallTarget
 
 
 @dataclass(frozen=True, slots=True)
+class ServedPlace:
+    """How a served service is registered, as far as the program has stated it."""
+
+    instance_id: str = ""
+    host: str = ""
+    port: int = 0
+
+
+@dataclass(frozen=True, slots=True)
 class OpenBreaker:
     """A breaker that is not closed. `subject` is an instance's id, a method and route, or ""."""
 
@@ -44,6 +53,19 @@ class GovernorState:
     open_breakers: tuple[OpenBreaker, ...]
     ejected: tuple[OpenBreaker, ...]
     limits: tuple[LimitUsage, ...]
+
+
+def loads_of(guards: Iterable[ServiceGuard]) -> dict[str, float]:
+    """Return the used share of each service's fullest limit. The caller holds the lock."""
+    loads: dict[str, float] = {}
+    for guard in guards:
+        for limit in guard.limits:
+            # A limit with `by` measures its keys, not the service.
+            if limit.bulkhead is not None and limit.key_of is None:
+                in_use, waiting, places = limit.bulkhead.usage()
+                load = (in_use + waiting) / max(1, places)
+                loads[guard.name] = max(load, loads.get(guard.name, 0.0))
+    return loads
 
 
 def state_of(

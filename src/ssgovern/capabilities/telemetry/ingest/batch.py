@@ -100,7 +100,7 @@ CallKey = tuple[str, str, str, str, str, int, str, str, int]
 CallHistogram = dict[tuple[int, int], int]
 """Counts by the interval's start in seconds and the cell."""
 
-_KEPT = ("cut", "clock", "sender", "ignored")
+_KEPT = ("cut", "clock", "merged", "sender", "ignored")
 
 
 @dataclass(slots=True)

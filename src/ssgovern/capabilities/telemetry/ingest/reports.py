@@ -76,6 +76,8 @@ def read_report(body: bytes, batch: TelemetryBatch, book: AddressBook) -> None:
     for loss in report.losses:
         if loss.what in _LOSSES:
             batch.lose(emitter, loss.what, "sender", min(loss.count, _COUNT_MAX))
+        elif loss.what == "intervals":
+            batch.lose(emitter, loss.what, "merged", min(loss.count, _COUNT_MAX))
 
 
 def _emitter_of(report: pb.TelemetryReport) -> Emitter:

@@ -1,0 +1,44 @@
+"""What is remembered of a call that has ended, and the span that can be built from it later."""
+
+from __future__ import annotations
+
+from typing import TypeAlias
+
+from ssgovern.capabilities.rules.sdk.balancing import Upstream
+from ssgovern.capabilities.rules.sdk.counts import CALLER_SIDE, CallSpan, SeriesKey
+from ssgovern.capabilities.rules.sdk.refusal import CallRefusal
+
+RELATED = "related"
+"""Why the span of a request is kept with that of one of its calls, and the other way round."""
+RELATED_CALLS_MAX = 32
+
+EndedCall: TypeAlias = tuple[
+    str, SeriesKey, str, Upstream | None, int, str, CallRefusal | None, int, float, float
+]
+"""The fields are named in `span_of_call`. A plain tuple, because every call builds one."""
+
+
+def span_of_call(call: EndedCall, parent_id: str, wall_ahead_s: float) -> CallSpan:
+    """Build a call's span. `wall_ahead_s` is Unix time less monotonic time."""
+    kept, key, traceparent, upstream, status, error, refusal, retries, started_s, duration_s = call
+    _, trace_id, span_id, _ = traceparent.split("-")
+    return CallSpan(
+        trace_id=trace_id,
+        span_id=span_id,
+        parent_id=parent_id,
+        side=CALLER_SIDE,
+        caller=key[0],
+        callee=key[1],
+        route=key[2],
+        method=key[3],
+        lane=key[5],
+        version=key[6],
+        address="" if upstream is None else upstream.address,
+        status=status if refusal is None else refusal.status,
+        error=(error or ("" if status else "cancelled")) if refusal is None else refusal.kind,
+        rule="" if refusal is None else refusal.rule,
+        attempts=0 if upstream is None else retries + 1,
+        started_s=started_s + wall_ahead_s,
+        duration_s=duration_s,
+        kept=kept or RELATED,
+    )

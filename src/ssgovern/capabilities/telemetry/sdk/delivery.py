@@ -1,0 +1,101 @@
+"""Empties outboxes into collectors, from the reporter's thread.
+
+Each process ranks the collectors by a hash of its own, so processes spread evenly and only those of
+a failed collector move.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import logging
+import os
+import time
+from collections.abc import Mapping
+
+from ssgovern import limits
+from ssgovern.capabilities.telemetry.sdk import posting
+from ssgovern.capabilities.telemetry.sdk.following import CollectorFinder
+from ssgovern.capabilities.telemetry.sdk.outbox import Outbox
+from ssgovern.capabilities.telemetry.sdk.posting import CollectorEndpoint
+from ssgovern.errors import PermissionDeniedError, UnavailableError
+
+_logger = logging.getLogger("ssgovern.reporter")
+
+_PAUSE_S_MIN, _PAUSE_S_MAX = 0.5, 30.0
+_WARN_AFTER_S = 60.0
+"""A collector that restarts is not worth a warning."""
+
+
+class Courier:
+    """The deliveries of one governor."""
+
+    def __init__(self, finder: CollectorFinder) -> None:
+        self._finder = finder
+        self._salt = os.urandom(16)
+        self._paused: dict[str, tuple[float, float]] = {}
+        """The collectors that failed last time: the length of their pause, and its end."""
+        self._failing_since_s: float | None = None
+        self._has_warned = False
+        self.is_accepted = True
+        """False while the last answer was a rejection."""
+
+    def deliver(self, outbox: Outbox, sender: Mapping[str, str], *, is_last: bool = False) -> bool:
+        """Send all that the outbox holds; return whether nothing is left to try again.
+
+        `sender` holds the report's fields that name it. The last delivery ignores pauses.
+        """
+        now_s, endpoints = time.monotonic(), self._finder.endpoints
+        self._paused = {e.id: self._paused[e.id] for e in endpoints if e.id in self._paused}
+        ready = [e for e in endpoints if is_last or self._paused.get(e.id, (0, 0))[1] <= now_s]
+        ready.sort(key=lambda each: hashlib.sha256(self._salt + each.id.encode()).digest())
+        try:
+            ready = [
+                each
+                for each in ready
+                if each.id not in outbox.in_doubt or self._send(outbox, sender, each)
+            ]
+            if ready:
+                # Only while a collector works: otherwise nothing is gained by giving up.
+                outbox.abandon_older(now_s - (0 if is_last else limits.REPORT_DOUBT_S))
+            while ready and outbox.has_news:
+                if not self._send(outbox, sender, ready[0]):
+                    del ready[0]
+        except PermissionDeniedError as error:
+            if self.is_accepted:
+                _logger.warning("reports of %s are dropped: %s", sender["service"], error.message)
+            self.is_accepted = False
+            # The client may have a newer token by now.
+            self._finder.is_doubted = True
+            return True
+        return not outbox.has_news and not outbox.in_doubt
+
+    def _send(self, outbox: Outbox, sender: Mapping[str, str], endpoint: CollectorEndpoint) -> bool:
+        try:
+            with posting.connect(endpoint) as connection:
+                report = outbox.report_for(endpoint.id, time.monotonic())
+                for name, value in sender.items():
+                    setattr(report, name, value)
+                report.sent_ms = round(time.time() * 1000.0)
+                posting.post(connection, endpoint, report)
+        except PermissionDeniedError:
+            outbox.abandon(endpoint.id)
+            raise
+        except UnavailableError as error:
+            self._on_failure(endpoint, error)
+            return False
+        outbox.acknowledge(endpoint.id)
+        self._paused.pop(endpoint.id, None)
+        self._failing_since_s, self._has_warned, self.is_accepted = None, False, True
+        return True
+
+    def _on_failure(self, endpoint: CollectorEndpoint, error: UnavailableError) -> None:
+        now_s = time.monotonic()
+        pause_s = min(max(2 * self._paused.get(endpoint.id, (0, 0))[0], _PAUSE_S_MIN), _PAUSE_S_MAX)
+        self._paused[endpoint.id] = pause_s, now_s + pause_s
+        self._finder.is_doubted = True
+        if self._failing_since_s is None:
+            self._failing_since_s = now_s
+        is_due = not self._has_warned and now_s - self._failing_since_s >= _WARN_AFTER_S
+        self._has_warned |= is_due
+        level = logging.WARNING if is_due else logging.DEBUG
+        _logger.log(level, "reports are held back: %s", error.message)

@@ -1,0 +1,147 @@
+"""Follows the collectors and a service's report settings, on the loop of a governor's client.
+
+The reporter's thread reads the results as attributes, which are replaced and never mutated. They
+stay readable after the client is closed, for the last report.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import threading
+from collections.abc import Mapping
+
+from ssgovern.capabilities.configuration.sdk.config import parse_version
+from ssgovern.capabilities.configuration.sdk.following import ItemFollower
+from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
+from ssgovern.capabilities.telemetry.sdk.collectors import find_collectors
+from ssgovern.capabilities.telemetry.sdk.posting import CollectorEndpoint
+from ssgovern.capabilities.telemetry.sdk.settings import (
+    NAMESPACE_ITEM,
+    SettingChanges,
+    item_of,
+    read_settings,
+)
+from ssgovern.client.capability import CapabilityClient
+from ssgovern.client.connecting.addresses import parse_addresses
+from ssgovern.client.registry import Registry
+from ssgovern.errors import ClosedError, InvalidArgumentError, SsGovernError, UnsupportedTypeError
+from ssgovern.model import DEFAULT_GROUP
+from ssgovern.model.topics import Usage
+
+_logger = logging.getLogger("ssgovern.reporter")
+
+_ASK_S = 10.0
+_REFRESH_S_MIN, _REFRESH_S_MAX = 0.5, 30.0
+_REOPEN_S = 60.0
+
+
+class CollectorFinder:
+    """The available collectors, as one client reaches them."""
+
+    def __init__(self) -> None:
+        self.endpoints: tuple[CollectorEndpoint, ...] = ()
+        self.local_host = ""
+        """The address from which this process reaches its node."""
+        self.has_asked = threading.Event()
+        self.is_doubted = False
+        """Set by the reporter when a collector failed, to refresh the list sooner."""
+
+    async def run(self, registry: Registry) -> None:
+        """Refresh the list until cancelled. While no node answers, the last list stays."""
+        pause_s = _REFRESH_S_MIN
+        while True:
+            self.is_doubted = False
+            try:
+                await self._refresh(registry)
+            except ClosedError:
+                return
+            except SsGovernError as error:
+                _logger.debug("cannot look for collectors: %s", error)
+                if isinstance(error, UnsupportedTypeError):
+                    pause_s = _REFRESH_S_MAX
+            finally:
+                self.has_asked.set()
+            if self.endpoints:
+                pause_s = _REFRESH_S_MIN
+                for _ in range(int(_REFRESH_S_MAX / 2.0)):
+                    await asyncio.sleep(2.0)
+                    if self.is_doubted:
+                        break
+            else:
+                await asyncio.sleep(pause_s)
+                pause_s = min(1.5 * pause_s, _REFRESH_S_MAX)
+
+    async def _refresh(self, registry: Registry) -> None:
+        session = registry._session
+        channel = await session.connected(asyncio.get_running_loop().time() + _ASK_S)
+        self.local_host = self.local_host or channel.local_host
+        found = await find_collectors(registry.capability("telemetry"), timeout=_ASK_S)
+        endpoints = []
+        for each in found:
+            if each.is_available:
+                host = each.host
+                if each.is_at_node:
+                    [(host, _)] = parse_addresses(registry.connection.address)
+                trust = None if session.tls is None else session.tls.trust(host, each.port)
+                token = session.credential.token
+                endpoints.append(CollectorEndpoint(each.id, host, each.port, trust, token))
+        self.endpoints = tuple(endpoints)
+
+
+class SettingsFeed:
+    """The settings that the configuration centre holds for a namespace and for one service."""
+
+    def __init__(self, service: str, labels: Mapping[str, str]) -> None:
+        """`labels` are matched against the audience of a trial."""
+        self.service = service
+        self.changes: SettingChanges = {}
+        self._labels = labels
+        self._read: dict[str, SettingChanges] = {NAMESPACE_ITEM: {}, item_of(service): {}}
+        self._usage: dict[str, Usage] = {}
+
+    async def run(self, registry: Registry) -> None:
+        """Follow until cancelled. A node may reject that, for example until a role is granted."""
+        while True:
+            try:
+                await self._follow(registry)
+            except ClosedError:
+                return
+            except SsGovernError as error:
+                _logger.debug("the report settings are not followed: %s", error)
+            await asyncio.sleep(_REOPEN_S)
+
+    async def _follow(self, registry: Registry) -> None:
+        client, failed = CapabilityClient("config", registry), asyncio.Event()
+        follower = ItemFollower(
+            registry._source(client, DEFAULT_GROUP, self._labels, "", None),
+            [client.topic(client.key(name)) for name in self._read],
+            self.on_versions,
+            lambda _reason: failed.set(),
+            lambda name: self._usage.get(name, Usage(0, "")),
+        )
+        await follower.open(_REOPEN_S)
+        with contextlib.closing(follower):
+            self.on_versions({name: follower.versions.get(name) for name in self._read})
+            follower.report(self._read)
+            await failed.wait()
+
+    def on_versions(self, versions: Mapping[str, ConfigVersion | None]) -> None:
+        """Apply new versions. An unusable one leaves the item's last settings in force."""
+        for name, version in versions.items():
+            if version is None:
+                self._read[name] = {}
+                self._usage.pop(name, None)
+                continue
+            try:
+                given: object = parse_version(version, None)
+                if not isinstance(given, dict):
+                    raise InvalidArgumentError("publish it with the type properties")
+                self._read[name] = read_settings({str(key): each for key, each in given.items()})
+                self._usage[name] = Usage(version.version, "")
+            except InvalidArgumentError as error:
+                fault = f"version {version.version} is ignored: {error.message}"
+                _logger.error("%s: %s", name, fault)
+                self._usage[name] = Usage(self._usage.get(name, Usage(0, "")).version, fault)
+        self.changes = {key: each for read in self._read.values() for key, each in read.items()}

@@ -1,0 +1,38 @@
+"""Hands items from the application's threads to the reporter's, without ever waiting."""
+
+from __future__ import annotations
+
+from collections import deque
+from itertools import count
+from typing import Generic, TypeVar
+
+T = TypeVar("T")
+
+
+class BoundedInbox(Generic[T]):
+    """Any thread may put, and one takes. When it is full, new items are dropped and counted."""
+
+    def __init__(self, items_max: int) -> None:
+        self._items: deque[T] = deque()
+        self._items_max = items_max
+        # `next` is atomic, unlike `+=`. Reading draws a number too, which `_drawn` allows for.
+        self._drops = count()
+        self._drawn = 0
+
+    def put(self, item: T) -> None:
+        """Add an item, or count it as dropped."""
+        if len(self._items) < self._items_max:
+            self._items.append(item)
+        else:
+            self.count_dropped()
+
+    def count_dropped(self) -> None:
+        """Count an item that is not added."""
+        next(self._drops)
+
+    def take(self) -> tuple[list[T], int]:
+        """Return the items, and how many were dropped since the last call."""
+        items = [self._items.popleft() for _ in range(len(self._items))]
+        drawn = next(self._drops)
+        dropped, self._drawn = drawn - self._drawn, drawn + 1
+        return items, dropped

@@ -1,0 +1,143 @@
+"""Copies the records of `logging`, with their trace and lane.
+
+A handler on the root logger would change the application: `basicConfig` would do nothing, warnings
+would no longer reach stderr, and Flask would omit its own handler. So the tap wraps
+`Logger.callHandlers` instead, and sees each record after the application's filters and handlers.
+"""
+
+from __future__ import annotations
+
+import functools
+import logging
+import threading
+import traceback
+from collections.abc import Callable
+from random import Random
+
+from ssgovern import limits
+from ssgovern.capabilities.rules.sdk.context import (
+    CURRENT,
+    opentelemetry_parent,
+    request_that_raised,
+)
+from ssgovern.capabilities.telemetry.sdk.inbox import BoundedInbox
+from ssgovern.capabilities.telemetry.sdk.messages import LoggedLine
+from ssgovern.capabilities.telemetry.sdk.settings import LOGS_OFF
+
+LogFilter = Callable[[logging.LogRecord], object]
+
+_OWN_LOGGER = "ssgovern.reporter"
+_TRACE_DIGITS = 8
+
+
+class LogTap:
+    """The tap of this process. It changes nothing until `configure` gives it a level."""
+
+    def __init__(self) -> None:
+        self.inbox = BoundedInbox[LoggedLine](limits.REPORT_INBOX_MAX)
+        self.accepts: LogFilter | None = None
+        self._level = LOGS_OFF
+        self._share = 1.0
+        self._rng = Random()
+        self._inside = threading.local()
+        self._is_wrapping = False
+        self._root_levels: tuple[int, int] | None = None
+        """While the root logger is lowered: the application's level, and the lowered one."""
+
+    def configure(self, level: int, share: float) -> None:
+        """Copy records from this level on. Below WARNING, lower the root logger's level too."""
+        self._share = share
+        if level == self._level:
+            return
+        self._level = level
+        if level < LOGS_OFF and not self._is_wrapping:
+            self._wrap()
+        root = logging.getLogger()
+        if self._root_levels is not None and root.level == self._root_levels[1]:
+            root.setLevel(self._root_levels[0])
+        self._root_levels = None
+        if level < min(root.level, logging.WARNING):
+            self._root_levels = root.level, level
+            root.setLevel(level)
+
+    def restart_in_child(self) -> None:
+        """Forget the parent's lines after a fork."""
+        self.inbox = BoundedInbox(limits.REPORT_INBOX_MAX)
+        self._rng.seed()
+        self.configure(LOGS_OFF, 1.0)
+
+    def _wrap(self) -> None:
+        # Never undone, because another library may have wrapped it since.
+        wrapped, self._is_wrapping = logging.Logger.callHandlers, True
+
+        @functools.wraps(wrapped)
+        def call_handlers(logger: logging.Logger, record: logging.LogRecord) -> None:
+            wrapped(logger, record)
+            if record.levelno >= self._level:
+                self.copy(logger, record)
+
+        logging.Logger.callHandlers = call_handlers  # type: ignore[method-assign,assignment]
+
+    def copy(self, logger: logging.Logger, record: logging.LogRecord) -> None:
+        """Put a record into the inbox, unless it is left out."""
+        # A filter or an argument's `__str__` may itself log.
+        if record.name == _OWN_LOGGER or getattr(self._inside, "is_set", False):
+            return
+        self._inside.is_set = True
+        try:
+            if not _reaches_opentelemetry(logger, record):
+                self._copy(record)
+        except Exception:  # noqa: BLE001 - the application's filter and arguments may raise anything
+            self.inbox.count_dropped()
+        finally:
+            self._inside.is_set = False
+
+    def _copy(self, record: logging.LogRecord) -> None:
+        error = record.exc_info[1] if record.exc_info else None
+        service, trace_id, span_id, lane, is_sampled = _origin(error)
+        if self._share < 1.0 and record.levelno < logging.ERROR and not is_sampled:
+            # By trace, so that every service keeps the lines of the same requests.
+            digits = trace_id[-_TRACE_DIGITS:]
+            point = int(digits, 16) / 16**_TRACE_DIGITS if digits else self._rng.random()
+            if point >= self._share:
+                return
+        if self.accepts is not None and not self.accepts(record):
+            return
+        chars = limits.TELEMETRY_VALUE_CHARS_MAX
+        attributes = {
+            "logger": str(record.name),
+            "code.file.path": str(record.pathname),
+            "code.line.number": str(record.lineno),
+        }
+        if error is not None:
+            attributes["exception.type"] = type(error).__qualname__
+            text = record.exc_text or "".join(traceback.format_exception(error))
+            # The end names the error.
+            attributes["exception.stacktrace"] = text[-chars:]
+        body = record.getMessage()[:chars]
+        self.inbox.put(
+            LoggedLine(
+                service, record.created, record.levelno, body, trace_id, span_id, lane, attributes
+            )
+        )
+
+
+def _origin(error: BaseException | None) -> tuple[str, str, str, str, bool]:
+    """Return the service, trace, span and lane of a record, and whether the trace is sampled."""
+    context = CURRENT.get()
+    service = "" if context.identity is None else context.identity.name
+    span = opentelemetry_parent() or (context.span() if service else None)
+    if span is not None:
+        return service, span.trace_id, span.span_id, context.lane, span.is_sampled
+    if error is not None and (request := request_that_raised(error)) is not None:
+        return (*request, True)
+    return "", "", "", context.lane, False
+
+
+def _reaches_opentelemetry(logger: logging.Logger | None, record: logging.LogRecord) -> bool:
+    while logger is not None:
+        for handler in logger.handlers:
+            if type(handler).__module__.startswith("opentelemetry."):
+                return record.levelno >= handler.level
+        logger = logger.parent if logger.propagate else None
+    return False

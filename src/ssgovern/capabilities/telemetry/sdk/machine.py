@@ -1,0 +1,225 @@
+"""Samples of the machine, and of the container that this process runs in.
+
+Linux is read from `/proc` and `/sys`; other systems need psutil. A file that is missing or has an
+unknown form costs only its own samples.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import importlib
+import os
+import re
+import socket
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from ssgovern.capabilities.telemetry.sdk.messages import Reading
+
+UNREADABLE = (OSError, ValueError, LookupError, ZeroDivisionError)
+
+_SECTOR_BYTES = 512
+_MOUNTS_MAX = 8
+_NO_LIMIT_BYTES = 1 << 60
+"""Version 1 of cgroups writes a number near 2^63 for no limit."""
+_RESOURCES = ("cpu", "memory", "io")
+# Their traffic also passes through a real device, or never leaves the machine.
+_VIRTUAL_DISKS = ("loop", "ram", "zram", "dm-", "md")
+_VIRTUAL_LINKS = ("lo", "veth", "docker", "br-", "cni", "cali", "flannel", "lxc", "virbr", "bond")
+
+
+def psutil_or_none() -> Any:
+    """Return the module `psutil` if it is installed."""
+    try:
+        return importlib.import_module("psutil")
+    except ImportError:
+        return None
+
+
+class MachineClaim:
+    """Chooses one process of a machine to report it, until that process ends.
+
+    The claim is a name in Linux's abstract socket namespace, which needs no file and no rights.
+    Nothing listens there. On other systems every process reports, and the collector averages.
+    """
+
+    def __init__(self) -> None:
+        self._held: tuple[str, socket.socket] | None = None
+
+    def acquire(self, scope: str) -> bool:
+        """Return whether this process is the one for `scope`."""
+        if sys.platform != "linux" or (self._held is not None and self._held[0] == scope):
+            return True
+        self.release()
+        digest = hashlib.sha256(scope.encode(errors="replace")).hexdigest()[:32]
+        with contextlib.ExitStack() as stack, contextlib.suppress(OSError):
+            claim = stack.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_STREAM))
+            claim.bind(f"\0ssgovern-machine-{digest}")
+            self._held = scope, claim
+            stack.pop_all()
+        return self._held is not None
+
+    def release(self) -> None:
+        """Let another process report. In a forked child, it leaves the parent's claim intact."""
+        held, self._held = self._held, None
+        if held is not None:
+            held[1].close()
+
+
+class MachineSampler:
+    """Reads the machine. Rates cover the time since the last reading, so the first has none."""
+
+    def __init__(self, root: Path = Path("/")) -> None:
+        self._root = root
+        self._before: dict[str, tuple[float, float]] = {}
+        self._totals: dict[str, tuple[float, float]] = {}
+        self._now_s = 0.0
+
+    def read(self, now_s: float) -> list[Reading]:
+        """Return the samples. `now_s` is monotonic."""
+        self._before, self._totals, self._now_s = self._totals, {}, now_s
+        parts = [self._load()]
+        if (self._root / "proc/stat").exists():
+            parts += [self._cpu(), self._memory(), self._filesystems(), self._disks()]
+            parts += [self._network(), self._container_cpu(), self._container_memory()]
+            for each in _RESOURCES:
+                parts.append(self._pressure("system", f"proc/pressure/{each}", each))
+                if (self._root / "sys/fs/cgroup/cpu.max").exists():
+                    parts.append(
+                        self._pressure("container", f"sys/fs/cgroup/{each}.pressure", each)
+                    )
+        elif (psutil := psutil_or_none()) is not None:
+            parts.append(self._by_psutil(psutil))
+        readings: list[Reading] = []
+        for part in parts:
+            with contextlib.suppress(*UNREADABLE):
+                readings += part
+        return readings
+
+    def _text(self, path: str) -> str:
+        return (self._root / path).read_text(encoding="utf-8", errors="surrogateescape")
+
+    def _table(self, path: str) -> dict[str, int]:
+        rows = (line.replace(":", " ").split() for line in self._text(path).splitlines())
+        return {row[0]: int(row[1]) for row in rows if len(row) > 1}
+
+    def _growth(
+        self, name: str, total: float, per: float | None = None, **labels: str
+    ) -> list[Reading]:
+        """Return the growth of a total per second, or per growth of another total."""
+        key, per = f"{name} {labels}", self._now_s if per is None else per
+        self._totals[key] = total, per
+        total_before, per_before = self._before.get(key, (total, per))
+        if per <= per_before or total < total_before:
+            return []
+        return [Reading(name, (total - total_before) / (per - per_before), tuple(labels.items()))]
+
+    # --- the machine -----------------------------------------------------------------------
+
+    def _load(self) -> Iterator[Reading]:
+        yield Reading("system.cpu.logical.count", os.cpu_count() or 1)
+        if hasattr(os, "getloadavg"):
+            yield Reading("system.cpu.load_average.1m", os.getloadavg()[0])
+
+    def _cpu(self) -> Iterator[Reading]:
+        # The fields after the eighth repeat the time of guests.
+        ticks = [int(each) for each in self._text("proc/stat").split(maxsplit=9)[1:9]]
+        idle = ticks[3] + ticks[4]
+        yield from self._growth("system.cpu.utilization", sum(ticks) - idle, sum(ticks))
+
+    def _memory(self) -> Iterator[Reading]:
+        table = self._table("proc/meminfo")
+        size_bytes = table["MemTotal"] * 1024
+        yield from _filling("system.memory", size_bytes - table["MemAvailable"] * 1024, size_bytes)
+
+    def _filesystems(self) -> Iterator[Reading]:
+        mounts: dict[str, str] = {}
+        for line in self._text("proc/mounts").splitlines():
+            device, place, _, options = line.split()[:4]
+            place = re.sub(r"\\([0-7]{3})", lambda found: chr(int(found[1], 8)), place)
+            # Only local ones: asking a network file system may block for minutes.
+            is_local = place == "/" or device.startswith("/dev/")
+            if is_local and options.startswith("rw") and os.path.isdir(self._root / place[1:]):
+                mounts.setdefault(device, place)
+        for place in sorted(set(mounts.values()), key=lambda each: (len(each), each))[:_MOUNTS_MAX]:
+            with contextlib.suppress(*UNREADABLE):
+                found = os.statvfs(self._root / place[1:])
+                used_bytes = (found.f_blocks - found.f_bfree) * found.f_frsize
+                size_bytes = used_bytes + found.f_bavail * found.f_frsize
+                yield from _filling("system.filesystem", used_bytes, size_bytes, mountpoint=place)
+
+    def _disks(self) -> Iterator[Reading]:
+        whole = {each.name for each in (self._root / "sys/block").iterdir()}
+        rows = [line.split() for line in self._text("proc/diskstats").splitlines()]
+        rows = [row for row in rows if row[2] in whole and not row[2].startswith(_VIRTUAL_DISKS)]
+        for direction, column in (("read", 5), ("write", 9)):
+            total_bytes = _SECTOR_BYTES * sum(int(row[column]) for row in rows)
+            yield from self._growth("system.disk.io", total_bytes, direction=direction)
+
+    def _network(self) -> Iterator[Reading]:
+        lines = self._text("proc/net/dev").splitlines()[2:]
+        rows = [line.replace(":", " ").split() for line in lines]
+        rows = [row for row in rows if not row[0].startswith(_VIRTUAL_LINKS)]
+        for direction, column in (("receive", 1), ("transmit", 9)):
+            total_bytes = sum(int(row[column]) for row in rows)
+            yield from self._growth("system.network.io", total_bytes, direction=direction)
+
+    def _pressure(self, owner: str, path: str, resource: str) -> Iterator[Reading]:
+        stalled_us = int(self._text(path).splitlines()[0].rpartition("total=")[2])
+        yield from self._growth(f"{owner}.pressure", stalled_us / 1e6, resource=resource)
+
+    def _by_psutil(self, psutil: Any) -> Iterator[Reading]:
+        times, memory = psutil.cpu_times(), psutil.virtual_memory()
+        yield from self._growth("system.cpu.utilization", sum(times) - times.idle, sum(times))
+        yield from _filling("system.memory", memory.total - memory.available, memory.total)
+        place = Path.cwd().anchor
+        disk = psutil.disk_usage(place)
+        yield from _filling("system.filesystem", disk.used, disk.used + disk.free, mountpoint=place)
+        if (links := psutil.net_io_counters()) is not None:
+            yield from self._growth("system.network.io", links.bytes_recv, direction="receive")
+            yield from self._growth("system.network.io", links.bytes_sent, direction="transmit")
+        if (disks := psutil.disk_io_counters()) is not None:
+            yield from self._growth("system.disk.io", disks.read_bytes, direction="read")
+            yield from self._growth("system.disk.io", disks.write_bytes, direction="write")
+
+    # --- the container, whose cgroup is mounted as the root; a host's root has no limits -----
+
+    def _container_cpu(self) -> Iterator[Reading]:
+        if (self._root / "sys/fs/cgroup/cpu.max").exists():
+            quota, period = self._text("sys/fs/cgroup/cpu.max").split()
+            table = self._table("sys/fs/cgroup/cpu.stat")
+            used_s = table["usage_usec"] / 1e6
+        else:
+            quota = self._text("sys/fs/cgroup/cpu/cpu.cfs_quota_us").strip()
+            period = self._text("sys/fs/cgroup/cpu/cpu.cfs_period_us")
+            table = self._table("sys/fs/cgroup/cpu/cpu.stat")
+            used_s = int(self._text("sys/fs/cgroup/cpuacct/cpuacct.usage")) / 1e9
+        if quota in ("max", "-1"):
+            return
+        cores = int(quota) / int(period)
+        yield Reading("container.cpu.limit", cores)
+        for usage in self._growth("container.cpu.usage", used_s):
+            yield usage
+            yield Reading("container.cpu.utilization", usage.value / cores)
+        throttled, periods = table["nr_throttled"], table["nr_periods"]
+        yield from self._growth("container.cpu.throttled", throttled, periods)
+
+    def _container_memory(self) -> Iterator[Reading]:
+        folder, limit, usage, cache = "sys/fs/cgroup", "max", "current", "inactive_file"
+        if not (self._root / folder / "memory.max").exists():
+            folder, cache = "sys/fs/cgroup/memory", "total_inactive_file"
+            limit, usage = "limit_in_bytes", "usage_in_bytes"
+        size = self._text(f"{folder}/memory.{limit}").strip()
+        if size != "max" and int(size) < _NO_LIMIT_BYTES:
+            # The working set: the kernel drops inactive cache before it kills anything.
+            used_bytes = int(self._text(f"{folder}/memory.{usage}"))
+            used_bytes -= self._table(f"{folder}/memory.stat")[cache]
+            yield from _filling("container.memory", max(0, used_bytes), int(size))
+
+
+def _filling(name: str, used_bytes: int, size_bytes: int, **labels: str) -> list[Reading]:
+    values = {"utilization": used_bytes / size_bytes, "usage": used_bytes, "limit": size_bytes}
+    return [Reading(f"{name}.{key}", each, tuple(labels.items())) for key, each in values.items()]

@@ -1,0 +1,141 @@
+"""The items of a report, and their encoding. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from ssgovern.capabilities.rules.sdk.counts import (
+    CALLEE_SIDE,
+    NO_ANSWER,
+    REFUSED,
+    CallSeries,
+    CallSpan,
+)
+from ssgovern.wire.pb import telemetry_pb2 as pb
+
+_SERVER, _CLIENT = 2, 3
+_TURNED_AWAY = 4
+
+
+class CallKind(NamedTuple):
+    """What the calls of one histogram share, as one service sees them."""
+
+    is_incoming: bool
+    peer: str
+    route: str
+    method: str
+    status_class: int
+    lane: str
+    version: str
+
+
+class LoggedLine(NamedTuple):
+    """A log record. Ids are hex digits, and `service` is empty outside a request."""
+
+    service: str
+    time_s: float
+    level: int
+    body: str
+    trace_id: str
+    span_id: str
+    lane: str
+    attributes: dict[str, str]
+
+    @property
+    def chars(self) -> int:
+        """About how much memory it holds."""
+        return 200 + len(self.body) + sum(map(len, self.attributes.values()))
+
+
+class Reading(NamedTuple):
+    """One measurement of a machine or a process."""
+
+    name: str
+    value: float
+    labels: tuple[tuple[str, str], ...] = ()
+
+
+def kind_of(series: CallSeries) -> CallKind:
+    """Return the kind under which a series is reported."""
+    is_incoming, status_class = series.side == CALLEE_SIDE, series.status_class
+    if status_class == REFUSED:
+        # A callee that sheds load answers 429. A caller's refusal gets no answer from the callee,
+        # so an edge behind an open breaker does not look healthy.
+        status_class = _TURNED_AWAY if is_incoming else NO_ANSWER
+    peer = series.caller if is_incoming else series.callee
+    return CallKind(
+        is_incoming, peer, series.route, series.method, status_class, series.lane, series.version
+    )
+
+
+def add_calls(
+    report: pb.TelemetryReport, time_ms: int, kind: CallKind, cells: Mapping[int, int]
+) -> None:
+    """Add a histogram."""
+    report.calls.add(
+        time_ms=time_ms,
+        is_incoming=kind.is_incoming,
+        peer=encodable(kind.peer),
+        route=encodable(kind.route),
+        method=encodable(kind.method),
+        status_class=kind.status_class,
+        lane=kind.lane,
+        version=encodable(kind.version),
+        cells=list(cells),
+        counts=list(cells.values()),
+    )
+
+
+def add_span(report: pb.TelemetryReport, span: CallSpan) -> None:
+    """Add a span."""
+    is_incoming = span.side == CALLEE_SIDE
+    attributes = {
+        "http.request.method": span.method,
+        "http.response.status_code": str(span.status or ""),
+        "error.type": span.error,
+        "network.peer.address": span.address,
+        "service.version": span.version,
+        "ssg.rule": span.rule,
+        "ssg.attempts": str(span.attempts) if span.attempts > 1 else "",
+        "ssg.kept": span.kept,
+    }
+    report.spans.add(
+        trace_id=bytes.fromhex(span.trace_id),
+        span_id=bytes.fromhex(span.span_id),
+        parent_id=bytes.fromhex(span.parent_id),
+        name=encodable(f"{span.method} {span.route}".strip()),
+        kind=_SERVER if is_incoming else _CLIENT,
+        start_us=round(span.started_s * 1e6),
+        duration_us=round(span.duration_s * 1e6),
+        failed=not 0 < span.status < 500 or (bool(span.error) and not is_incoming),
+        peer=encodable(span.caller if is_incoming else span.callee),
+        route=encodable(span.route),
+        lane=span.lane,
+        attributes={key: encodable(value) for key, value in attributes.items() if value},
+    )
+
+
+def add_line(report: pb.TelemetryReport, line: LoggedLine) -> None:
+    """Add a log line."""
+    report.logs.add(
+        time_us=round(line.time_s * 1e6),
+        # Python's levels 10, 20 ... 50 are OpenTelemetry's severities 5, 9 ... 21.
+        severity=min(max(line.level // 10, 0), 5) * 4 + 1,
+        body=encodable(line.body),
+        trace_id=bytes.fromhex(line.trace_id),
+        span_id=bytes.fromhex(line.span_id),
+        lane=line.lane,
+        attributes={key: encodable(value) for key, value in line.attributes.items()},
+    )
+
+
+def add_reading(report: pb.TelemetryReport, time_ms: int, reading: Reading) -> None:
+    """Add a sample."""
+    labels = {key: encodable(value) for key, value in reading.labels}
+    report.samples.add(time_ms=time_ms, name=reading.name, labels=labels, value=reading.value)
+
+
+def encodable(text: str) -> str:
+    """Replace lone surrogates, which paths and file names may hold and protobuf rejects."""
+    return text if text.isascii() else text.encode(errors="replace").decode()

@@ -1,0 +1,194 @@
+"""What one service of a process has yet to report. Pure.
+
+Invariants: every item is acknowledged, still here, or counted as lost; a report that may have
+arrived is repeated only to the same collector, which recognises it; memory is bounded. Spans and
+logs fill up first and lose their oldest. Calls lose only their exact time, as intervals are merged,
+until there are too many kinds of them.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+
+from ssgovern import limits
+from ssgovern.capabilities.rules.sdk.counts import CallSpan
+from ssgovern.capabilities.telemetry.sdk import messages
+from ssgovern.capabilities.telemetry.sdk.messages import CallKind, LoggedLine, Reading
+from ssgovern.wire.pb import telemetry_pb2 as pb
+
+_CELLS_PER_REPORT = 20_000
+"""A report takes no further interval after so many cells, to stay within a collector's limits."""
+
+
+@dataclass(slots=True)
+class _Interval:
+    time_ms: int
+    histograms: dict[CallKind, dict[int, int]]
+    cells: int = 0
+    width: int = 1
+    """The number of intervals that were merged into it."""
+
+    def add(self, kind: CallKind, cells: Mapping[int, int]) -> int:
+        """Add a histogram; return the number of calls that found no room."""
+        own = self.histograms.get(kind)
+        if self.cells + len(cells.keys() - (own or ())) > limits.REPORT_CELLS_MAX:
+            return sum(cells.values())
+        if own is None:
+            if len(self.histograms) >= limits.REPORT_KINDS_MAX:
+                return sum(cells.values())
+            own = self.histograms[kind] = {}
+        self.cells -= len(own)
+        for cell, count in cells.items():
+            own[cell] = own.get(cell, 0) + count
+        self.cells += len(own)
+        return 0
+
+
+class Outbox:
+    """The unsent items of one service, and its reports that were sent but not acknowledged."""
+
+    def __init__(self, reporter: bytes) -> None:
+        """`reporter` is 16 random bytes."""
+        self._reporter = reporter
+        self._sequence = 0
+        self._intervals: list[_Interval] = []
+        # Apart, so that a storm of errors does not displace whole sampled traces.
+        self._sampled: deque[CallSpan] = deque()
+        self._notable: deque[CallSpan] = deque()
+        self._lines: deque[LoggedLine] = deque()
+        self._line_chars = 0
+        self._readings: deque[tuple[int, Reading]] = deque()
+        self._losses = Counter[str]()
+        self._in_doubt: dict[str, tuple[pb.TelemetryReport, float]] = {}
+        """By collector, oldest first: the report, and when it was first sent."""
+
+    def __repr__(self) -> str:
+        return f"<Outbox intervals={len(self._intervals)} in_doubt={list(self._in_doubt)}>"
+
+    @property
+    def has_news(self) -> bool:
+        """Whether there is anything that has never been sent."""
+        held = self._intervals, self._sampled, self._notable, self._lines, self._readings
+        return any(held) or bool(self._losses)
+
+    @property
+    def is_filling(self) -> bool:
+        """Whether spans or logs should be sent before the interval ends."""
+        spans = max(len(self._sampled), len(self._notable))
+        return (
+            2 * spans > limits.REPORT_SPANS_MAX
+            or 2 * self._line_chars > limits.REPORT_LOG_CHARS_MAX
+        )
+
+    @property
+    def in_doubt(self) -> list[str]:
+        """The collectors that have a report to acknowledge."""
+        return list(self._in_doubt)
+
+    # --- filling ---------------------------------------------------------------------------
+
+    def add_calls(
+        self, time_ms: int, histograms: Iterable[tuple[CallKind, Mapping[int, int]]]
+    ) -> None:
+        """Add the calls of one interval."""
+        intervals, interval = self._intervals, _Interval(time_ms, {})
+        self.lose("calls", sum(interval.add(kind, cells) for kind, cells in histograms))
+        intervals.append(interval)
+        while len(intervals) > 1 and (
+            len(intervals) > limits.REPORT_INTERVALS_MAX
+            or sum(each.cells for each in intervals) > limits.REPORT_CELLS_MAX
+            or sum(len(each.histograms) for each in intervals) > limits.REPORT_KINDS_MAX
+        ):
+            self._merge_narrowest()
+
+    def add_span(self, span: CallSpan) -> None:
+        """Add a span."""
+        spans = self._sampled if span.kept == "sampled" else self._notable
+        spans.append(span)
+        if len(spans) > limits.REPORT_SPANS_MAX:
+            spans.popleft()
+            self.lose("spans", 1)
+
+    def add_line(self, line: LoggedLine) -> None:
+        """Add a log line."""
+        self._lines.append(line)
+        self._line_chars += line.chars
+        while self._line_chars > limits.REPORT_LOG_CHARS_MAX:
+            self._line_chars -= self._lines.popleft().chars
+            self.lose("logs", 1)
+
+    def add_readings(self, time_ms: int, readings: Iterable[Reading]) -> None:
+        """Add the samples of one moment."""
+        self._readings.extend((time_ms, each) for each in readings)
+        while len(self._readings) > limits.REPORT_SAMPLES_MAX:
+            self._readings.popleft()
+            self.lose("samples", 1)
+
+    def lose(self, what: str, count: int) -> None:
+        """Count dropped `calls`, `spans`, `logs` or `samples`, or merged `intervals`."""
+        if count:
+            self._losses[what] += count
+
+    def _merge_narrowest(self) -> None:
+        intervals = self._intervals
+        at = min(
+            range(1, len(intervals)), key=lambda i: intervals[i - 1].width + intervals[i].width
+        )
+        earlier, later = intervals[at - 1], intervals.pop(at)
+        self.lose("calls", sum(earlier.add(*each) for each in later.histograms.items()))
+        earlier.width += later.width
+        self.lose("intervals", 1)
+
+    # --- sending ---------------------------------------------------------------------------
+
+    def report_for(self, collector: str, now_s: float) -> pb.TelemetryReport:
+        """Return the report to send to a collector. It is in doubt until it is settled."""
+        if collector not in self._in_doubt:
+            if len(self._in_doubt) >= limits.REPORTS_IN_DOUBT_MAX:
+                self.abandon(next(iter(self._in_doubt)))
+            self._in_doubt[collector] = self._next_report(), now_s
+        return self._in_doubt[collector][0]
+
+    def acknowledge(self, collector: str) -> None:
+        """Forget the report that a collector has stored."""
+        del self._in_doubt[collector]
+
+    def abandon(self, collector: str) -> None:
+        """Count the report for a collector as lost."""
+        report, _ = self._in_doubt.pop(collector)
+        self.lose("calls", sum(sum(each.counts) for each in report.calls))
+        self.lose("spans", len(report.spans))
+        self.lose("logs", len(report.logs))
+        self.lose("samples", len(report.samples))
+        for loss in report.losses:
+            self.lose(loss.what, loss.count)
+
+    def abandon_older(self, than_s: float) -> None:
+        """Count the reports that were first sent until a time as lost."""
+        for collector, (_, sent_s) in list(self._in_doubt.items()):
+            if sent_s <= than_s:
+                self.abandon(collector)
+
+    def _next_report(self) -> pb.TelemetryReport:
+        self._sequence += 1
+        report = pb.TelemetryReport(reporter=self._reporter, sequence=self._sequence)
+        cells = 0
+        while self._intervals and cells < _CELLS_PER_REPORT:
+            interval = self._intervals.pop(0)
+            cells += interval.cells
+            for kind, histogram in interval.histograms.items():
+                messages.add_calls(report, interval.time_ms, kind, histogram)
+        for spans in (self._sampled, self._notable):
+            while spans:
+                messages.add_span(report, spans.popleft())
+        while self._lines:
+            messages.add_line(report, self._lines.popleft())
+        self._line_chars = 0
+        while self._readings:
+            messages.add_reading(report, *self._readings.popleft())
+        for what, count in self._losses.items():
+            report.losses.add(what=what, count=count)
+        self._losses.clear()
+        return report

@@ -1,0 +1,83 @@
+"""Sends reports to a collector over HTTP, from the reporter's thread.
+
+Connecting is a step of its own: after a failure to connect, a report has certainly not arrived.
+"""
+
+from __future__ import annotations
+
+import http.client
+import socket
+import zlib
+from dataclasses import dataclass, field
+
+from ssgovern import limits
+from ssgovern.capabilities.telemetry.sdk.collectors import PROTOBUF, REPORT_PATH
+from ssgovern.errors import PermissionDeniedError, SsGovernError, UnavailableError
+from ssgovern.model import instance_id
+from ssgovern.transport.tls import Trust
+from ssgovern.wire.codec import decode
+from ssgovern.wire.pb import telemetry_pb2 as pb
+from ssgovern.wire.pb.otlp_views_pb2 import RpcStatusView
+
+_ANSWER_S = 5.0
+_ANSWER_BYTES_MAX = 4_096
+_GZIP = 31
+
+
+@dataclass(frozen=True, slots=True)
+class CollectorEndpoint:
+    """How this client reaches one collector."""
+
+    id: str
+    host: str
+    port: int
+    trust: Trust | None
+    token: str = field(repr=False)
+
+    def __str__(self) -> str:
+        return f"the collector at {instance_id(self.host, self.port)}"
+
+
+def connect(endpoint: CollectorEndpoint) -> socket.socket:
+    """Return a connection for one report. Raises UnavailableError."""
+    try:
+        timeout_s = limits.TELEMETRY_CONNECT_MS / 1000.0
+        connection = socket.create_connection((endpoint.host, endpoint.port), timeout_s)
+        if endpoint.trust is not None:
+            context, name = endpoint.trust
+            with connection:
+                return context.wrap_socket(connection, server_hostname=name)
+    except (OSError, ValueError) as error:
+        raise UnavailableError(f"cannot connect to {endpoint}: {error}") from None
+    return connection
+
+
+def post(
+    connection: socket.socket, endpoint: CollectorEndpoint, report: pb.TelemetryReport
+) -> None:
+    """Return once the report is stored.
+
+    Raises UnavailableError if that is unknown, and PermissionDeniedError if it never will be.
+    """
+    headers = {"host": "collector", "content-type": PROTOBUF, "content-encoding": "gzip"}
+    if endpoint.token:
+        headers["authorization"] = f"Bearer {endpoint.token}"
+    body = zlib.compress(report.SerializeToString(), 1, _GZIP)
+    exchange = http.client.HTTPConnection("collector")
+    exchange.sock = connection
+    connection.settimeout(_ANSWER_S)
+    try:
+        exchange.request("POST", REPORT_PATH, body, headers)
+        with exchange.getresponse() as response:
+            status, answer = response.status, response.read(_ANSWER_BYTES_MAX)
+    except (OSError, http.client.HTTPException) as error:
+        raise UnavailableError(f"{endpoint} did not answer: {error}") from None
+    if status == 200:
+        return
+    try:
+        why = decode(RpcStatusView, answer).message
+    except SsGovernError:
+        why = ""
+    if 400 <= status < 500 and status not in (408, 429):
+        raise PermissionDeniedError(f"{endpoint} rejects them: {why or status}")
+    raise UnavailableError(f"{endpoint} cannot store them now: {why or status}")

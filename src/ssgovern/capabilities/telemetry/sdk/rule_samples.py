@@ -1,0 +1,74 @@
+"""Samples of what rules do in this process: refusals, retries, open breakers and load. Pure."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Mapping
+
+from ssgovern.capabilities.rules.sdk.counts import (
+    CALLEE_SIDE,
+    CELLS_PER_DOUBLING,
+    REFUSED,
+    RETRIED_SIDE,
+    CallSeries,
+)
+from ssgovern.capabilities.rules.sdk.state import GovernorState
+from ssgovern.capabilities.telemetry.sdk.messages import Reading
+
+ZEROS_S = 60.0
+"""How long a series that has fallen to zero is still reported, so that alarms see it recover."""
+
+_Series = tuple[str, tuple[tuple[str, str], ...]]
+
+
+class RuleSampler:
+    """The samples of one service."""
+
+    def __init__(self) -> None:
+        self._loads = 0.0
+        self._looks = 0
+        self._quiet_s: dict[_Series, float] = {}
+
+    def note_load(self, load: float) -> None:
+        """Record one look at the share of its places that the service uses."""
+        self._loads += load
+        self._looks += 1
+
+    def read(
+        self, calls: Iterable[CallSeries], state: GovernorState | None, period_s: float
+    ) -> list[Reading]:
+        """Return the samples of a period with these calls."""
+        rates: dict[_Series, float] = {}
+        for series in calls:
+            callee = ("service", series.callee)
+            amount: float = series.calls
+            key: _Series
+            if series.status_class == REFUSED:
+                at = ("at", "callee" if series.side == CALLEE_SIDE else "caller")
+                key = "process.calls.refused", (at, callee)
+            elif series.side == RETRIED_SIDE:
+                key = "process.calls.retried", (callee,)
+            elif series.side == CALLEE_SIDE:
+                # Little's law: the sum of the durations, per second.
+                key, amount = ("process.calls.in_flight", ()), _seconds_in(series.cells)
+            else:
+                continue
+            rates[key] = rates.get(key, 0.0) + amount / period_s
+        if state is not None:
+            for name, breakers in (
+                ("process.breakers.open", state.open_breakers),
+                ("process.instances.ejected", state.ejected),
+            ):
+                for service, count in Counter(each.service for each in breakers).items():
+                    rates[name, (("service", service),)] = count
+        quiet_s = {key: each + period_s for key, each in self._quiet_s.items() if each < ZEROS_S}
+        self._quiet_s = quiet_s | dict.fromkeys(rates, 0.0)
+        readings = [Reading(key[0], rates.get(key, 0.0), key[1]) for key in self._quiet_s]
+        if self._looks:
+            readings.append(Reading("process.load", self._loads / self._looks))
+            self._loads, self._looks = 0.0, 0
+        return readings
+
+
+def _seconds_in(cells: Mapping[int, int]) -> float:
+    return float(sum(n * 2.0 ** ((cell + 0.5) / CELLS_PER_DOUBLING) for cell, n in cells.items()))

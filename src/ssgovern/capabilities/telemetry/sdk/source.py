@@ -1,0 +1,240 @@
+"""The reports of one governor: sorts its calls, spans, logs and samples by service.
+
+Used by the reporter's thread, except for `start` and the span sink. A process without a name
+reports nothing, because its callees already count its calls under an unknown caller.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+from collections.abc import Iterable, Mapping
+from functools import partial
+from typing import Protocol
+
+from ssgovern import limits
+from ssgovern.capabilities.rules.sdk.context import CallerIdentity
+from ssgovern.capabilities.rules.sdk.counts import (
+    CALLEE_SIDE,
+    OTHER,
+    RETRIED_SIDE,
+    CallCounts,
+    CallSeries,
+    CallSpan,
+)
+from ssgovern.capabilities.rules.sdk.link import RegistryLink
+from ssgovern.capabilities.rules.sdk.state import GovernorState, ServedPlace
+from ssgovern.capabilities.telemetry.sdk.delivery import Courier
+from ssgovern.capabilities.telemetry.sdk.following import CollectorFinder, SettingsFeed
+from ssgovern.capabilities.telemetry.sdk.inbox import BoundedInbox
+from ssgovern.capabilities.telemetry.sdk.machine import MachineClaim, MachineSampler
+from ssgovern.capabilities.telemetry.sdk.messages import LoggedLine, Reading, encodable, kind_of
+from ssgovern.capabilities.telemetry.sdk.outbox import Outbox
+from ssgovern.capabilities.telemetry.sdk.rule_samples import RuleSampler
+from ssgovern.capabilities.telemetry.sdk.settings import ReportSettings
+from ssgovern.client.registry import Registry
+from ssgovern.model import instance_id
+
+FIRST_TRACES = 5
+"""So many traces are sampled at the start, and later one after each interval without any."""
+
+
+class ReportedGovernor(Protocol):
+    """What is read of a governor."""
+
+    counts: CallCounts
+    places: dict[str, ServedPlace]
+
+    def identity(self, service: str = "") -> CallerIdentity:
+        """Return the identity of a served service, or else of the process."""
+
+    def state(self) -> GovernorState:
+        """Return its breakers and limits."""
+
+    def loads(self) -> Mapping[str, float]:
+        """Return the used share of the places of each served service that has a limit."""
+
+
+class ReportSource:
+    """One governor's way to the collectors of its client's cluster."""
+
+    def __init__(
+        self, governor: ReportedGovernor, link: RegistryLink, registry: Registry, now_s: float
+    ) -> None:
+        self.governor = governor
+        self.namespace = registry.namespace
+        self.finder = CollectorFinder()
+        self.claim = MachineClaim()
+        self.settings = ReportSettings()
+        self.link = link
+        self.has_had_calls = False
+        self._courier = Courier(self.finder)
+        self._registry = registry
+        self._feed: SettingsFeed | None = None
+        self._tasks: dict[str, asyncio.Task[None]] = {}
+        self._spans = BoundedInbox[CallSpan](limits.REPORT_INBOX_MAX)
+        self._outboxes: dict[str, Outbox] = {}
+        self._rule_samplers: dict[str, RuleSampler] = {}
+        self._machine: MachineSampler | None = None
+        self._machine_name = encodable(socket.gethostname())
+        self._collected_s = now_s
+        self._traces_owed = FIRST_TRACES
+        self._has_traced = False
+
+    def __repr__(self) -> str:
+        return f"<ReportSource {self.namespace} {self._outboxes}>"
+
+    @property
+    def service(self) -> str:
+        """The service that the process as a whole belongs to; "" if it has no name."""
+        return self.governor.identity().name
+
+    @property
+    def is_filling(self) -> bool:
+        """Whether it should deliver before the interval ends."""
+        return any(each.is_filling for each in self._outboxes.values())
+
+    def start(self, settings: ReportSettings) -> None:
+        """Begin to look for collectors and to take spans."""
+        self.link.soon(self._follow, "collectors", self.finder)
+        self.configure(settings)
+
+    def stop_following(self) -> None:
+        """End the tasks on the client's loop, which may outlive the governor's use of it."""
+        for task in list(self._tasks.values()):
+            self.link.soon(task.cancel)
+
+    def detach(self) -> None:
+        """Stop taking spans, and leave the machine to another process."""
+        self.governor.counts.span_sink = None
+        self.claim.release()
+
+    def configure(self, own: ReportSettings) -> None:
+        """Apply the process's own settings, and those of the configuration centre."""
+        identity, feed = self.governor.identity(), self._feed
+        if identity.name and (feed is None or feed.service != identity.name):
+            self._feed = feed = SettingsFeed(identity.name, identity.labels)
+            self.link.soon(self._follow, "report settings", feed)
+        self.settings = own.changed(feed.changes) if own.enabled and feed and feed.changes else own
+        self.governor.counts.span_sink = self._on_span if self.settings.enabled else None
+        self._set_share()
+
+    def _follow(self, name: str, follower: CollectorFinder | SettingsFeed) -> None:
+        if name in self._tasks:
+            self._tasks[name].cancel()
+        self._tasks[name] = self.link.spawn(partial(follower.run, self._registry), name)
+
+    # --- taking in -------------------------------------------------------------------------
+
+    def _on_span(self, span: CallSpan) -> None:
+        self._spans.put(span)
+        if not span.parent_id and span.kept == "sampled":
+            self._has_traced = True
+            if self._traces_owed > 0:
+                self._traces_owed -= 1
+                self._set_share()
+
+    def _set_share(self) -> None:
+        share = self.settings.trace_share if self.settings.enabled else 0.0
+        self.governor.counts.sample_share = 1.0 if share and self._traces_owed > 0 else share
+
+    def gather(self, now_s: float) -> None:
+        """Move new spans into the outboxes, and look at the load."""
+        spans, dropped = self._spans.take()
+        for span in spans:
+            if service := self._owner_of(span):
+                self._outbox(service).add_span(span)
+        self.lose("spans", dropped)
+        if self.settings.enabled and self.settings.samples:
+            for service, load in self.governor.loads().items():
+                self._rule_samplers.setdefault(service, RuleSampler()).note_load(load)
+            if not self.has_had_calls and self._machine is None and not self._outboxes:
+                # A first reading, so that the first report has rates.
+                self._machine = MachineSampler()
+                self._machine.read(now_s)
+
+    def add_line(self, line: LoggedLine) -> None:
+        """Add a log line."""
+        if service := line.service or self.service:
+            self._outbox(service).add_line(line)
+
+    def lose(self, what: str, count: int) -> None:
+        """Count items that were dropped before their service was known."""
+        if count and self.service:
+            self._outbox(self.service).lose(what, count)
+
+    def collect(self, now_s: float, wall_s: float, process: Iterable[Reading] | None) -> None:
+        """End an interval. Without the samples of the `process`, no samples are taken."""
+        period_s, self._collected_s = max(now_s - self._collected_s, 1e-3), now_s
+        # The middle, because an interval ends just after the collector's step does.
+        time_ms = round((wall_s - min(period_s, self.settings.interval) / 2.0) * 1000.0)
+        drained = self.governor.counts.drain()
+        self.has_had_calls |= bool(drained)
+        if not self._has_traced:
+            self._traces_owed = max(1, self._traces_owed)
+        self._has_traced = False
+        if not self.settings.enabled:
+            self.claim.release()
+            return
+        own = self.service
+        by_service: dict[str, list[CallSeries]] = {
+            each: [] for each in (own, *self._rule_samplers) if each
+        }
+        for series in drained:
+            if service := self._owner_of(series):
+                by_service.setdefault(service, []).append(series)
+        for service, calls in by_service.items():
+            outbox = self._outbox(service)
+            if final := [(kind_of(e), e.cells) for e in calls if e.side != RETRIED_SIDE]:
+                outbox.add_calls(time_ms, final)
+            if process is not None and self.settings.samples:
+                sampler = self._rule_samplers.setdefault(service, RuleSampler())
+                state = self.governor.state() if service == own else None
+                outbox.add_readings(time_ms, [*process, *sampler.read(calls, state, period_s)])
+        if process is not None and own:
+            self._outbox(own).add_readings(time_ms, self._read_machine(now_s))
+
+    def _read_machine(self, now_s: float) -> list[Reading]:
+        # The collector tells clusters apart, whose processes may share a machine.
+        cluster = min((each.id for each in self.finder.endpoints), default="")
+        is_able = self.settings.samples and self._courier.is_accepted and cluster
+        if is_able and self.claim.acquire(f"{cluster} {self.namespace} {self._machine_name}"):
+            self._machine = self._machine or MachineSampler()
+            return self._machine.read(now_s)
+        self.claim.release()
+        self._machine = None
+        return []
+
+    def _owner_of(self, call: CallSeries | CallSpan) -> str:
+        service = call.callee if call.side == CALLEE_SIDE else call.caller
+        return self.service if service == OTHER else service
+
+    def _outbox(self, service: str) -> Outbox:
+        if service not in self._outboxes:
+            self._outboxes[service] = Outbox(os.urandom(16))
+        return self._outboxes[service]
+
+    # --- sending ---------------------------------------------------------------------------
+
+    def deliver(self, *, is_last: bool = False) -> bool:
+        """Send what can be sent now; return whether nothing is left."""
+        outcomes = [
+            self._courier.deliver(outbox, self._sender(service), is_last=is_last)
+            for service, outbox in self._outboxes.items()
+        ]
+        return all(outcomes)
+
+    def _sender(self, service: str) -> dict[str, str]:
+        place = self.governor.places.get(service) or ServedPlace()
+        instance = place.instance_id or self._machine_name
+        if place.port and not place.instance_id:
+            instance = instance_id(place.host or self.finder.local_host or instance, place.port)
+        return {
+            "namespace": self.namespace,
+            "service": service,
+            # Workers share their registered instance.
+            "instance": f"{instance}#{os.getpid()}",
+            "version": encodable(self.governor.identity(service).labels.get("version", "")),
+            "machine": self._machine_name,
+        }
