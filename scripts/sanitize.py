@@ -37,6 +37,7 @@ def seeds() -> bytes:
 
     rng, key = random.Random(0), ServiceKey("prod", "default", "pay")
     found = [plain_entry(key, b"text", "author", 100, 1_700_000_000_000)]
+    found.append(field(1, b"config") + field(2, b"publish") + field(3, publish(rng)))
     # These two exceed the capacities of the parser's arrays.
     for host, pairs in (("h" * 318, 0), ("h", 65)):
         metadata = dict.fromkeys(map(str, range(pairs)), "")

@@ -17,7 +17,8 @@ from ssgovern.api.http.port.app import HttpApp
 from ssgovern.api.native import replies
 from ssgovern.api.native.services import changes_of, page_of_namespaces
 from ssgovern.api.remote_changes import RemoteChanges
-from ssgovern.capabilities.configuration.native import encoded_changes, published, step_response
+from ssgovern.capabilities.configuration.native import encoded_changes, step_response
+from ssgovern.capabilities.configuration.plain import published
 from ssgovern.capabilities.configuration.service import ConfigService
 from ssgovern.capabilities.configuration.validation import validate
 from ssgovern.capabilities.telemetry.service import TelemetryService

@@ -10,8 +10,8 @@ _NAMES = """
     check_registered check_text check_weight clear_content decode encode encode_frame encode_result
     FrameConnection.is_open FrameConnection.send FrameReader.buffered_bytes FrameReader.next_frame
     FrameReader.receive_data Hosts.check instance_id InstanceToRegister.__init__ Item.append
-    Item.encoded Items._early_outcome Items._item Items._published Items.put Items.refusal
-    NativeConnection._on_push NativeConnection._on_register NativeConnection.flush
+    Item.encoded Item.forget_superseded Items._early_outcome Items._item Items._published Items.put
+    Items.refusal NativeConnection._on_push NativeConnection._on_register NativeConnection.flush
     NativeConnection.on_frame NativeConnection.take_slot Outcome.__init__ part_record
     Proposal.__init__ Proposal.answer pushed_version RecentEvents.note register_response registered
     registered_instance registered_record RegistryService.register ReplicatedPrimary.propose

@@ -21,6 +21,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import ClassVar, NamedTuple
 
 from ssgovern import limits
+from ssgovern.compiled import twin
 from ssgovern.errors import DiskFullError, LimitExceededError, StorageFailedError
 from ssgovern.model import ORIGIN, LogPosition
 from ssgovern.runtime import Disk
@@ -259,12 +260,7 @@ class Wal:
             await self._roll()
         await self._write(entries, sync=sync)
         self._deferred = ()
-        last: dict[int, tuple[int, int]] = {}
-        for shard, epoch, revision, _, kind in entries:
-            if kind in (ENTRY, CUT):
-                last[shard] = epoch, revision
-            elif kind == EPOCH:
-                state.promises[shard] = max(epoch, state.promises.get(shard, 0))
+        last = _note_ends(entries, state.promises)
         for shard, position in last.items():
             state.segments[-1].last[shard] = LogPosition(*position)
         self._data_end_lsn = state.end_lsn
@@ -324,6 +320,18 @@ class Wal:
         except OSError as error:
             raise storage_failed(f"truncating {segment.name} after {cause}", error) from error
         self._state.synced_lsn = self._state.end_lsn
+
+
+@twin(ENTRY=ENTRY)
+def _note_ends(entries: Sequence[LogEntry], promises: dict[int, int]) -> dict[int, tuple[int, int]]:
+    """Add the promises in a batch to `promises`; return where it leaves the log of each shard."""
+    last: dict[int, tuple[int, int]] = {}
+    for shard, epoch, revision, _, kind in entries:
+        if kind in (ENTRY, CUT):
+            last[shard] = epoch, revision
+        elif kind == EPOCH:
+            promises[shard] = max(epoch, promises.get(shard, 0))
+    return last
 
 
 def _covers(snapshotted: Mapping[int, LogPosition], segment: WalSegment) -> bool:

@@ -14,7 +14,7 @@ typedef struct {
 
 static Input corpus[CORPUS_CAPACITY];
 static size_t corpus_size;
-static uint64_t accepted[5];
+static uint64_t accepted[6];
 
 // --- coverage --------------------------------------------------------------------------------
 
@@ -70,6 +70,7 @@ static void check_parsers(Span input) {
     Frame frame;
     Registration registration;
     RegisteredRecord record;
+    Envelope envelope;
     PlainText text;
     PublishedEntry entry;
     for (Span rest = input; parse_frame(&rest, 1000, &frame); accepted[0]++) {
@@ -83,6 +84,11 @@ static void check_parsers(Span input) {
         accepted[2]++;
         check_within(record.instance.id, record.encoded_instance);
         check_within(record.session_id, input);
+    }
+    if (parse_envelope(input, &envelope)) {
+        accepted[5]++;
+        check_within(envelope.operation, input);
+        check_within(envelope.body, input);
     }
     if (parse_plain_text(input, &text)) {
         accepted[3]++;

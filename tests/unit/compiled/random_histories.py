@@ -44,12 +44,15 @@ from ssgovern.service.registry import RegistryService
 from ssgovern.sim.cluster.few_shards import few_shards
 from ssgovern.sim.plans import with_knobs
 from ssgovern.storage.format import LogEntry, encode_records
+from ssgovern.storage.wal import _note_ends
 from ssgovern.wire.frames import Kind, MessageType, encode_frame
 from ssgovern.wire.pb import native_pb2
 
 SHARDS = 8
 NODE = NodeId(1)
 SMALL_LIMITS = {
+    "BATCH_BYTES_MAX": 400,
+    "BATCH_ENTRIES_MAX": 3,
     "CONFIG_CONTENT_BYTES_MAX": 300,
     "CONFIG_PUSH_BYTES_MAX": 100,
     "FRAME_CHUNK_BYTES": 16,
@@ -128,6 +131,7 @@ class RecordingWal:
         lsn = 2**32 - 5_000 + len(self.encoded)
         self.encoded += encode_records(entries, lsn, lsn - 7, 0xFFFF_FF00)
         self.entries += entries
+        self.encoded += repr(_note_ends(entries, {})).encode()
 
     async def mark(self) -> None: ...
 

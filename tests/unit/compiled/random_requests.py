@@ -193,7 +193,8 @@ def frame(rng: random.Random) -> bytes:
     if draw < 0.84:
         envelope = request_to("config", "publish", configuration_pb2.PublishConfigRequest())
         envelope.body = publish(rng)
-        return request(MessageType.CAPABILITY, envelope.SerializeToString())
+        body = envelope.SerializeToString()
+        return request(MessageType.CAPABILITY, damaged(rng, body) if rng.random() < 0.04 else body)
     named = {"service": service(rng), "instance_id": f"i{rng.randrange(5)}", "any_owner": True}
     if draw < 0.89:
         body = native_pb2.DeregisterRequest(**named).SerializeToString()

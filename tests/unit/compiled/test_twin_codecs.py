@@ -16,6 +16,7 @@ from ssgovern.model import ServiceKey, ShardId
 from ssgovern.replication.primary import NO_WAITER, Proposal
 from ssgovern.replication.runs import decode_runs, encode_run
 from ssgovern.storage.format import LogEntry, encode_records
+from ssgovern.storage.wal import _note_ends
 from ssgovern.wire.codec import encode
 from ssgovern.wire.handmade import registered_record
 from ssgovern.wire.pb import log_pb2
@@ -92,6 +93,9 @@ def test_wal_records_are_encoded_alike(monkeypatch: pytest.MonkeyPatch) -> None:
             )
             for _ in range(rng.randrange(4))
         ]
+        assert_agree(
+            _note_ends, [each._replace(kind=rng.choice((1, 1, 2, 4))) for each in entries], {}
+        )
         assert_agree(encode_records, entries, number(rng), number(rng), number(rng))
 
 

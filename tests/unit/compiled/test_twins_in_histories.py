@@ -14,7 +14,7 @@ import pytest
 from random_histories import Seen, play
 
 from ssgovern import compiled
-from ssgovern.capabilities.configuration import native
+from ssgovern.capabilities.configuration import shortcut
 
 FIRST, LAST = map(int, os.environ.get("TWIN_SEEDS", "0-19").split("-"))
 
@@ -41,7 +41,7 @@ def test_twins_change_nothing_that_can_be_seen() -> None:
 def test_the_shortcut_of_publishes_changes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     """Plain text is published, rejected and audited as if it had taken the general path."""
     found = {seed: play(seed) for seed in range(FIRST, LAST + 1, 4)}
-    monkeypatch.setattr(native, "plain_text_of", lambda _body: None)
+    monkeypatch.setattr(shortcut, "plain_text_of", lambda _body: None)
     for seed, each in found.items():
         assert_same(seed, each, play(seed))
 

@@ -21,6 +21,7 @@ from ssgovern.api.gateway import Gateway
 from ssgovern.api.native import audit
 from ssgovern.api.native.connection import NativeConnection
 from ssgovern.capability import with_piece
+from ssgovern.compiled import twin
 from ssgovern.errors import (
     OverloadedError,
     PermissionDeniedError,
@@ -60,8 +61,8 @@ class NativeOperation(Generic[R]):
     Without one, the caller needs the right on at least one key, and the handler filters its
     results by `NativeRequest.reach`.
     """
-    shortcut: Callable[[NativeRequest[R], bytes], bool] | None = None
-    """Handles usual requests from their bytes, before they are decoded and before any right is
+    shortcut: Callable[[NativeConnection, int, bytes], bool] | None = None
+    """Handles a usual request, given its id and bytes, before it is decoded and before any right is
     checked. It checks the right itself, or returns False without having changed anything.
     """
 
@@ -86,13 +87,13 @@ class NativeRequest(Generic[R]):
         request_id: int,
         body: bytes,
         names: tuple[str, str],
+        request: R,
     ) -> None:
         self._connection = connection
         self._request_id = request_id
         self._body = body
         self.capability, self.operation = names
-        self.request: R
-        """The decoded request. A `shortcut` runs before it is set."""
+        self.request = request
         self.service: Any = connection.host.services.get(self.capability)
         """The capability's service object on this node."""
         self.is_node = connection.is_node
@@ -128,9 +129,7 @@ class NativeRequest(Generic[R]):
 
     def check(self, action: str, key: ServiceKey) -> None:
         """Raise unless the caller also has the right `action` on `key`."""
-        access = self._connection.host.access
-        if access.enforced:
-            access.check(self._connection.principal, action, *key)
+        self._connection.host.access.check(self._connection.principal, action, *key)
 
     @property
     def now_ms(self) -> float:
@@ -290,23 +289,27 @@ def _operations() -> Mapping[tuple[str, str], NativeOperation[Any]]:
     }
 
 
+@twin()
+def _open_envelope(body: bytes) -> tuple[tuple[str, str], bytes]:
+    """Return the names of the capability and the operation, and the encoded request."""
+    envelope = decode(native_pb2.CapabilityRequest, body)
+    return (envelope.capability, envelope.operation), envelope.body
+
+
 def answer(
     connection: NativeConnection, _session: ServerSession, request_id: int, body: bytes
 ) -> None:
     """Answer a request to a capability."""
-    envelope = decode(native_pb2.CapabilityRequest, body)
-    names = envelope.capability, envelope.operation
+    names, encoded = _open_envelope(body)
     operation = _operations().get(names)
     if operation is None:
         raise UnsupportedTypeError(
             f"this node has no {names[1][:50]!r} of a capability {names[0][:50]!r}: is it installed"
             " there?"
         )
-    call: NativeRequest[Any] = NativeRequest(connection, request_id, body, names)
-    encoded = envelope.body
-    if operation.shortcut is not None and operation.shortcut(call, encoded):
+    if operation.shortcut is not None and operation.shortcut(connection, request_id, encoded):
         return
-    call.request = decode(operation.request, encoded)
+    call = NativeRequest(connection, request_id, body, names, decode(operation.request, encoded))
     try:
         if operation.action and connection.host.access.enforced:
             _check(connection, operation, call.request)

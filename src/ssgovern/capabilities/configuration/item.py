@@ -204,7 +204,10 @@ class Item(Topic[PushedVersion]):
                 if pb.ConfigVersion.FromString(encoded).published_at_ms > kept_after_ms:
                     count = index
                     break
-        del versions[: max(0, count, len(versions) - limits.CONFIG_VERSIONS_MAX)]
+        if count > 0:
+            del versions[:count]
+        if len(versions) > limits.CONFIG_VERSIONS_MAX:
+            del versions[: -limits.CONFIG_VERSIONS_MAX]
         if self.key_ids:
             oldest = self.oldest
             self.key_ids = {n: key_id for n, key_id in self.key_ids.items() if n >= oldest}

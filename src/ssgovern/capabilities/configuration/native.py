@@ -15,8 +15,9 @@ from ssgovern.api.native.capabilities import NativeOperation, NativeRequest
 from ssgovern.capabilities.configuration.formats import claim_on
 from ssgovern.capabilities.configuration.group_schemas import GroupSchemas, NotCachedError
 from ssgovern.capabilities.configuration.item import CONFIG, without_content
-from ssgovern.capabilities.configuration.plain import plain_text_of
+from ssgovern.capabilities.configuration.plain import published
 from ssgovern.capabilities.configuration.service import VersionDraft
+from ssgovern.capabilities.configuration.shortcut import publish_plain
 from ssgovern.capabilities.configuration.validation import validate
 from ssgovern.errors import NotFoundError, PermissionDeniedError, SsGovernError, UnavailableError
 from ssgovern.model import Outcome, ServiceKey
@@ -26,21 +27,8 @@ from ssgovern.service.audit import Changed
 from ssgovern.wire.capability import request_to
 from ssgovern.wire.codec import key_from_wire, key_to_wire
 from ssgovern.wire.frames import MessageType
-from ssgovern.wire.handmade import varint
 from ssgovern.wire.pb import configuration_pb2 as pb
 from ssgovern.wire.pb import model_pb2
-
-
-def published(proposal: Proposal, outcome: Outcome) -> bytes:
-    """Return the PublishConfigResponse for an accepted publish, without decoding its version."""
-    version = outcome.encoded
-    return b"\x08%b\x10%b\x1a%b%b%b" % (
-        varint(proposal.epoch),
-        varint(proposal.revision),
-        varint(len(version)),
-        version,
-        b"\x20\x01" if outcome.instance_revision else b"",
-    )
 
 
 def encoded_changes(changes: Iterable[Changed]) -> bytes:
@@ -52,25 +40,6 @@ def encoded_changes(changes: Iterable[Changed]) -> bytes:
     for name, before, after in changes:
         response.changes.add(name=name, before=before[:chars_max], after=after[:chars_max])
     return response.SerializeToString()
-
-
-def _publish_plain(call: NativeRequest[pb.PublishConfigRequest], body: bytes) -> bool:
-    """Propose a client's publish of plain text; return False for others, or if it is rejected."""
-    service = call.service
-    try:
-        text = None if call.is_node else plain_text_of(body)
-        draft = None if text is None else service.plain_draft(text, call.name)
-        if draft is None:
-            return False
-        name, shard, entry = draft
-        call.check("config-publish", name)
-        target = "/".join(name)
-        answer = partial(_answer_publish, call, name, target, "publish")
-        call.propose(partial(service.publish_plain, shard, entry), answer, target)
-    except SsGovernError:
-        # Nothing was proposed. `_publish` finds the error again, and reports and audits it.
-        return False
-    return True
 
 
 def _publish(call: NativeRequest[pb.PublishConfigRequest]) -> None:
@@ -375,7 +344,7 @@ def _audit_target(key: model_pb2.ServiceKey) -> str:
 
 OPERATIONS: dict[str, NativeOperation[Any]] = {
     "publish": NativeOperation(
-        pb.PublishConfigRequest, _publish, "config-publish", _item, _publish_plain
+        pb.PublishConfigRequest, _publish, "config-publish", _item, publish_plain
     ),
     # A dry run of "publish": it only validates.
     "check": NativeOperation(pb.PublishConfigRequest, _check, "config-publish", _item),

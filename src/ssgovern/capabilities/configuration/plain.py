@@ -1,7 +1,7 @@
-"""Recognizes and encodes the simplest publish: open text, and nothing else. Pure.
+"""Decodes, encodes and answers the simplest publish: open text, and nothing else. Pure.
 
-These functions take and return only bytes, strings and numbers, so that they can have compiled
-twins. Tests compare the result with that of `ConfigService.draft`.
+These steps are functions of their own so that they can have compiled twins. Tests compare the
+result with that of `ConfigService.draft`.
 """
 
 from __future__ import annotations
@@ -9,8 +9,10 @@ from __future__ import annotations
 from hashlib import sha256
 
 from ssgovern.compiled import twin
-from ssgovern.model import ServiceKey
+from ssgovern.model import Outcome, ServiceKey
+from ssgovern.replication.primary import Proposal
 from ssgovern.wire.codec import decode
+from ssgovern.wire.handmade import varint
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 _TEXT_THEN_CONTENT = b"\x1a\x04text\x22"
@@ -52,3 +54,16 @@ def plain_entry(
     published.versions_kept = versions_kept
     published.kept_after_ms = kept_after_ms
     return entry.SerializeToString()
+
+
+@twin(Outcome, Proposal)
+def published(proposal: Proposal, outcome: Outcome) -> bytes:
+    """Return the PublishConfigResponse for an accepted publish, without decoding its version."""
+    version = outcome.encoded
+    return b"\x08%b\x10%b\x1a%b%b%b" % (
+        varint(proposal.epoch),
+        varint(proposal.revision),
+        varint(len(version)),
+        version,
+        b"\x20\x01" if outcome.instance_revision else b"",
+    )

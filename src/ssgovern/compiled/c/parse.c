@@ -208,6 +208,12 @@ static bool read_optional_ascii(Span *from, unsigned field, Span *text) {
     return read_optional_bytes(from, field, text) && is_text(*text, is_ascii, SIZE_MAX);
 }
 
+bool parse_envelope(Span body, Envelope *envelope) {
+    return read_optional_ascii(&body, ENVELOPE_CAPABILITY, &envelope->capability) &&
+           read_optional_ascii(&body, ENVELOPE_OPERATION, &envelope->operation) &&
+           read_optional_bytes(&body, ENVELOPE_BODY, &envelope->body) && body.size == 0;
+}
+
 bool parse_plain_text(Span body, PlainText *text) {
     Span item, version, type;
     return read_bytes_field(&body, PUBLISH_ITEM, &item) &&

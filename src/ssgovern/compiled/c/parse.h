@@ -31,6 +31,7 @@ enum {
     INSTANCE_REGISTERED_AT_MS = 13,
     INSTANCE_LEASE_MS = 14,
 };
+enum { ENVELOPE_CAPABILITY = 1, ENVELOPE_OPERATION = 2, ENVELOPE_BODY = 3 };
 enum { PUBLISH_ITEM = 1, PUBLISH_VERSION = 2 };
 enum { ENTRY_PUBLISHED = 1 };
 enum {
@@ -101,6 +102,10 @@ typedef struct {
 } RegisteredRecord;
 
 typedef struct {
+    Span capability, operation, body;
+} Envelope;
+
+typedef struct {
     Span namespace_name, group, name, content;
 } PlainText;
 
@@ -121,6 +126,9 @@ bool parse_registration(Span body, const InstanceLimits *limits, Registration *r
 
 // Accepts a Record of a registration without condition and checks. Logs are not validated.
 bool parse_registered_record(Span body, RegisteredRecord *record);
+
+// Accepts a CapabilityRequest whose names are ASCII.
+bool parse_envelope(Span body, Envelope *envelope);
 
 // Accepts a PublishConfigRequest with text and nothing else. The names are ASCII, but not checked.
 bool parse_plain_text(Span body, PlainText *text);

@@ -1,10 +1,23 @@
-// Turns a publish of plain text into its log entry: the twins of
-// capabilities/configuration/plain.py.
+// Turns a publish of plain text into its log entry, and answers it: the twins of
+// capabilities/configuration/plain.py, and of `_open_envelope` in api/native/capabilities.py.
 #include "twins.h"
 
 #include "parse.h"
 
 enum { KEY_ITEMS = 3 };
+enum { RESPONSE_EPOCH = 1, RESPONSE_REVISION = 2, RESPONSE_VERSION = 3 };
+
+PyObject *twin_open_envelope(PyObject *self, PyObject *const *arguments) {
+    Span body;
+    Envelope envelope;
+    if (!as_span(arguments[0], &body) || !parse_envelope(body, &envelope)) return DECLINED;
+    OWNED capability = new_text(envelope.capability);
+    OWNED operation = new_text(envelope.operation);
+    OWNED request = new_bytes(envelope.body);
+    if (capability == NULL || operation == NULL || request == NULL) return NULL;
+    OWNED both = PyTuple_Pack(2, capability, operation);
+    return both == NULL ? NULL : PyTuple_Pack(2, both, request);
+}
 
 PyObject *twin_plain_text_of(PyObject *self, PyObject *const *arguments) {
     Span body;
@@ -79,4 +92,27 @@ PyObject *twin_plain_entry(PyObject *self, PyObject *const *arguments) {
     write_optional_number(&to, PUBLISHED_VERSIONS_KEPT, kept);
     write_optional_number(&to, PUBLISHED_KEPT_AFTER_MS, kept_after_ms);
     return written(entry, to);
+}
+
+PyObject *twin_published(PyObject *self, PyObject *const *arguments) {
+    PyObject *proposal = arguments[0], *outcome = arguments[1];
+    uint64_t epoch, revision, unchanged_since;
+    Span version;
+    bool is_usual = is_a(proposal, &Proposal.class) && is_a(outcome, &Outcome.class) &&
+                    as_number(get(proposal, Proposal.epoch), &epoch) &&
+                    as_number(get(proposal, Proposal.revision), &revision) &&
+                    as_span(get(outcome, Outcome.encoded), &version) &&
+                    as_number(get(outcome, Outcome.instance_revision), &unchanged_since) &&
+                    unchanged_since == 0;
+    if (!is_usual) return DECLINED;
+    size_t size = number_field_size(RESPONSE_EPOCH, epoch) +
+                  number_field_size(RESPONSE_REVISION, revision) +
+                  bytes_field_size(RESPONSE_VERSION, version.size);
+    Writer to;
+    PyObject *response = new_unwritten(size, &to);
+    if (response == NULL) return NULL;
+    write_number_field(&to, RESPONSE_EPOCH, epoch);
+    write_number_field(&to, RESPONSE_REVISION, revision);
+    write_bytes_field(&to, RESPONSE_VERSION, version);
+    return written(response, to);
 }

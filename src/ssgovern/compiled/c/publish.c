@@ -51,6 +51,24 @@ static bool is_plain_change(PyObject *item, Span checksum, uint64_t *last) {
            !span_equals(checksum, last_checksum);
 }
 
+// `Item.forget_superseded`. The newest change is nearly always that of the present version.
+static bool forget_superseded(PyObject *item) {
+    PyObject *history = get(item, Item.history);
+    Py_ssize_t newest = PyList_Size(history) - 1;
+    if (newest < 0) return !PyErr_Occurred();
+    PyObject *change = PyList_GetItem(history, newest);
+    if (!is_tuple_of(change, HISTORY_ITEMS) ||
+        PyTuple_GetItem(change, HISTORY_ID) != shared.PRESENT ||
+        PyTuple_GetItem(change, HISTORY_ENCODED) == Py_None) {
+        return PERFORM(item, names.forget_superseded, shared.PRESENT);
+    }
+    OWNED nothing = new_bytes(SPAN_OF(""));
+    if (nothing == NULL) return false;
+    PyObject *revision = PyTuple_GetItem(change, HISTORY_REVISION);
+    PyObject *emptied = acyclic(PyTuple_Pack(HISTORY_ITEMS, revision, shared.PRESENT, nothing));
+    return emptied != NULL && PyList_SetItem(history, newest, emptied) == 0; // takes the reference
+}
+
 // `Items.put`.
 static PyObject *put(PyObject *items, PyObject *item, const PublishedEntry *entry, Stamp stamp) {
     OWNED encoded = new_version(entry, entry->content, stamp);
@@ -67,7 +85,7 @@ static PyObject *put(PyObject *items, PyObject *item, const PublishedEntry *entr
     OWNED stored = Py_NewRef(get(item, Item.stored));
     OWNED previous = Py_NewRef(PyList_GetItem(stored, PyList_Size(stored) - 1));
 
-    bool is_stored = pushed != NULL && PERFORM(item, names.forget_superseded, shared.PRESENT) &&
+    bool is_stored = pushed != NULL && forget_superseded(item) &&
                      note_document(items, item, revision, shared.PRESENT, encoded) &&
                      PyDict_SetItem(get(item, Item.documents), shared.PRESENT, pushed) == 0 &&
                      PyList_Append(stored, encoded) == 0;

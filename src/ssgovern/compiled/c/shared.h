@@ -9,7 +9,7 @@
     X(InstanceToRegister, true, \
       S(key) S(instance_id) S(instance) S(session_id) S(time_ms) S(persistent) S(in_traffic) \
       S(lease_ms) S(condition) S(rules) S(has_checks)) \
-    X(Item, false, S(documents) S(stored) S(last) S(checksum) S(is_secret)) \
+    X(Item, false, S(documents) S(history) S(stored) S(last) S(checksum) S(is_secret)) \
     X(LogDriver, false, \
       S(_closing) S(_epoch_starts) S(_epochs_refused) S(_primaries) S(_queue) S(_uncommitted) \
       S(_uncommitted_bytes)) \

@@ -1,8 +1,5 @@
 #include "topics.h"
 
-// The items of an item of `Topic.history`.
-enum { HISTORY_REVISION, HISTORY_ID, HISTORY_ENCODED, HISTORY_ITEMS };
-
 // Returns the topic's change that has not been pushed yet, and begins one if there is none.
 static PyObject *pending_change(PyObject *topics, PyObject *topic, PyObject *revision) {
     PyObject *changed = get(topics, Topics._changed);

@@ -22,6 +22,9 @@ enum { ENTRY_SHARD, ENTRY_EPOCH, ENTRY_REVISION, ENTRY_BODY, ENTRY_KIND, ENTRY_I
     X(check_room, "LogDriver.check_room", 2, "LogDriver limits") \
     X(propose, "LogDriver.propose", 3, \
       "LogDriver Proposal ReplicatedPrimary ShardLog encode_record") \
+    X(body_bytes, "_body_bytes", 1, "Proposal") \
+    X(tails, "_tails", 1, "Proposal") \
+    X(note_ends, "_note_ends", 2, "ENTRY") \
     X(log_entries, "_log_entries", 1, "ENTRY LogEntry Proposal") \
     X(encode_records, "encode_records", 4, "limits") \
     X(encode_record, "encode_record", 1, "InstanceToRegister PartRecord service_field") \
@@ -38,6 +41,8 @@ enum { ENTRY_SHARD, ENTRY_EPOCH, ENTRY_REVISION, ENTRY_BODY, ENTRY_KIND, ENTRY_I
     X(encode_run, "encode_run", 1, "Proposal") \
     X(decode_runs, "decode_runs", 1, "ENTRY LogEntry run_limits") \
     X(apply_entries, "_apply_entries", 2, "LogEntry decode_record") \
+    X(open_envelope, "_open_envelope", 1, "") \
+    X(published, "published", 2, "Outcome Proposal") \
     X(plain_text_of, "plain_text_of", 1, "") \
     X(plain_entry, "plain_entry", 5, "sha256") \
     X(apply_publish, "Items.apply", 3, \

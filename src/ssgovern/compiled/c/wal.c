@@ -1,5 +1,5 @@
-// Turns a batch into the bytes of the write-ahead log: the twins of `_log_entries` in
-// node/shards/log_driver.py and of `encode_records` in storage/format.py, which defines the format.
+// Turns a batch into the bytes of the write-ahead log: the twins of `encode_records` in
+// storage/format.py, which defines the format, and of `_note_ends` in storage/wal.py.
 #include "twins.h"
 
 #include "crc32.h"
@@ -10,23 +10,6 @@ typedef struct {
     uint64_t shard, epoch, revision, kind;
     Span body;
 } Entry;
-
-PyObject *twin_log_entries(PyObject *self, PyObject *const *arguments) {
-    PyObject *proposals = arguments[0];
-    if (!PyList_CheckExact(proposals)) return DECLINED;
-    OWNED entries = PyList_New(0);
-    if (entries == NULL) return NULL;
-    for (Py_ssize_t i = 0; i < PyList_Size(proposals); i++) {
-        PyObject *proposal = PyList_GetItem(proposals, i);
-        if (!is_a(proposal, &Proposal.class)) return DECLINED;
-        OWNED entry = NEW_TUPLE(
-            shared.LogEntry, get(proposal, Proposal.shard), get(proposal, Proposal.epoch),
-            get(proposal, Proposal.revision), get(proposal, Proposal.body), shared.ENTRY
-        );
-        if (entry == NULL || PyList_Append(entries, entry) < 0) return NULL;
-    }
-    return Py_NewRef(entries);
-}
 
 // Whether an object is a LogEntry whose fields fit the record's header.
 static bool as_entry(PyObject *object, Entry *entry) {
@@ -84,4 +67,21 @@ PyObject *twin_encode_records(PyObject *self, PyObject *const *arguments) {
         write_record(&to, &entry, synced_lsn, (uint32_t)(salt + record_lsn));
     }
     return written(encoded, to);
+}
+
+// Handles a batch of nothing but entries.
+PyObject *twin_note_ends(PyObject *self, PyObject *const *arguments) {
+    PyObject *entries = arguments[0];
+    if (!PyList_CheckExact(entries)) return DECLINED;
+    OWNED last = PyDict_New();
+    if (last == NULL) return NULL;
+    for (Py_ssize_t i = 0; i < PyList_Size(entries); i++) {
+        OWNED entry = Py_NewRef(PyList_GetItem(entries, i));
+        if (!is_tuple_of(entry, ENTRY_ITEMS)) return DECLINED;
+        if (PyTuple_GetItem(entry, ENTRY_KIND) != shared.ENTRY) return DECLINED;
+        OWNED position = PyTuple_GetSlice(entry, ENTRY_EPOCH, ENTRY_REVISION + 1);
+        if (position == NULL) return NULL;
+        if (PyDict_SetItem(last, PyTuple_GetItem(entry, ENTRY_SHARD), position) < 0) return NULL;
+    }
+    return Py_NewRef(last);
 }

@@ -79,7 +79,7 @@ class LogBatch:
     def __init__(self, proposals: list[Proposal], writes: list[Write]) -> None:
         self.proposals = proposals
         self.writes = writes
-        self.tails = {proposal.shard: proposal.revision for proposal in proposals}
+        self.tails = _tails(proposals)
         """The last revision proposed in this batch, by shard."""
         self.refused = False
         self.committed: list[Proposal] = []
@@ -294,13 +294,12 @@ class LogDriver:
     def inherit(self, proposals: Sequence[Proposal]) -> None:
         """Add the entries inherited from a previous primary to the uncommitted totals."""
         self._uncommitted += len(proposals)
-        self._uncommitted_bytes += sum(len(proposal.body) for proposal in proposals)
+        self._uncommitted_bytes += _body_bytes(proposals)
 
     def forget(self, proposals: Sequence[Proposal]) -> None:
         """Stop counting proposals as uncommitted, for example when their outcome is unknown."""
         self._uncommitted -= len(proposals)
-        for proposal in proposals:
-            self._uncommitted_bytes -= len(proposal.body)
+        self._uncommitted_bytes -= _body_bytes(proposals)
 
     def committed(self, proposals: Sequence[Proposal]) -> None:
         """Count proposals as committed."""
@@ -374,6 +373,11 @@ class LogDriver:
 
     def _next_proposals(self) -> list[Proposal]:
         queue = self._queue
+        if len(queue) <= limits.BATCH_ENTRIES_MAX:
+            everything = list(queue)
+            if _body_bytes(everything) <= limits.BATCH_BYTES_MAX:
+                queue.clear()
+                return everything
         batch: list[Proposal] = []
         size_bytes = 0
         while queue and len(batch) < limits.BATCH_ENTRIES_MAX:
@@ -539,6 +543,19 @@ class LogDriver:
     ) -> int:
         """Remove segments that snapshots have made superfluous; return the bytes freed."""
         return await self._wal.release(snapshotted, before=before)
+
+
+@twin(Proposal)
+def _body_bytes(proposals: Sequence[Proposal]) -> int:
+    size_bytes = 0
+    for proposal in proposals:
+        size_bytes += len(proposal.body)
+    return size_bytes
+
+
+@twin(Proposal)
+def _tails(proposals: list[Proposal]) -> dict[ShardId, int]:
+    return {proposal.shard: proposal.revision for proposal in proposals}
 
 
 @twin(LogEntry, Proposal, ENTRY=ENTRY)
