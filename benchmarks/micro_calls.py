@@ -5,6 +5,7 @@ different machines can be compared.
 """
 
 import time
+from collections import deque
 from collections.abc import Callable
 from random import Random
 
@@ -12,7 +13,7 @@ from ssgovern.capabilities.rules.language.model import RuleSet
 from ssgovern.capabilities.rules.language.parsing import parse_document
 from ssgovern.capabilities.rules.language.request import PlainRequest
 from ssgovern.capabilities.rules.sdk.context import CURRENT, CallerIdentity
-from ssgovern.capabilities.rules.sdk.counts import CallCounts
+from ssgovern.capabilities.rules.sdk.counts import CallCounts, CallSpan
 from ssgovern.capabilities.rules.sdk.guard import ServiceGuard
 from ssgovern.capabilities.rules.sdk.surroundings import Surroundings
 from ssgovern.capabilities.rules.sdk.target import CallTarget
@@ -83,11 +84,28 @@ def _cases() -> dict[str, Callable[[], object]]:
 
         return one
 
+    def hop(*, reports: bool) -> Callable[[], None]:
+        guard, call = ServiceGuard(CallerIdentity("web"), surroundings), caller(RuleSet())
+        sink = deque[CallSpan](maxlen=1).append if reports else None
+
+        def one() -> None:
+            surroundings.counts.span_sink = sink
+            admission = guard.admit(facts, CARRIED)
+            token = CURRENT.set(admission.context)
+            call()
+            CURRENT.reset(token)
+            admission.end(200, "/orders/{id}")
+            surroundings.counts.span_sink = None
+
+        return one
+
     return {
         "caller, no rule": caller(RuleSet()),
         "caller, three rules": caller(_rules(AT_CALLER)),
         "callee, no rule": callee(RuleSet()),
         "callee, three rules": callee(_rules(AT_CALLEE)),
+        "both": hop(reports=False),
+        "both, reporting": hop(reports=True),
         "yardstick": lambda: sum(number * number for number in range(100)),
     }
 
