@@ -1,0 +1,82 @@
+"""The requests and answers about alarms, in the HTTP API and the native protocol."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from pydantic import ConfigDict, Field
+
+from ssgovern import limits
+from ssgovern.api.http.parameters import Ask, Name, Query
+from ssgovern.capabilities.telemetry.alarms.ledger import (
+    EVERY,
+    AlarmEvent,
+    AlarmFacts,
+    AlarmPhase,
+    AlarmRecord,
+    AlarmSilence,
+    WatchedRule,
+)
+from ssgovern.model import DEFAULT_NAMESPACE
+
+
+class AlarmsQuery(Query):
+    """Selects alarms."""
+
+    model_config = ConfigDict(defer_build=True)
+
+    namespace: Name = Field(default=DEFAULT_NAMESPACE, min_length=1)
+    service: Name = Field(default="", description="empty: all")
+
+
+class AlarmHistoryQuery(AlarmsQuery):
+    """Selects events."""
+
+    limit: int = Field(default=100, ge=1, le=limits.ALARMS_EVENTS_MAX)
+
+
+class SilenceAsk(Ask):
+    """A new silence."""
+
+    model_config = ConfigDict(defer_build=True)
+
+    namespace: Name = Field(default=DEFAULT_NAMESPACE, min_length=1)
+    service: Name = Field(min_length=1, description="`*`: all")
+    name: Name = Field(default=EVERY, min_length=1, description="the alarm's name; `*`: all")
+    duration_ms: int = Field(ge=1_000, le=limits.ALARMS_SILENCE_MS_MAX)
+    comment: str = Field(default="", max_length=200)
+
+
+class ShownAlarm(AlarmFacts):
+    """An alarm that is not `ok`. Its value may be a minute old."""
+
+    phase: AlarmPhase
+    since_ms: int = Field(description="when it entered the phase")
+    is_open: bool = Field(description="whether it has fired and is not resolved")
+    silenced: bool
+
+
+class AlarmOverview(AlarmRecord):
+    """The alarms of a namespace, the most urgent first."""
+
+    evaluator: str = Field(description="the collector that evaluates; empty if none does")
+    alarms: list[ShownAlarm]
+    rules: list[WatchedRule]
+    silences: list[AlarmSilence]
+    receivers: list[str]
+    problems: list[str] = Field(description="what keeps alarms from being evaluated or delivered")
+
+
+class AlarmHistory(AlarmRecord):
+    """Events, newest first."""
+
+    events: list[AlarmEvent]
+    more: bool
+
+
+class ReceiverTest(AlarmRecord):
+    """The result of a test message."""
+
+    collector: str
+    status: Literal["sent", "failed", "unknown"]
+    error: str

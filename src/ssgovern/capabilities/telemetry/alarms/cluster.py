@@ -1,0 +1,146 @@
+"""The `AlarmCluster` of a real collector: its client of the nodes, and its queries."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from ssgovern.capabilities.rules.language.items import DocumentName
+from ssgovern.capabilities.rules.language.model import AlarmRule, RuleDocument, SwitchRule, in_order
+from ssgovern.capabilities.rules.language.parsing import read_canonical
+from ssgovern.capabilities.rules.store import RuleStore
+from ssgovern.capabilities.telemetry.alarms import LEDGER, SILENCES
+from ssgovern.capabilities.telemetry.alarms.evaluator import Measurements
+from ssgovern.capabilities.telemetry.alarms.items import read_item, write_item
+from ssgovern.capabilities.telemetry.alarms.ledger import (
+    AlarmSilence,
+    StoredSilences,
+    SwitchHold,
+    decode,
+)
+from ssgovern.capabilities.telemetry.alarms.measuring import AskCollectors, measure
+from ssgovern.capabilities.telemetry.alarms.watching import AlarmRules, PlacedSwitch, RuleKey
+from ssgovern.capabilities.telemetry.sdk.collectors import find_collectors
+from ssgovern.client.registry import Registry
+from ssgovern.errors import NotFoundError
+from ssgovern.model import ServiceKey
+from ssgovern.wire.codec import key_from_wire
+from ssgovern.wire.pb import telemetry_pb2 as pb
+
+_AUTHOR = "alarms"
+
+
+class RealAlarmCluster:
+    """`registry` is an open client of the collectors' namespace."""
+
+    def __init__(self, registry: Registry, ask: AskCollectors, wall_ms: Callable[[], int]) -> None:
+        self._registry = registry
+        self._ask = ask
+        self._wall_ms = wall_ms
+        self._documents: dict[ServiceKey, tuple[int, RuleDocument | None]] = {}
+        """The documents of alarms and switches, each with the revision at which it was listed."""
+
+    def wall_ms(self) -> int:
+        """Return the time."""
+        return self._wall_ms()
+
+    async def read_ledger(self) -> tuple[int, bytes]:
+        """Return the ledger's version and content."""
+        return await read_item(self._registry, LEDGER)
+
+    async def write_ledger(self, content: bytes, if_version: int) -> int:
+        """Replace that version of the ledger; return the new one."""
+        return await write_item(self._registry, LEDGER, content, if_version)
+
+    async def is_running(self, collector: str) -> bool:
+        """Whether another collector is registered and available."""
+        found = await find_collectors(self._registry.capability("telemetry"))
+        return any(each.id == collector and each.is_available for each in found)
+
+    async def silences(self) -> Sequence[AlarmSilence]:
+        """Return the present silences."""
+        version, content = await read_item(self._registry, SILENCES)
+        return decode(StoredSilences, content).silences if version else ()
+
+    async def measure(self, rules: AlarmRules, starts_ms: Sequence[int]) -> Measurements:
+        """Return the data that the rules need."""
+        return await measure(self._ask, lambda name: self._in(name).services(), rules, starts_ms)
+
+    def _in(self, namespace: str) -> Registry:
+        # Other namespaces share the session, as in a node's gateway.
+        return self._registry._scoped(namespace, None)
+
+    # --- rules -----------------------------------------------------------------------------
+
+    async def rules(self) -> AlarmRules:
+        """List the documents of all namespaces, and read those that have changed."""
+        listed = await self._registry.capability("telemetry").ask_for_all(
+            "alarm_documents",
+            lambda token, shards: pb.AlarmDocumentsRequest(page_token=token, shards=shards),
+            pb.AlarmDocumentsResponse,
+            lambda page: page.documents,
+            lambda each: key_from_wire(each.item),
+        )
+        revisions = {key_from_wire(each.item): each.revision for each in listed}
+        self._documents = {k: v for k, v in self._documents.items() if revisions.get(k) == v[0]}
+        alarms: dict[RuleKey, AlarmRule] = {}
+        switches: list[PlacedSwitch] = []
+        for key, revision in revisions.items():
+            if key not in self._documents:
+                self._documents[key] = revision, await self._document(key)
+            if (document := self._documents[key][1]) is None:
+                continue
+            for rule in in_order([document]):
+                if isinstance(rule, AlarmRule):
+                    alarms.setdefault((key.namespace, document.service, rule.name), rule)
+                elif isinstance(rule, SwitchRule) and rule.auto is not None:
+                    switches.append(PlacedSwitch(key.namespace, key.group, document.service, rule))
+        return AlarmRules(alarms, switches)
+
+    async def _document(self, key: ServiceKey) -> RuleDocument | None:
+        try:
+            found = await self._in(key.namespace).configuration.get(key.service, group=key.group)
+        except NotFoundError:
+            return None
+        return read_canonical(found.compiled).document
+
+    # --- switches --------------------------------------------------------------------------
+
+    async def set_switch(self, hold: SwitchHold, *, on: bool) -> str:
+        """Turn a switch on, or off if an alarm turned it on. Say what was done, if anything."""
+        store = RuleStore(self._in(hold.namespace), hold.group, author=_AUTHOR)
+        title, _, name = hold.rule_id.partition("#")
+        document = DocumentName.from_title(title)
+        if _is_on((await store.get(document)).compiled, hold) == on:
+            return ""
+        if not on and not await self._was_thrown_by_alarm(store, document, hold):
+            return f"the switch {name!r} stays on, because it was turned on by hand"
+        comment = f"{_comment_start(hold, on=on)}{hold.alarm}"
+        thrown = await store.set_switch(hold.service, hold.rule_id, on=on, comment=comment)
+        done = f"the switch {name!r} is {'on' if on else 'off'}"
+        return done if thrown.version.version else f"once proposal {thrown.version.proposal} is approved, {done}"
+
+    async def _was_thrown_by_alarm(
+        self, store: RuleStore, name: DocumentName, hold: SwitchHold
+    ) -> bool:
+        """Find the version that last turned the switch on.
+
+        The document's history decides, not the ledger: it is written together with the switch, and
+        it shows an operator's off and on between two rounds.
+        """
+        items, comment = self._in(hold.namespace).configuration, ""
+        for listed in await items.history(name.item, group=store.group_of(name)):
+            if listed.audience is not None:
+                continue
+            if listed.deleted or not _is_on((await store.get(name, listed.version)).compiled, hold):
+                break
+            comment = listed.comment
+        return comment.startswith(_comment_start(hold, on=True))
+
+
+def _comment_start(hold: SwitchHold, *, on: bool) -> str:
+    return f"switch {hold.rule_id.partition('#')[2]} {'on' if on else 'off'}, by the alarm "
+
+
+def _is_on(compiled: bytes, hold: SwitchHold) -> bool:
+    document = read_canonical(compiled).document
+    return document is not None and any(e.on and e.id == hold.rule_id for e in document.rules)

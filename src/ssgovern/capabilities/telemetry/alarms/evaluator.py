@@ -1,0 +1,306 @@
+"""The driver of alarms. Every collector runs one; the one that the ledger names does the work.
+
+Invariants: every write of the ledger is conditional on the version last read or written, which
+fences a replaced evaluator; a message is sent, and a switch changed, only after a write that
+records the intent; after a failed write, nothing that was decided since the last write is kept.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Collection, Mapping, Sequence
+from typing import NamedTuple, Protocol
+
+from ssgovern import limits
+from ssgovern.capabilities.telemetry.alarms import holding, outbox, watching
+from ssgovern.capabilities.telemetry.alarms.ledger import (
+    AlarmEvent,
+    AlarmFacts,
+    AlarmLedger,
+    AlarmSilence,
+    SwitchHold,
+    decode,
+    encode,
+)
+from ssgovern.capabilities.telemetry.alarms.machine import STEP_S
+from ssgovern.capabilities.telemetry.alarms.messages import REFRESH_MS
+from ssgovern.capabilities.telemetry.alarms.outbox import SendResult
+from ssgovern.capabilities.telemetry.alarms.readings import IntervalData
+from ssgovern.capabilities.telemetry.alarms.receivers import ReceiverList
+from ssgovern.capabilities.telemetry.alarms.watching import AlarmRules
+from ssgovern.errors import SsGovernError
+from ssgovern.runtime.tasks import TaskGroup
+
+log = logging.getLogger("ssgovern.alarms")
+
+_STEP_MS = STEP_S * 1000
+_PROBLEMS_MAX = 20
+
+
+class Measurements(NamedTuple):
+    """The data of each interval by its start and by namespace, and why some may be missing."""
+
+    intervals: Mapping[int, Mapping[str, IntervalData]]
+    problems: Sequence[str] = ()
+
+
+class AlarmCluster(Protocol):
+    """The evaluator's view of the nodes and collectors. Its coroutines raise SsGovernError."""
+
+    def wall_ms(self) -> int:
+        """Return the time."""
+
+    async def read_ledger(self) -> tuple[int, bytes]:
+        """Return the ledger's version and content; the version is 0 if there is none."""
+
+    async def write_ledger(self, content: bytes, if_version: int) -> int:
+        """Replace that version of the ledger; return the new one."""
+
+    async def is_running(self, collector: str) -> bool:
+        """Whether another collector is registered and available."""
+
+    async def rules(self) -> AlarmRules:
+        """Return the present rules."""
+
+    async def silences(self) -> Sequence[AlarmSilence]:
+        """Return the present silences."""
+
+    async def measure(self, rules: AlarmRules, starts_ms: Sequence[int]) -> Measurements:
+        """Return the data that the rules need, for consecutive intervals."""
+
+    async def set_switch(self, hold: SwitchHold, *, on: bool) -> str:
+        """Turn a switch on, or off if an alarm turned it on. Say what was done, if anything."""
+
+
+class AlarmChannels(Protocol):
+    """The evaluator's way to receivers."""
+
+    def receivers(self) -> ReceiverList:
+        """Return the receivers that are defined now."""
+
+    async def send(self, name: str, events: Sequence[AlarmEvent]) -> SendResult:
+        """Make one attempt to deliver events."""
+
+
+class AlarmEvaluator:
+    """Used from one task. `incarnation` differs each time that a collector starts."""
+
+    def __init__(
+        self, own_id: str, incarnation: str, cluster: AlarmCluster, channels: AlarmChannels
+    ) -> None:
+        self._id = own_id
+        self._incarnation = incarnation
+        self._cluster = cluster
+        self._channels = channels
+        self._ledger: AlarmLedger | None = None
+        """The working copy, while this collector evaluates."""
+        self._version = 0
+        self._writes = 0
+        self._written = b""
+        self._written_urgently: object = None
+        self._written_ms = self._refreshed_ms = 0
+        self._is_contiguous = False
+        """Whether the working copy has followed every interval since it was read."""
+        self._results: tuple[str, dict[str, SendResult]] = "", {}
+        """The `writer` of the last claim, and what became of its messages."""
+        self._known = ReceiverList({}, [])
+        self._data_problems: Sequence[str] = ()
+        self._refresh_problems: Sequence[str] = ()
+
+    async def run(self) -> None:
+        """Run rounds until cancelled. A failure costs one round, not the collector."""
+        last_failure = ""
+        while True:
+            try:
+                await self.run_round()
+                last_failure = ""
+            except SsGovernError as error:
+                if error.code.name != last_failure:
+                    last_failure = error.code.name
+                    log.warning("alarms are not evaluated here for now: %s", error)
+            except Exception as error:
+                self._ledger = None
+                if type(error).__name__ != last_failure:
+                    last_failure = type(error).__name__
+                    log.exception("evaluating alarms failed")
+            await asyncio.sleep(limits.ALARMS_ROUND_MS / 1000.0)
+
+    async def run_round(self) -> None:
+        """Evaluate the new intervals and act on the result, if it is this collector's turn."""
+        self._known = self._channels.receivers()
+        ledger = await self._take_turn()
+        if ledger is None:
+            return
+        ledger.receivers = sorted(self._known.receivers)
+        await self._evaluate(ledger)
+        outbox.apply_silences(ledger, await self._cluster.silences(), self._cluster.wall_ms())
+        batches = outbox.claim(ledger, self._cluster.wall_ms())
+        await self._claim(ledger, batches)
+        async with TaskGroup() as tasks:
+            tasks.create_task(self._send(ledger, batches))
+            tasks.create_task(self._change_switches(ledger))
+        await self._maybe_write(ledger)
+
+    # --- whose turn ------------------------------------------------------------------------
+
+    async def _take_turn(self) -> AlarmLedger | None:
+        version, content = await self._cluster.read_ledger()
+        if self._ledger is not None and version == self._version:
+            return self._ledger
+        self._ledger = None
+        if not version and not any(await self._cluster.rules()):
+            return None
+        ledger = decode(AlarmLedger, content) if version else AlarmLedger()
+        if ledger.evaluator not in ("", self._id):
+            is_better = self._known.receivers and not ledger.receivers
+            if not is_better and await self._cluster.is_running(ledger.evaluator):
+                return None
+        claimed_by, results = self._results
+        self._settle(ledger, results if ledger.writer == claimed_by else {})
+        ledger.evaluator, ledger.receivers = self._id, sorted(self._known.receivers)
+        self._version, self._is_contiguous = version, False
+        await self._write(ledger)
+        log.info("this collector evaluates the alarms")
+        return ledger
+
+    # --- evaluating ------------------------------------------------------------------------
+
+    async def _evaluate(self, ledger: AlarmLedger) -> None:
+        now_ms = self._cluster.wall_ms()
+        until_ms = (now_ms - limits.ALARMS_LAG_MS) // _STEP_MS * _STEP_MS
+        since_ms = ledger.through_ms
+        is_far = abs(until_ms - since_ms) > limits.ALARMS_CATCH_UP_MS
+        if since_ms >= until_ms and not is_far:
+            return
+        rules = await self._cluster.rules()
+        if is_far or not self._is_contiguous:
+            # A dead predecessor's share of the earlier intervals is missing, so they are skipped.
+            since_ms = until_ms - _STEP_MS
+        starts_ms = range(since_ms, until_ms, _STEP_MS)
+        found = await self._cluster.measure(rules, starts_ms)
+        self._is_contiguous, self._data_problems = True, found.problems
+        if is_far:
+            for alarm in ledger.alarms:
+                alarm.progress.streak_s = 0
+        for start_ms in starts_ms:
+            watching.evaluate(ledger, rules, found.intervals[start_ms], start_ms + _STEP_MS)
+        holding.update_holds(ledger, rules, now_ms)
+        ledger.rules = watching.watched_rules(ledger, rules, now_ms)
+        ledger.rules += holding.switches_without_alarm(rules)
+
+    # --- acting ----------------------------------------------------------------------------
+
+    async def _claim(self, ledger: AlarmLedger, batches: Collection[str]) -> None:
+        # If the write fails but takes effect, this collector still knows that it sent nothing.
+        unsent = SendResult("retry", "the nodes did not confirm the attempt")
+        if batches:
+            self._results = self._next_writer(), dict.fromkeys(batches, unsent)
+        await self._maybe_write(ledger)
+
+    async def _send(self, ledger: AlarmLedger, batches: Mapping[str, Sequence[AlarmEvent]]) -> None:
+        results = self._results[1]
+
+        async def attempt(name: str) -> None:
+            results[name] = SendResult("unknown", "the attempt was interrupted")
+            result = results[name] = await self._channels.send(name, batches[name])
+            if result.verdict != "sent":
+                log.warning("a message to %r failed: %s", name, result.error)
+
+        async with TaskGroup() as tasks:
+            for name in batches:
+                tasks.create_task(attempt(name))
+        self._settle(ledger, results)
+        await self._maybe_refresh(ledger)
+
+    def _settle(self, ledger: AlarmLedger, results: Mapping[str, SendResult]) -> None:
+        repeatable = [name for name, each in self._known.receivers.items() if each.repeat_if_unsure]
+        outbox.settle(ledger, results, repeatable, self._cluster.wall_ms())
+
+    async def _maybe_refresh(self, ledger: AlarmLedger) -> None:
+        """Repeat the open alarms to each Alertmanager, which would otherwise resolve them."""
+        now_ms = self._cluster.wall_ms()
+        if 0 <= now_ms - self._refreshed_ms < REFRESH_MS:
+            return
+        self._refreshed_ms, problems = now_ms, []
+        for name, receiver in self._known.receivers.items():
+            if receiver.type == "alertmanager" and (events := outbox.still_open(ledger, name)):
+                result = await self._channels.send(name, events)
+                if result.verdict != "sent":
+                    problems.append(f"cannot repeat the open alarms to {name!r}: {result.error}")
+        self._refresh_problems = problems
+
+    async def _change_switches(self, ledger: AlarmLedger) -> None:
+        for hold in [each for each in ledger.holds if each.stage != "hold"]:
+            on = hold.stage == "throw"
+            try:
+                done = await self._cluster.set_switch(hold, on=on)
+            except SsGovernError as error:
+                hold.problem = f"cannot turn the switch {'on' if on else 'off'}: {error.message}"
+                continue
+            hold.stage, hold.problem = "hold", ""
+            if not on:
+                ledger.holds.remove(hold)
+            if done:
+                facts = AlarmFacts(namespace=hold.namespace, service=hold.service, name=hold.alarm)
+                change = "switch-on" if on else "switch-off"
+                ledger.add_event(facts, self._cluster.wall_ms(), change=change, detail=done)
+
+    # --- writing ---------------------------------------------------------------------------
+
+    async def _maybe_write(self, ledger: AlarmLedger) -> None:
+        """Write events, intents and problems at once, and other changes now and then."""
+        ledger.problems = [
+            *self._known.problems,
+            *self._refresh_problems,
+            *_limit_problems(ledger),
+            *self._data_problems,
+        ][:_PROBLEMS_MAX]
+        is_due = not 0 <= self._cluster.wall_ms() - self._written_ms < limits.ALARMS_CHECKPOINT_MS
+        if _urgent_part(ledger) != self._written_urgently or (
+            is_due and _lasting_part(ledger) != self._written
+        ):
+            await self._write(ledger)
+
+    def _next_writer(self) -> str:
+        return f"{self._incarnation}.{self._writes + 1}"
+
+    async def _write(self, ledger: AlarmLedger) -> None:
+        self._ledger = None
+        ledger.writer = self._next_writer()
+        self._writes += 1
+        events_max = limits.ALARMS_EVENTS_MAX
+        while True:
+            outbox.trim(ledger, events_max)
+            content = encode(ledger.stored())
+            if len(content) <= limits.CONFIG_CONTENT_BYTES_MAX or not events_max:
+                break
+            events_max //= 2
+        self._version = await self._cluster.write_ledger(content, self._version)
+        self._ledger, self._written_ms = ledger, self._cluster.wall_ms()
+        self._written, self._written_urgently = _lasting_part(ledger), _urgent_part(ledger)
+
+
+def _urgent_part(ledger: AlarmLedger) -> object:
+    messages = [(each.status, each.attempts) for e in ledger.events for each in e.messages]
+    holds = [(each.rule_id, each.stage, each.calm_since_ms, each.problem) for each in ledger.holds]
+    rules = [(each.service, each.name, each.problem) for each in ledger.rules]
+    return ledger.last_id, messages, holds, rules, [*ledger.receivers, *ledger.problems]
+
+
+def _lasting_part(ledger: AlarmLedger) -> bytes:
+    """Return what is worth a write by itself: a cluster in which nothing happens writes nothing."""
+    alarms = [
+        (each.key, each.progress.phase, each.progress.streak_s, each.value)
+        for each in ledger.stored().alarms
+    ]
+    return repr((alarms, [each.ok for each in ledger.rules])).encode()
+
+
+def _limit_problems(ledger: AlarmLedger) -> list[str]:
+    found = []
+    if len(ledger.alarms) >= limits.ALARMS_MAX:
+        found.append(f"only {limits.ALARMS_MAX} alarms are evaluated: narrow the rules for `*`")
+    if sum(each.progress.is_open for each in ledger.alarms) >= limits.ALARMS_OPEN_MAX:
+        found.append(f"{limits.ALARMS_OPEN_MAX} alarms are open: further ones stay pending")
+    return found

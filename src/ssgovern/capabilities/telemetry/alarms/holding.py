@@ -1,0 +1,64 @@
+"""Decides when switches are thrown and released. Pure.
+
+A switch is thrown once each time its alarm starts to fire, so an operator can overrule it. It is
+released `off-after` after the alarm is resolved or has lost its data: a switch that stops all calls
+also stops the readings, and would otherwise stay on for ever.
+"""
+
+from __future__ import annotations
+
+from ssgovern.capabilities.telemetry.alarms.ledger import EVERY, AlarmLedger, SwitchHold, WatchedRule
+from ssgovern.capabilities.telemetry.alarms.watching import AlarmRules, PlacedSwitch
+
+
+def _alarm_of(switch: PlacedSwitch, rules: AlarmRules) -> tuple[str, str] | None:
+    """Return the service (`*`: any) and the name of a switch's alarm, or None if there is none."""
+    assert switch.rule.auto is not None, "only such switches are listed"
+    namespace, name = switch.namespace, switch.rule.auto.alarm
+    for service, alarm in ((switch.service, name), name.rpartition("/")[::2]):
+        key = rules.key_of((namespace, service, alarm, ""))
+        if service and key in rules.alarms:
+            is_shared = key[1] == EVERY and rules.alarms[key].when.on == "machine"
+            return EVERY if is_shared else service, alarm
+    return (EVERY, name) if any(key[::2] == (namespace, name) for key in rules.alarms) else None
+
+
+def update_holds(ledger: AlarmLedger, rules: AlarmRules, now_ms: int) -> None:
+    """Bring the holds up to date. A switch that no longer has `auto` is left as it is."""
+    firing = {
+        (each.namespace, service, each.name)
+        for each in ledger.alarms
+        if each.progress.phase in ("firing", "clearing")
+        for service in (each.service, EVERY)
+    }
+    before = {(each.namespace, each.group, each.rule_id): each for each in ledger.holds}
+    ledger.holds = []
+    for switch in rules.switches:
+        namespace, group, service, rule = switch
+        assert rule.auto is not None, "only such switches are listed"
+        alarm, hold = _alarm_of(switch, rules), before.get((namespace, group, rule.id))
+        if alarm is not None and (namespace, *alarm) in firing:
+            if hold is None or hold.calm_since_ms:
+                hold = SwitchHold(
+                    namespace=namespace, group=group, service=service, rule_id=rule.id, alarm=alarm[1]
+                )
+        elif hold is not None:
+            hold.calm_since_ms = hold.calm_since_ms or now_ms
+            is_over = now_ms - hold.calm_since_ms >= rule.auto.off_after_s * 1000
+            hold.stage = "release" if is_over else "hold"
+        if hold is not None:
+            ledger.holds.append(hold)
+
+
+def switches_without_alarm(rules: AlarmRules) -> list[WatchedRule]:
+    """Describe the switches whose `auto` names no alarm rule."""
+    return [
+        WatchedRule(
+            namespace=each.namespace,
+            service=each.service,
+            name=each.rule.name,
+            problem=f"this switch waits for the alarm {each.rule.auto.alarm!r}, which no rule defines",
+        )
+        for each in rules.switches
+        if each.rule.auto is not None and _alarm_of(each, rules) is None
+    ]

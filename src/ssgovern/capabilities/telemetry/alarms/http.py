@@ -1,0 +1,104 @@
+"""The HTTP API operations of alarms."""
+
+from __future__ import annotations
+
+from ssgovern import limits
+from ssgovern.api.http.answers import Answer
+from ssgovern.api.http.context import ApiContext
+from ssgovern.api.http.operation import CHANGING, FORWARDED, PREFIX, Operation
+from ssgovern.api.http.request import WHO, ApiRequest
+from ssgovern.capabilities.telemetry.alarms import bodies
+from ssgovern.capabilities.telemetry.alarms.ledger import AlarmSilence
+from ssgovern.capabilities.telemetry.alarms.serving import SILENCING, AlarmOperations
+from ssgovern.errors import ErrorCode
+from ssgovern.service.access import Principal
+
+_ALARMS = f"{PREFIX}/alarms"
+
+
+def _operations(context: ApiContext, request: ApiRequest) -> AlarmOperations:
+    backend = context.backend
+    return AlarmOperations(backend.services["telemetry"], backend.gateway, request.reach)
+
+
+async def _overview(context: ApiContext, request: ApiRequest) -> Answer:
+    assert isinstance(request.query, bodies.AlarmsQuery), "parsed as the operation declares"
+    return Answer(await _operations(context, request).overview(request.query))
+
+
+async def _history(context: ApiContext, request: ApiRequest) -> Answer:
+    assert isinstance(request.query, bodies.AlarmHistoryQuery), "parsed as the operation declares"
+    return Answer(await _operations(context, request).history(request.query))
+
+
+async def _silence(context: ApiContext, request: ApiRequest) -> Answer:
+    assert isinstance(request.body, bodies.SilenceAsk), "parsed as the operation declares"
+    principal: Principal | None = request.scope.get(WHO)
+    author = "" if principal is None else principal.name
+    return Answer(await _operations(context, request).silence(request.body, author))
+
+
+async def _end_silence(context: ApiContext, request: ApiRequest) -> Answer:
+    return Answer(await _operations(context, request).end_silence(request.path["silence"]))
+
+
+async def _test(context: ApiContext, request: ApiRequest) -> Answer:
+    request.give_time(4_000 * limits.ALARMS_SEND_S)
+    return Answer(await _operations(context, request).test(request.path["receiver"]))
+
+
+OPERATIONS = (
+    Operation(
+        "listAlarms",
+        _ALARMS,
+        "The alarms that are not ok, their rules, the silences, and what hinders them",
+        bodies.AlarmOverview,
+        _overview,
+        bodies.AlarmsQuery,
+        FORWARDED,
+        anywhere=True,
+    ),
+    Operation(
+        "listAlarmEvents",
+        f"{_ALARMS}/history",
+        "When alarms fired and were resolved, and what became of their messages",
+        bodies.AlarmHistory,
+        _history,
+        bodies.AlarmHistoryQuery,
+        FORWARDED,
+        anywhere=True,
+    ),
+    Operation(
+        "addSilence",
+        f"{_ALARMS}/silences",
+        "Hold back the messages of some alarms for a time",
+        AlarmSilence,
+        _silence,
+        errors=(*CHANGING, ErrorCode.REVISION_CONFLICT),
+        method="POST",
+        action=SILENCING,
+        body=bodies.SilenceAsk,
+        anywhere=True,
+    ),
+    Operation(
+        "endSilence",
+        f"{_ALARMS}/silences/{{silence}}",
+        "End a silence now",
+        AlarmSilence,
+        _end_silence,
+        errors=(*CHANGING, ErrorCode.NOT_FOUND, ErrorCode.REVISION_CONFLICT),
+        method="DELETE",
+        action=SILENCING,
+        anywhere=True,
+    ),
+    Operation(
+        "testReceiver",
+        f"{_ALARMS}/receivers/{{receiver}}/test",
+        "Send a test message to a receiver",
+        bodies.ReceiverTest,
+        _test,
+        errors=FORWARDED,
+        method="POST",
+        action="admin",
+    ),
+)

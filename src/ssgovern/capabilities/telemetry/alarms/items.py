@@ -1,0 +1,23 @@
+"""Reads and conditionally writes the items of alarms, in collectors and in nodes."""
+
+from __future__ import annotations
+
+from ssgovern.client.registry import Registry
+from ssgovern.errors import NotFoundError
+from ssgovern.model import ServiceKey
+
+
+async def read_item(registry: Registry, key: ServiceKey) -> tuple[int, bytes]:
+    """Return an item's version and content; the version is 0 if there is none."""
+    assert registry.namespace == key.namespace, "callers pass a client of the system's namespace"
+    try:
+        found = await registry.configuration.get(key.service)
+    except NotFoundError:
+        return 0, b""
+    return found.version, found.content or b""
+
+
+async def write_item(registry: Registry, key: ServiceKey, content: bytes, if_version: int) -> int:
+    """Replace a version of an item; return the new one. Raises RevisionConflictError."""
+    items = registry.configuration
+    return (await items.publish(key.service, content, type="text", if_version=if_version)).version

@@ -1,0 +1,199 @@
+"""What alarms keep in the cluster's log, as two configuration items. Pure.
+
+The evaluator writes the ledger, and nodes write the silences. Fields may be added and are never
+renamed; unknown ones are ignored, for rolling upgrades.
+"""
+
+from __future__ import annotations
+
+import zlib
+from typing import Literal, TypeVar
+
+from pydantic import BaseModel, ConfigDict, Field, ValidationError
+
+from ssgovern import limits
+from ssgovern.errors import InvalidArgumentError
+
+EVERY = "*"
+AlarmPhase = Literal["ok", "pending", "firing", "clearing", "no-data"]
+AlarmChange = Literal["firing", "no-data", "resolved", "ended"]
+MessageStatus = Literal["waiting", "sending", "sent", "silenced", "failed", "unknown"]
+AlarmKey = tuple[str, str, str, str]
+
+
+class AlarmRecord(BaseModel):
+    """Part of a stored item."""
+
+    model_config = ConfigDict(defer_build=True)
+
+
+R = TypeVar("R", bound=AlarmRecord)
+
+
+class AlarmFacts(AlarmRecord):
+    """What an alarm is about, and its latest reading."""
+
+    namespace: str
+    service: str = Field(description="`*` for a machine that a rule for all services watches")
+    name: str = Field(description="the rule's name")
+    subject: str = Field(default="", description="the instance or machine; empty for a service")
+    level: str = "warning"
+    metric: str = ""
+    condition: str = Field(default="", description="such as `above 5%`")
+    value: float | None = Field(default=None, description="seconds, a share of 1, or a number")
+    scale_out: int = Field(default=0, description="how many more instances are needed")
+    hint: str = ""
+
+    @property
+    def key(self) -> AlarmKey:
+        """The alarm's identity."""
+        return self.namespace, self.service, self.name, self.subject
+
+
+class AlarmProgress(AlarmRecord):
+    """The variables of one alarm's state machine."""
+
+    phase: AlarmPhase = "ok"
+    is_open: bool = False
+    """Whether it has fired and is not resolved. It stays open without data."""
+    streak_s: int = 0
+    """How long the readings have contradicted `is_open` without interruption."""
+    quiet_s: int = 0
+    """How long there has been no reading."""
+    unseen_s: int = 0
+    """How long there has been no sign of its subject."""
+    has_lost_data: bool = False
+    """Whether `no-data` was announced since it fired."""
+
+
+class TrackedAlarm(AlarmFacts):
+    """One rule applied to one service, instance or machine."""
+
+    progress: AlarmProgress = Field(default_factory=AlarmProgress)
+    since_ms: int = 0
+    """When it entered its phase."""
+    episode: int = 0
+    """The id of its `firing` event while it is open."""
+
+
+class AlarmMessage(AlarmRecord):
+    """The delivery of one event to one receiver."""
+
+    receiver: str
+    status: MessageStatus = Field(
+        default="waiting", description="unknown: it may have arrived, and is not repeated"
+    )
+    attempts: int = 0
+    next_ms: int = Field(default=0, description="the earliest time of the next attempt")
+    error: str = ""
+
+
+class AlarmEvent(AlarmFacts):
+    """An entry of the history."""
+
+    id: int
+    time_ms: int
+    change: AlarmChange | Literal["switch-on", "switch-off"]
+    episode: int = Field(default=0, description="the id of the `firing` event that it belongs to")
+    fired_ms: int = 0
+    detail: str = ""
+    messages: list[AlarmMessage] = []
+
+
+class WatchedRule(AlarmRecord):
+    """A rule as the evaluator last saw it."""
+
+    namespace: str
+    service: str
+    name: str
+    ok: int = Field(default=0, description="how many services, instances or machines are fine")
+    problem: str = ""
+
+
+class SwitchHold(AlarmRecord):
+    """A switch whose alarm fires, or did so less than `off-after` ago."""
+
+    namespace: str
+    group: str
+    service: str
+    rule_id: str
+    alarm: str
+    stage: Literal["throw", "hold", "release"] = "throw"
+    calm_since_ms: int = 0
+    problem: str = ""
+
+
+class AlarmLedger(AlarmRecord):
+    """Everything that an evaluator hands to its successor."""
+
+    evaluator: str = ""
+    writer: str = ""
+    """Differs in every write, because nodes accept unchanged content whatever its condition."""
+    through_ms: int = 0
+    """The end of the last interval that was evaluated."""
+    last_id: int = 0
+    alarms: list[TrackedAlarm] = []
+    """Those in the phase `ok` are not stored."""
+    events: list[AlarmEvent] = []
+    rules: list[WatchedRule] = []
+    holds: list[SwitchHold] = []
+    receivers: list[str] = []
+    problems: list[str] = []
+
+    def add_event(self, facts: AlarmFacts, now_ms: int, **fields: object) -> AlarmEvent:
+        """Append an event to the history."""
+        self.last_id += 1
+        known = {name: getattr(facts, name) for name in AlarmFacts.model_fields}
+        event = AlarmEvent.model_validate({**known, "id": self.last_id, "time_ms": now_ms, **fields})
+        self.events.append(event)
+        return event
+
+    def stored(self) -> AlarmLedger:
+        """Return the part that is written. It shares its lists' members with this ledger."""
+        kept = [each for each in self.alarms if each.progress.phase != "ok"]
+        kept.sort(key=lambda each: not each.progress.is_open)
+        return self.model_copy(update={"alarms": kept[: limits.ALARMS_STORED_MAX]})
+
+
+class AlarmSilence(AlarmRecord):
+    """Holds back the messages of some alarms for a time."""
+
+    id: str
+    namespace: str
+    service: str = Field(description="`*`: all")
+    name: str = Field(description="the alarm's name; `*`: all")
+    until_ms: int
+    author: str = ""
+    comment: str = ""
+
+    def covers(self, alarm: AlarmFacts, now_ms: int) -> bool:
+        """Whether it applies to an alarm now."""
+        return (
+            now_ms < self.until_ms
+            and self.namespace == alarm.namespace
+            and self.service in (EVERY, alarm.service)
+            and self.name in (EVERY, alarm.name)
+        )
+
+
+class StoredSilences(AlarmRecord):
+    """All silences of a cluster."""
+
+    silences: list[AlarmSilence] = []
+
+
+def encode(record: AlarmRecord) -> bytes:
+    """Return an item's content: JSON, compressed because nodes keep many versions."""
+    return zlib.compress(record.model_dump_json(exclude_defaults=True).encode())
+
+
+def decode(kind: type[R], content: bytes) -> R:
+    """Parse an item's content. Raises InvalidArgumentError."""
+    try:
+        text = zlib.decompressobj().decompress(content, limits.ALARMS_LEDGER_BYTES_MAX)
+        return kind.model_validate_json(text)
+    except (zlib.error, ValidationError):
+        raise InvalidArgumentError(
+            "an item under ssg-alarms/ in the namespace ssg-system was not written by ss-govern: "
+            "roll it back or delete it"
+        ) from None

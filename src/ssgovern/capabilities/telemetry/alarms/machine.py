@@ -1,0 +1,50 @@
+"""The state machine of one alarm. Pure: it advances by one interval at a time.
+
+    ok -> pending -> firing <-> clearing -> ok          any phase <-> no-data
+
+Invariants: an alarm fires only after every reading for `for` has met the condition, and is resolved
+only after none has for `clear-after`; an interval without a reading counts for neither side; the
+changes of an alarm are `firing`, at most one `no-data`, then `resolved`, and so on in turn.
+"""
+
+from __future__ import annotations
+
+from ssgovern import limits
+from ssgovern.capabilities.telemetry.alarms.ledger import AlarmChange, AlarmProgress
+
+STEP_S = 10
+
+
+def advance(
+    alarm: AlarmProgress, is_met: bool | None, for_s: float, clear_after_s: float
+) -> AlarmChange | None:
+    """Apply one interval, in which the condition was met, was not, or had no reading (None).
+
+    Returns the change that receivers should learn of.
+    """
+    if is_met is None:
+        return _without_reading(alarm)
+    # Sparse readings, such as one a minute, span the intervals between them.
+    spanned_s = STEP_S + alarm.quiet_s if alarm.streak_s else STEP_S
+    alarm.streak_s = 0 if is_met == alarm.is_open else alarm.streak_s + spanned_s
+    alarm.quiet_s = 0
+    change: AlarmChange | None = None
+    if alarm.streak_s >= max(STEP_S, clear_after_s if alarm.is_open else for_s):
+        change = "firing" if is_met else "resolved"
+        alarm.is_open, alarm.streak_s, alarm.has_lost_data = is_met, 0, False
+    if alarm.is_open:
+        alarm.phase = "firing" if is_met else "clearing"
+    else:
+        alarm.phase = "pending" if is_met else "ok"
+    return change
+
+
+def _without_reading(alarm: AlarmProgress) -> AlarmChange | None:
+    alarm.quiet_s += STEP_S
+    if alarm.quiet_s < limits.ALARMS_NO_DATA_S:
+        return None
+    alarm.phase, alarm.streak_s = "no-data", 0
+    if not alarm.is_open or alarm.has_lost_data:
+        return None
+    alarm.has_lost_data = True
+    return "no-data"

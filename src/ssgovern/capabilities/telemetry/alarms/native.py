@@ -1,0 +1,121 @@
+"""Native operations: list the rule documents for the evaluator, and serve the command line."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Any, TypeVar
+
+from pydantic import BaseModel, ValidationError
+
+from ssgovern import limits
+from ssgovern.api.native.capabilities import NativeOperation, NativeRequest
+from ssgovern.capabilities.telemetry.alarms import ALARM_MARK, LEDGER, SWITCH_MARK, bodies
+from ssgovern.capabilities.telemetry.alarms.ledger import AlarmSilence
+from ssgovern.capabilities.telemetry.alarms.serving import SILENCING, AlarmOperations
+from ssgovern.errors import InvalidArgumentError, LimitExceededError
+from ssgovern.model import ServiceKey, shard_of
+from ssgovern.model.topics import split_group, topic_of
+from ssgovern.service.placement import ALL_SHARDS, check_holds, mask_from_wire
+from ssgovern.service.registry import RegistryService
+from ssgovern.wire.codec import key_to_wire
+from ssgovern.wire.pb import model_pb2
+from ssgovern.wire.pb import telemetry_pb2 as pb
+
+M = TypeVar("M", bound=BaseModel)
+_Call = NativeRequest[pb.AlarmsRequest]
+
+_CONFIG = "config"
+_AFTER_ALL = "\U0010ffff"
+
+
+def documents_page(
+    registry: RegistryService, request: pb.AlarmDocumentsRequest
+) -> pb.AlarmDocumentsResponse:
+    """Return a page of the documents of alarms and switches, in all namespaces and groups."""
+    shards = mask_from_wire(request.shards) or ALL_SHARDS
+    check_holds(registry.placement, shards)
+    directory = registry.directories.like(topic_of(_CONFIG, LEDGER).group)
+    start = ServiceKey(*f"{request.page_token}\n\n".split("\n")[:3])
+    response, keys = pb.AlarmDocumentsResponse(), iter(directory.after(start))
+    for _ in range(limits.LIST_SCAN_MAX):
+        key = next(keys, None)
+        if key is None:
+            return response
+        start = key._replace(service=f"{key.service}\0")
+        if key.service[:1] != "@":
+            # Rules are under `@`, so the other items of a group are skipped in two steps.
+            after = "@" if key.service < "@" else max(start.service, _AFTER_ALL)
+            start = key._replace(service=after)
+            keys = iter(directory.after(start))
+        elif (ALARM_MARK in key.service or SWITCH_MARK in key.service) and shards >> shard_of(*key) & 1:
+            response.documents.add(
+                item=key_to_wire(key._replace(group=split_group(key.group)[1])),
+                revision=registry.state_of(key).parts[_CONFIG].topics[key].revision,
+            )
+            if len(response.documents) == limits.LIST_PAGE_MAX:
+                break
+    response.next_page_token = "\n".join(start)
+    return response
+
+
+def _documents(call: NativeRequest[pb.AlarmDocumentsRequest]) -> None:
+    if call.try_admit():
+        call.reply(documents_page(call.service.registry, call.request))
+
+
+def _about_everything(_request: object) -> model_pb2.ServiceKey:
+    return key_to_wire(ServiceKey("*", "*", "*"))
+
+
+def _parsed(kind: type[M], call: _Call) -> M:
+    try:
+        return kind.model_validate_json(call.request.request_json)
+    except ValidationError as error:
+        fault = error.errors(include_input=False)[0]
+        name = ".".join(map(str, fault["loc"]))[:100]
+        raise InvalidArgumentError(f"{name}: {fault['msg']}", field=name) from None
+
+
+def _operation(
+    action: str, run: Callable[[AlarmOperations, _Call], Awaitable[BaseModel]], audited: str = ""
+) -> NativeOperation[pb.AlarmsRequest]:
+    def handle(call: _Call) -> None:
+        operations = AlarmOperations(call.service, call.gateway, call.reach_of(action))
+
+        def reply(answer: BaseModel) -> None:
+            if isinstance(answer, AlarmSilence):
+                call.note(f"{answer.namespace}/{answer.service}/{answer.name}", action=audited)
+            elif audited:
+                call.note(call.request.name, action=audited)
+            encoded = answer.model_dump_json().encode()
+            if len(encoded) > (most := limits.FRAME_BODY_BYTES_MAX - 16):
+                raise LimitExceededError(f"the answer exceeds {most} bytes: name a service", limit=most)
+            call.reply(pb.TelemetryQueryResponse(answer_json=encoded))
+
+        call.wait(lambda: run(operations, call), then=reply)
+
+    about = _about_everything if action == "admin" else None
+    return NativeOperation(pb.AlarmsRequest, handle, action, about)
+
+
+OPERATIONS: dict[str, NativeOperation[Any]] = {
+    "alarm_documents": NativeOperation(
+        pb.AlarmDocumentsRequest,
+        _documents,
+        "telemetry-collect",
+        _about_everything
+    ),
+    "alarms": _operation("read", lambda do, call: do.overview(_parsed(bodies.AlarmsQuery, call))),
+    "alarm_history": _operation(
+        "read", lambda do, call: do.history(_parsed(bodies.AlarmHistoryQuery, call))
+    ),
+    "silence": _operation(
+        SILENCING, lambda do, call: do.silence(_parsed(bodies.SilenceAsk, call), call.name), "silence"
+    ),
+    "end_silence": _operation(
+        SILENCING, lambda do, call: do.end_silence(call.request.name), "end_silence"
+    ),
+    "test_receiver": _operation(
+        "admin", lambda do, call: do.test(call.request.name[: limits.NAME_CHARS_MAX]), "test_receiver"
+    ),
+}

@@ -1,0 +1,117 @@
+"""Decides which messages to send, and records what became of them. Pure.
+
+    waiting -> sending -> sent | failed | unknown | waiting          waiting <-> silenced
+
+Invariants: a message is sent only after the ledger has stored it as `sending`; it returns to
+`waiting` only if it did not arrive, or if its receiver accepts repeats; each receiver gets its
+messages in order.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterator, Mapping, Sequence
+from typing import Literal, NamedTuple
+
+from ssgovern import limits
+from ssgovern.capabilities.telemetry.alarms.ledger import (
+    AlarmEvent,
+    AlarmLedger,
+    AlarmMessage,
+    AlarmSilence,
+)
+
+_PAUSE_MS_MIN, _PAUSE_MS_MAX = 10_000, 600_000
+
+
+class SendResult(NamedTuple):
+    """The result of an attempt. After `retry` and `failed`, the message has not arrived."""
+
+    verdict: Literal["sent", "retry", "failed", "unknown"]
+    error: str = ""
+
+
+_ORPHANED = SendResult("unknown", "the collector stopped while it was sending")
+
+
+def _messages(ledger: AlarmLedger) -> Iterator[tuple[AlarmEvent, AlarmMessage]]:
+    return ((event, message) for event in ledger.events for message in event.messages)
+
+
+def apply_silences(ledger: AlarmLedger, silences: Sequence[AlarmSilence], now_ms: int) -> None:
+    """Hold back silenced messages, and release them for alarms that outlast their silence.
+
+    A receiver gets the end of an episode exactly if its start was not held back.
+    """
+    open_episodes = {each.episode for each in ledger.alarms}
+    held: set[tuple[int, str]] = set()
+    for event, message in _messages(ledger):
+        if message.status not in ("waiting", "silenced"):
+            continue
+        episode = event.episode, message.receiver
+        if event.change in ("resolved", "ended"):
+            is_held = episode in held or message.status == "silenced"
+        elif message.status == "silenced" and event.episode not in open_episodes:
+            is_held = True
+        else:
+            is_held = any(each.covers(event, now_ms) for each in silences)
+        if is_held and event.change == "firing":
+            held.add(episode)
+        message.status = "silenced" if is_held else "waiting"
+
+
+def claim(ledger: AlarmLedger, now_ms: int) -> dict[str, list[AlarmEvent]]:
+    """Mark the messages that are due as `sending`; return their events by receiver."""
+    batches: dict[str, list[AlarmEvent]] = {}
+    pausing: set[str] = set()
+    for event, message in _messages(ledger):
+        name = message.receiver
+        if message.status != "waiting" or name in pausing:
+            continue
+        if now_ms < message.next_ms or len(batches.get(name, ())) == limits.ALARMS_BATCH_MAX:
+            pausing.add(name)
+            continue
+        message.status = "sending"
+        message.attempts += 1
+        batches.setdefault(name, []).append(event)
+    return batches
+
+
+def settle(
+    ledger: AlarmLedger, results: Mapping[str, SendResult], repeatable: Container[str], now_ms: int
+) -> None:
+    """Record the result of every claimed message. One without a result has lost its sender."""
+    for _, message in _messages(ledger):
+        if message.status != "sending":
+            continue
+        verdict, message.error = results.get(message.receiver, _ORPHANED)
+        if verdict == "retry" or (verdict == "unknown" and message.receiver in repeatable):
+            pause_ms = min(_PAUSE_MS_MAX, _PAUSE_MS_MIN << message.attempts - 1)
+            has_tries = message.attempts < limits.ALARMS_ATTEMPTS_MAX
+            message.status = "waiting" if has_tries else "failed"
+            message.next_ms = now_ms + pause_ms if has_tries else 0
+        else:
+            message.status, message.next_ms = verdict, 0
+
+
+def still_open(ledger: AlarmLedger, receiver: str) -> list[AlarmEvent]:
+    """Return the `firing` events of the open alarms that were meant to reach a receiver."""
+    open_episodes = {each.episode for each in ledger.alarms}
+    return [
+        event
+        for event, message in _messages(ledger)
+        if event.id in open_episodes
+        and message.receiver == receiver
+        and message.status in ("sent", "failed")
+    ]
+
+
+def trim(ledger: AlarmLedger, events_max: int) -> None:
+    """Drop the oldest events, unsent ones last. The start of an open episode always stays."""
+    open_episodes = {each.episode for each in ledger.alarms}
+    droppable = sorted(
+        (any(each.status in ("waiting", "sending") for each in event.messages), event.id)
+        for event in ledger.events
+        if event.id not in open_episodes
+    )
+    dropped = {id_ for _, id_ in droppable[: max(0, len(ledger.events) - events_max)]}
+    ledger.events = [each for each in ledger.events if each.id not in dropped]

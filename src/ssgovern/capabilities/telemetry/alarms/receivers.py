@@ -1,0 +1,138 @@
+"""Parses the operator's file of receivers. Pure.
+
+Invariant: no error message and no `repr` contains a URL, a password or a key.
+"""
+
+from __future__ import annotations
+
+import re
+import tomllib
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+from urllib.parse import parse_qsl, urlsplit
+
+from ssgovern import limits
+from ssgovern.model.hosts import is_loopback
+from ssgovern.text import decode_text, looks_like
+
+_ALWAYS = ("type", "url", "ca_file")
+_KEYS = {
+    "webhook": ("secret", "token", "user", "password", "repeat_if_unsure"),
+    "email": ("from", "to", "user", "password", "repeat_if_unsure"),
+    "dingtalk": ("secret", "repeat_if_unsure"),
+    "wecom": ("repeat_if_unsure",),
+    "feishu": ("secret", "repeat_if_unsure"),
+    "alertmanager": ("token", "user", "password"),
+}
+_TYPE_NAMES = {"mail": "email", "lark": "feishu"}
+_MAIL_SCHEMES = ("smtp", "smtp+starttls", "smtps")
+_ADDRESS = re.compile(r"[A-Za-z0-9.!#$%&'*+/=?^_`{|}~-]+@[A-Za-z0-9.-]+")
+_SECRET_CHARS_MIN = 8
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AlarmReceiver:
+    """A destination of messages."""
+
+    type: str
+    url: str = field(repr=False)
+    secret: str = field(default="", repr=False)
+    token: str = field(default="", repr=False)
+    user: str = ""
+    password: str = field(default="", repr=False)
+    ca_file: str = ""
+    sender: str = ""
+    to: tuple[str, ...] = ()
+    repeat_if_unsure: bool = False
+
+    def redacted(self, text: str) -> str:
+        """Return a peer's text without the secrets that it may echo."""
+        url = urlsplit(self.url)
+        parts = [*url.path.split("/"), *(value for _, value in parse_qsl(url.query))]
+        long_parts = [each for each in parts if len(each) >= _SECRET_CHARS_MIN]
+        for secret in filter(None, (self.url, self.secret, self.token, self.password, *long_parts)):
+            text = text.replace(secret, "***")
+        return text
+
+
+class ReceiverList(NamedTuple):
+    """The usable receivers by name, and what is wrong with the others."""
+
+    receivers: dict[str, AlarmReceiver]
+    problems: list[str]
+
+
+def parse_receivers(content: bytes) -> ReceiverList:
+    """Parse the file. Raises ValueError if it is no TOML; a wrong table costs only itself."""
+    if len(content) > limits.ALARMS_RECEIVERS_BYTES_MAX:
+        raise ValueError(f"it exceeds {limits.ALARMS_RECEIVERS_BYTES_MAX} bytes")
+    try:
+        tables = tomllib.loads(decode_text(content))
+    except UnicodeDecodeError:
+        raise ValueError(f"it looks like {looks_like(content)}: save it as UTF-8") from None
+    except RecursionError:
+        raise ValueError("it is nested too deeply") from None
+    if len(tables) > limits.ALARMS_RECEIVERS_MAX:
+        raise ValueError(f"it has more than {limits.ALARMS_RECEIVERS_MAX} receivers")
+    found = ReceiverList({}, [])
+    for name, table in tables.items():
+        try:
+            found.receivers[name] = _receiver(table)
+        except ValueError as error:
+            found.problems.append(f"receiver {name[:100]!r}: {error}")
+    return found
+
+
+def _receiver(table: object) -> AlarmReceiver:
+    if not isinstance(table, dict):
+        raise ValueError("write each receiver as a table: [NAME], then type and url")  # noqa: TRY004
+    given: dict[str, Any] = {key.lower().replace("-", "_"): value for key, value in table.items()}
+    type_ = re.sub("[-_ ]", "", str(given.get("type", "")).lower())
+    type_ = _TYPE_NAMES.get(type_, type_)
+    if type_ not in _KEYS:
+        raise ValueError(f"type must be one of {', '.join(_KEYS)}")
+    for key, value in given.items():
+        if key not in (known := (*_ALWAYS, *_KEYS[type_])):
+            raise ValueError(f"{type_} has no key {key[:40]!r}; it has {', '.join(known)}")
+        if key == "repeat_if_unsure":
+            if not isinstance(value, bool):
+                raise ValueError("repeat_if_unsure must be true or false")
+        elif key != "to":
+            if not (isinstance(value, str) and value.strip().isprintable()):
+                raise ValueError(f"{key} must be one line of text in quotes")
+            given[key] = value if key == "password" else value.strip()
+    if not given.get("token", "").isascii():
+        raise ValueError("token must be ASCII")
+    _check_url(given.get("url", ""), _MAIL_SCHEMES if type_ == "email" else ("https", "http"))
+    if type_ == "email":
+        _read_mail_keys(given)
+    if type_ == "alertmanager":
+        given["repeat_if_unsure"] = True
+    return AlarmReceiver(**{**given, "type": type_})
+
+
+def _check_url(text: str, schemes: tuple[str, ...]) -> None:
+    try:
+        url = urlsplit(text)
+        is_valid = url.scheme in schemes and bool(url.hostname) and url.port != 0
+    except ValueError:
+        is_valid = False
+    if not is_valid or " " in text or not text.isascii():
+        starts = " or ".join(f"{each}://HOST" for each in schemes)
+        raise ValueError(f"url must start with {starts}, and be ASCII without spaces")
+    if "@" in url.netloc:
+        raise ValueError("give credentials as user and password, not in url")
+
+
+def _read_mail_keys(given: dict[str, Any]) -> None:
+    to = given.get("to", [])
+    to = re.split("[,;]", to) if isinstance(to, str) else to
+    to = [str(each).strip() for each in to] if isinstance(to, list) else []
+    given["sender"], given["to"] = given.pop("from", ""), tuple(filter(None, to))
+    if not given["to"] or not all(map(_ADDRESS.fullmatch, (given["sender"], *given["to"]))):
+        raise ValueError("from and to must be plain addresses, such as ops@example.com")
+    if not (given.get("user", "") + given.get("password", "")).isascii():
+        raise ValueError("user and password must be ASCII")
+    url = urlsplit(given["url"])
+    if given.get("password") and url.scheme == "smtp" and not is_loopback(url.hostname or ""):
+        raise ValueError("smtp:// would expose the password: use smtp+starttls:// or smtps://")

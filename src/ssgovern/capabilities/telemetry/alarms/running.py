@@ -1,0 +1,37 @@
+"""Assembles the alarms of a collector."""
+
+from __future__ import annotations
+
+from ssgovern.capabilities.telemetry.alarms.bodies import ReceiverTest
+from ssgovern.capabilities.telemetry.alarms.cluster import RealAlarmCluster
+from ssgovern.capabilities.telemetry.alarms.evaluator import AlarmEvaluator
+from ssgovern.capabilities.telemetry.alarms.sending import AlarmSender
+from ssgovern.capabilities.telemetry.collector.federation import Federation
+from ssgovern.capabilities.telemetry.collector.membership import CollectorMembership
+from ssgovern.runtime import Runtime
+
+
+class CollectorAlarms:
+    """One per collector. Used from the collector's loop only."""
+
+    def __init__(self, receivers_file: str, membership: CollectorMembership, runtime: Runtime) -> None:
+        self._membership = membership
+        self._runtime = runtime
+        self._sender = AlarmSender(receivers_file, runtime.wall_ms)
+
+    async def run(self, federation: Federation) -> None:
+        """Take part in evaluating until cancelled. The collector must have registered."""
+        membership, runtime = self._membership, self._runtime
+        cluster = RealAlarmCluster(membership.registry, federation.ask, runtime.wall_ms)
+        incarnation = runtime.random_bytes(8).hex()
+        try:
+            await AlarmEvaluator(membership.own.id, incarnation, cluster, self._sender).run()
+        finally:
+            self._sender.close()
+
+    async def test_json(self, receiver: bytes) -> bytes:
+        """Send a test message for a node; return the result."""
+        verdict, error = await self._sender.send_test(receiver.decode(errors="replace"))
+        status = "failed" if verdict == "retry" else verdict
+        result = ReceiverTest(collector=self._membership.own.id, status=status, error=error)
+        return result.model_dump_json().encode()

@@ -1,0 +1,172 @@
+"""Reads the file of receivers, and sends messages over HTTP and SMTP.
+
+Invariant: a failure is reported as `retry` or `failed` only if the message cannot have arrived.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import smtplib
+import socket
+import ssl
+import urllib.request
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
+from http.client import HTTPException
+from pathlib import Path
+from urllib.error import URLError
+from urllib.parse import urlsplit
+
+from ssgovern import limits
+from ssgovern.capabilities.telemetry.alarms import messages
+from ssgovern.capabilities.telemetry.alarms.ledger import AlarmEvent
+from ssgovern.capabilities.telemetry.alarms.outbox import SendResult
+from ssgovern.capabilities.telemetry.alarms.receivers import (
+    AlarmReceiver,
+    ReceiverList,
+    parse_receivers,
+)
+from ssgovern.model.hosts import is_loopback
+
+_ANSWER_BYTES_MAX = 4 << 10
+_MAIL_PORTS = {"smtp": 25, "smtp+starttls": 587, "smtps": 465}
+
+
+class AlarmSender:
+    """Used from the collector's loop only. Each attempt runs in a thread."""
+
+    def __init__(
+        self, file: str, wall_ms: Callable[[], int], timeout_s: float = limits.ALARMS_SEND_S
+    ) -> None:
+        self._file = file
+        self._wall_ms = wall_ms
+        self._timeout_s = timeout_s
+        self._known = ReceiverList({}, [])
+        self._threads = ThreadPoolExecutor(limits.ALARMS_RECEIVERS_MAX, "alarms")
+
+    def close(self) -> None:
+        """Start no further attempts."""
+        self._threads.shutdown(wait=False, cancel_futures=True)
+
+    def receivers(self) -> ReceiverList:
+        """Read the file again. If it is unusable, its last receivers stay in use."""
+        if not self._file:
+            return self._known
+        try:
+            with Path(self._file).open("rb") as file:
+                self._known = parse_receivers(file.read(limits.ALARMS_RECEIVERS_BYTES_MAX + 1))
+        except (OSError, ValueError) as error:
+            why = getattr(error, "strerror", None) or error
+            self._known = self._known._replace(problems=[f"cannot read {self._file}: {why}"])
+        return self._known
+
+    async def send(self, name: str, events: Sequence[AlarmEvent]) -> SendResult:
+        """Make one attempt to deliver events."""
+        receiver = self._known.receivers.get(name)
+        if receiver is None:
+            return SendResult("retry", "no such receiver in telemetry.receivers_file")
+        attempt = _send_mail if receiver.type == "email" else _post
+        try:
+            # Longer than a socket's time-out, so that a connection that fails is known as such.
+            async with asyncio.timeout(2.5 * self._timeout_s):
+                return await asyncio.get_running_loop().run_in_executor(
+                    self._threads, attempt, receiver, events, self._wall_ms(), self._timeout_s
+                )
+        except TimeoutError:
+            return SendResult("unknown", "the receiver did not finish its answer in time")
+
+    async def send_test(self, name: str) -> SendResult:
+        """Send one message that belongs to no alarm."""
+        known = self.receivers()
+        if name not in known.receivers:
+            names = ", ".join(known.receivers) or "none: set telemetry.receivers_file"
+            why = [f"there is no receiver {name!r}; this collector has {names}", *known.problems]
+            return SendResult("failed", "; ".join(why))
+        now_ms = self._wall_ms()
+        event = AlarmEvent(
+            id=0,
+            time_ms=now_ms,
+            fired_ms=now_ms,
+            change="firing",
+            level="info",
+            namespace="ssg-system",
+            service="ssg-telemetry",
+            name="test",
+            detail="this is a test message; nothing is wrong",
+        )
+        return await self.send(name, [event])
+
+
+def _tls(receiver: AlarmReceiver) -> ssl.SSLContext:
+    return ssl.create_default_context(cafile=receiver.ca_file or None)
+
+
+def _describe(receiver: AlarmReceiver, error: object) -> str:
+    return messages.shown_text(receiver, str(error)) or type(error).__name__
+
+
+def _post(
+    receiver: AlarmReceiver, events: Sequence[AlarmEvent], now_ms: int, timeout_s: float
+) -> SendResult:
+    url, headers, body = messages.request_for(receiver, events, now_ms)
+    # Unlike the default opener, this one follows no redirects and raises for no status.
+    opener = urllib.request.OpenerDirector()
+    opener.add_handler(urllib.request.HTTPHandler())
+    if not is_loopback(urlsplit(url).hostname or ""):
+        opener.add_handler(urllib.request.ProxyHandler())
+    opener.add_handler(urllib.request.UnknownHandler())
+    if url.startswith("https:"):
+        try:
+            opener.add_handler(urllib.request.HTTPSHandler(context=_tls(receiver)))
+        except OSError as error:
+            return SendResult("retry", f"cannot load ca_file: {_describe(receiver, error)}")
+    try:
+        with opener.open(urllib.request.Request(url, body, headers), timeout=timeout_s) as answer:  # noqa: S310
+            return messages.result_of(receiver, answer.status, answer.read(_ANSWER_BYTES_MAX))
+    except URLError as error:
+        # Raised only until the whole request has been written.
+        return SendResult("retry", f"cannot connect: {_describe(receiver, error.reason)}")
+    except ValueError as error:
+        return SendResult("failed", f"the url is not usable: {_describe(receiver, error)}")
+    except (OSError, HTTPException) as error:
+        return SendResult("unknown", f"no answer: {_describe(receiver, error)}")
+
+
+def _send_mail(
+    receiver: AlarmReceiver, events: Sequence[AlarmEvent], now_ms: int, timeout_s: float
+) -> SendResult:
+    mail, has_begun = messages.mail_for(receiver, events, now_ms), False
+    try:
+        with closing(_mail_server(receiver, timeout_s)) as server:
+            if urlsplit(receiver.url).scheme == "smtp+starttls":
+                server.starttls(context=_tls(receiver))
+            server.ehlo_or_helo_if_needed()
+            if receiver.user:
+                server.login(receiver.user, receiver.password)
+            has_begun = True
+            refused = server.sendmail(receiver.sender, receiver.to, mail)
+            # The mail is accepted, however the server ends the session.
+            with suppress(OSError):
+                server.quit()
+    except smtplib.SMTPRecipientsRefused as error:
+        return _refusal(receiver, *min(error.recipients.values()))
+    except smtplib.SMTPResponseException as error:
+        return _refusal(receiver, error.smtp_code, error.smtp_error)
+    except (OSError, ValueError) as error:
+        return SendResult("unknown" if has_begun else "retry", _describe(receiver, error))
+    return SendResult("sent", f"{len(refused)} of its addresses were refused" if refused else "")
+
+
+def _mail_server(receiver: AlarmReceiver, timeout_s: float) -> smtplib.SMTP:
+    url = urlsplit(receiver.url)
+    # Without a name, the library would look up this machine in the DNS.
+    where = url.hostname or "", url.port or _MAIL_PORTS[url.scheme], socket.gethostname()
+    if url.scheme == "smtps":
+        return smtplib.SMTP_SSL(*where, timeout=timeout_s, context=_tls(receiver))
+    return smtplib.SMTP(*where, timeout=timeout_s)
+
+
+def _refusal(receiver: AlarmReceiver, code: int, reply: bytes | str) -> SendResult:
+    text = reply.decode(errors="replace") if isinstance(reply, bytes) else reply
+    return SendResult("retry" if code // 100 == 4 else "failed", _describe(receiver, f"{code} {text}"))

@@ -1,0 +1,193 @@
+"""Applies the alarm rules to one interval: finds their subjects and advances their alarms. Pure.
+
+An alarm is identified by its rule's name, so it survives edits of the rule. A service's own rule
+replaces the rule for `*` that has the same name, even if it is off.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+from ssgovern import limits
+from ssgovern.capabilities.rules.language.model import AlarmCondition, AlarmRule, SwitchRule
+from ssgovern.capabilities.telemetry.alarms import machine, readings
+from ssgovern.capabilities.telemetry.alarms.ledger import (
+    EVERY,
+    AlarmChange,
+    AlarmKey,
+    AlarmLedger,
+    AlarmMessage,
+    TrackedAlarm,
+    WatchedRule,
+)
+from ssgovern.capabilities.telemetry.alarms.readings import IntervalData, Reading, Subject
+from ssgovern.capabilities.telemetry.alarms.wording import amount_text
+
+_LOAD_WANTED, _OF_THRESHOLD = 0.6, 0.8
+"""Scaling out aims at this load, or at this part of the threshold if that is lower."""
+_HINT_CHARS_MAX = 500
+
+RuleKey = tuple[str, str, str]
+"""The namespace, the service or `*`, and the rule's name."""
+
+
+class PlacedSwitch(NamedTuple):
+    """A switch that names an alarm."""
+
+    namespace: str
+    group: str
+    service: str
+    rule: SwitchRule
+
+
+class AlarmRules(NamedTuple):
+    """The rules of all namespaces, including those that are off."""
+
+    alarms: Mapping[RuleKey, AlarmRule]
+    switches: Sequence[PlacedSwitch] = ()
+
+    def in_force(self, now_ms: int) -> Iterator[tuple[RuleKey, AlarmRule]]:
+        """Yield the alarm rules that are on and have not ended."""
+        return (each for each in self.alarms.items() if each[1].in_force(now_ms / 1000))
+
+    def key_of(self, alarm: AlarmKey) -> RuleKey:
+        """Return the key of the rule that an alarm would belong to."""
+        return alarm[:3] if alarm[:3] in self.alarms else (alarm[0], EVERY, alarm[2])
+
+
+def evaluate(
+    ledger: AlarmLedger, rules: AlarmRules, data: Mapping[str, IntervalData], end_ms: int
+) -> None:
+    """Advance all alarms by the interval that ends at `end_ms`. `data` is by namespace."""
+    in_force = dict(rules.in_force(end_ms))
+    found = _readings(rules, in_force, data)
+    alarms = {each.key: each for each in ledger.alarms}
+    # A rule for one service has an alarm even if nothing is known of that service.
+    named = [(*key, "") for key, rule in in_force.items() if key[1] != EVERY and _is_whole(rule)]
+    for key in (*named, *found):
+        if key not in alarms and len(alarms) < limits.ALARMS_MAX:
+            alarms[key] = _new_alarm(key, end_ms)
+    room = limits.ALARMS_OPEN_MAX - sum(each.progress.is_open for each in ledger.alarms)
+    ledger.alarms, ledger.through_ms = [], end_ms
+    for key, alarm in alarms.items():
+        rule_key, progress, reading = rules.key_of(key), alarm.progress, found.get(key)
+        rule = in_force.get(rule_key)
+        if rule is None or _is_whole(rule) == bool(alarm.subject):
+            _end(ledger, alarm, "its rule was removed, changed or turned off")
+            continue
+        progress.unseen_s = progress.unseen_s + machine.STEP_S if reading is None else 0
+        if progress.unseen_s > limits.ALARMS_FORGET_S and (alarm.subject or rule_key[1] == EVERY):
+            _end(ledger, alarm, "nothing was reported for an hour")
+            continue
+        if reading is None and readings.is_zero_if_absent(rule.when, data[alarm.namespace]):
+            reading = Reading(0.0)
+        room -= _advance(ledger, alarm, rule, reading, may_fire=room > 0) == "firing"
+        ledger.alarms.append(alarm)
+
+
+def _is_whole(rule: AlarmRule) -> bool:
+    return rule.when.on == "service"
+
+
+def _new_alarm(key: AlarmKey, now_ms: int) -> TrackedAlarm:
+    namespace, service, name, subject = key
+    alarm = TrackedAlarm(namespace=namespace, service=service, name=name, subject=subject)
+    alarm.progress.phase, alarm.since_ms = "no-data", now_ms
+    return alarm
+
+
+def _readings(
+    rules: AlarmRules, in_force: Mapping[RuleKey, AlarmRule], data: Mapping[str, IntervalData]
+) -> dict[AlarmKey, Reading]:
+    computed: dict[tuple[str, str, str, int], dict[Subject, Reading]] = {}
+    found: dict[AlarmKey, Reading] = {}
+    for rule_key, rule in in_force.items():
+        (namespace, wanted, name), when = rule_key, rule.when
+        alike = namespace, when.metric, when.on, when.of_at_least
+        if alike not in computed:
+            computed[alike] = readings.read(when, data[namespace])
+        is_for_each = wanted == EVERY and when.on != "machine"
+        for (service, subject), reading in computed[alike].items():
+            key = namespace, service, name, subject
+            if service == wanted or (is_for_each and rules.key_of(key) == rule_key):
+                found[key] = reading
+    return found
+
+
+def _advance(
+    ledger: AlarmLedger,
+    alarm: TrackedAlarm,
+    rule: AlarmRule,
+    reading: Reading | None,
+    *,
+    may_fire: bool,
+) -> AlarmChange | None:
+    when, before = rule.when, alarm.progress.phase
+    is_met = None if reading is None else _is_met(when, reading.value)
+    for_s = rule.for_s if may_fire else math.inf
+    change = machine.advance(alarm.progress, is_met, for_s, rule.clear_after_s)
+    phase = alarm.progress.phase
+    if phase != before:
+        alarm.since_ms = ledger.through_ms
+    if phase == "ok" and change is None:
+        return None
+    alarm.level, alarm.metric, alarm.hint = rule.level, when.metric, rule.hint[:_HINT_CHARS_MAX]
+    word, bound = ("below", when.below or 0.0) if when.above is None else ("above", when.above)
+    alarm.condition = f"{word} {amount_text(when.metric, bound)}"
+    if reading is not None:
+        alarm.value, alarm.scale_out = reading.value, scale_out(when, reading)
+    elif phase == "no-data":
+        alarm.value, alarm.scale_out = None, 0
+    if change is not None:
+        _announce(ledger, alarm, change, rule.tell)
+    return change
+
+
+def _is_met(when: AlarmCondition, value: float) -> bool:
+    return value < (when.below or 0.0) if when.above is None else value > when.above
+
+
+def scale_out(when: AlarmCondition, reading: Reading) -> int:
+    """Return how many more instances would bring a service's load well under the threshold."""
+    if when.metric not in readings.ADDS_UP or not when.above or reading.value <= when.above:
+        return 0
+    wanted = min(_LOAD_WANTED, _OF_THRESHOLD * when.above)
+    return math.ceil(round(reading.instances * reading.value / wanted, 6)) - reading.instances
+
+
+def _end(ledger: AlarmLedger, alarm: TrackedAlarm, why: str) -> None:
+    if alarm.progress.is_open:
+        _announce(ledger, alarm, "ended", (), why)
+
+
+def _announce(
+    ledger: AlarmLedger,
+    alarm: TrackedAlarm,
+    change: AlarmChange,
+    receivers: Iterable[str],
+    detail: str = "",
+) -> None:
+    """Record a change. The later changes of an episode go to the receivers of its first."""
+    first = next((each for each in ledger.events if each.id == alarm.episode), None)
+    event = ledger.add_event(alarm, ledger.through_ms, change=change, detail=detail)
+    if first is not None:
+        receivers = [each.receiver for each in first.messages]
+    event.episode, event.fired_ms = (first or event).id, (first or event).time_ms
+    event.messages = [AlarmMessage(receiver=name) for name in dict.fromkeys(receivers)]
+    alarm.episode = event.episode if change in ("firing", "no-data") else 0
+
+
+def watched_rules(ledger: AlarmLedger, rules: AlarmRules, now_ms: int) -> list[WatchedRule]:
+    """Describe each alarm rule in force, and name its unknown receivers."""
+    fine = Counter(rules.key_of(e.key) for e in ledger.alarms if e.progress.phase == "ok")
+    found = []
+    for key, rule in rules.in_force(now_ms):
+        unknown = ", ".join(each for each in rule.tell if each not in ledger.receivers)
+        problem = unknown and f"no such receiver in telemetry.receivers_file: {unknown[:200]}"
+        found.append(
+            WatchedRule(namespace=key[0], service=key[1], name=key[2], ok=fine[key], problem=problem)
+        )
+    return found

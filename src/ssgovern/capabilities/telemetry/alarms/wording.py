@@ -1,0 +1,43 @@
+"""Describes alarms in one line, for messages and the command line. Pure."""
+
+from __future__ import annotations
+
+from ssgovern.capabilities.telemetry.alarms.ledger import EVERY, AlarmEvent, AlarmFacts
+
+_SHARES = ("error-ratio", "refused-ratio", "cpu", "memory", "disk", "load")
+_DURATIONS = ("p50", "p95", "p99", "loop-lag", "gc-pause")
+
+
+def amount_text(metric: str, value: float) -> str:
+    """Format a value of a metric in the unit that rules use."""
+    if metric in _SHARES:
+        return f"{round(value * 100, 2):g}%"
+    if metric in _DURATIONS:
+        return f"{round(value, 2):g}s" if value >= 1 else f"{round(value * 1000, 1):g}ms"
+    return f"{round(value, 2):g}{'/s' if metric == 'rate' else ''}"
+
+
+def place_text(alarm: AlarmFacts) -> str:
+    """Name an alarm's service, and its instance or machine."""
+    return " on ".join(each for each in (alarm.service, alarm.subject) if each not in ("", EVERY))
+
+
+def reading_text(alarm: AlarmFacts) -> str:
+    """Describe the latest reading and the threshold."""
+    if not alarm.metric:
+        return ""
+    value = "unknown" if alarm.value is None else amount_text(alarm.metric, alarm.value)
+    more = f"; scale out by {alarm.scale_out}" if alarm.scale_out else ""
+    return f"{alarm.metric} is {value} (fires {alarm.condition}){more}"
+
+
+def title_text(event: AlarmEvent) -> str:
+    """Say what happened to which alarm."""
+    level = f" {event.level}" if event.change == "firing" else ""
+    return f"{event.change.upper()}{level}: {event.name}, {event.namespace}/{place_text(event)}"
+
+
+def summary_text(event: AlarmEvent) -> str:
+    """Give the reading or the reason, and the rule's hint while it fires."""
+    hint = event.hint if event.change == "firing" else ""
+    return ". ".join(filter(None, (event.detail or reading_text(event), hint)))
