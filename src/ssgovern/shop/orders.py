@@ -56,7 +56,7 @@ async def place(request: Request) -> Response:
         payment = await payments.pay(product.cents)
     except httpx.HTTPError:
         logger.warning("lost an order of %s: the payment failed", product.name)
-        return JSONResponse({"error": "the payment failed"}, 502)
+        return JSONResponse({"error": "the payment failed"}, 402)
     return JSONResponse({"product": product.name, "state": payment.state})
 
 
