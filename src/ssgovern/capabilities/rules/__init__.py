@@ -12,6 +12,7 @@ CAPABILITY = Capability(
     operations=f"{_HERE}.quota.native:OPERATIONS",
     metrics=f"{_HERE}.quota.metrics:families",
     derived_items=f"{_HERE}.java.serving:JavaItems",
+    console=f"{_HERE}.console:CONSOLE",
     http=f"{_HERE}.http.operations:OPERATIONS",
     commands={
         "rules": (f"{_HERE}.commands.rules:rules", "Check, publish and explain traffic rules."),

@@ -151,8 +151,12 @@ class RuleStore:
 
     async def stored(self, *services: str) -> list[StoredDocument]:
         """Like `listed`, but read the documents too."""
+        return await self.read(await self.listed(*services))
+
+    async def read(self, documents: Iterable[ListedDocument]) -> list[StoredDocument]:
+        """Read the listed versions of documents."""
         found = []
-        for name, listed, trial in await self.listed(*services):
+        for name, listed, trial in documents:
             version = await self.get(name, listed.version)
             found.append(
                 StoredDocument(name, version, trial, read_canonical(version.compiled).document)

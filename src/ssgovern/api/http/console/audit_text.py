@@ -33,6 +33,7 @@ for _method, _path, _word in (
     ("post", f"{_INSTANCES}/{{id}}/drain", "instance_drain"),
     ("post", f"/do/config{_SERVICE}/{{action}}", "config_{action}"),
     ("post", f"/review/config{_SERVICE}", "config_review"),
+    ("post", f"/do/rules{_SERVICE}/{{action}}", "rules_{action}"),
     ("put", _ITEM, "config_publish"),
     ("post", f"{_ITEM}/restore", "config_restore"),
     ("post", f"{_ITEM}/secret", "config_reveal"),

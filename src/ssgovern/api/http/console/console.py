@@ -376,12 +376,15 @@ class Console:
         followers = await call.queries.subscribers(key)
         names = views.node_names(self._summary)
         view.pieces["subscribers"] = client_views.subscribers(renderer, followers, names)
+        for id_, render in self._site.service_panels.items():
+            view.pieces[id_] = await render(call)
         return view
 
     def _of_service(self, call: ConsoleCall) -> dict[str, object]:
         key = key_of(call)
         links = [(e.menu, e.service_link(key)) for _, e in extensions() if e.service_link]
-        return {"key": key, "filters": table_query_of(call), "links": links}
+        panels = list(self._site.service_panels)
+        return {"key": key, "filters": table_query_of(call), "links": links, "panels": panels}
 
     async def _cluster(self, call: ConsoleCall) -> View:
         self._check_everywhere(call, "read")

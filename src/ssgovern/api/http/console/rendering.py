@@ -131,7 +131,7 @@ class Renderer:
         """Return an error's message, translated if possible."""
         return fault(self.language, error)
 
-    def page(self, name: str, **values: object) -> str:
+    def page(self, name: str, /, **values: object) -> str:
         """Render a whole page."""
         return self._environment.get_template(f"{name}.html").render(**values)
 

@@ -15,6 +15,7 @@ from ssgovern.api.http.console.rendering import View
 from ssgovern.api.http.console.summary import ClusterSummary
 from ssgovern.api.http.port.routing import Routes
 from ssgovern.service.access import Access
+from ssgovern.transport.worker_queue import WorkerQueue
 
 Handler = Callable[[ConsoleCall], Awaitable[Response]]
 """Handles any request other than a live page: a form, a fragment or an action."""
@@ -53,6 +54,10 @@ class Site:
         """Renders a static page from a template, a menu entry and template values."""
         self.pages: Routes[Page] = Routes()
         self.handlers: Routes[Handler] = Routes()
+        self.service_panels: dict[str, Callable[[ConsoleCall], Awaitable[str]]] = {}
+        """Renders the live fragments under a service's instances, by their element ids."""
+        self.worker_queue = WorkerQueue(backend.runtime)
+        """Keeps long computations, such as diffs, off the event loop."""
 
     def page(self, path: str, page: Page) -> None:
         """Add a live page."""

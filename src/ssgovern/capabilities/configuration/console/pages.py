@@ -56,7 +56,6 @@ from ssgovern.errors import (
 )
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey, valid_key
 from ssgovern.service.access import person_of
-from ssgovern.transport.worker_queue import WorkerQueue
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 _ASKER = "console"
@@ -101,7 +100,7 @@ class ConfigPages:
         self._site = site
         self._backend = site.backend
         self._access = site.access
-        self._worker_queue = WorkerQueue(site.backend.runtime)
+        self._worker_queue = site.worker_queue
 
     # --- the list --------------------------------------------------------------------------
 

@@ -1,0 +1,178 @@
+"""Changes the data of a YAML text by small edits, so that its layout and comments stay. Pure.
+
+Invariant: a result is returned only if it reads as the wanted data and has every comment of the
+original. A text that cannot be edited so, such as a value shared through an anchor, is refused.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+import yaml  # type: ignore[import-untyped]
+
+from ssgovern.capabilities.rules.checking.source import SourceNode, Spot, read_yaml
+from ssgovern.errors import InvalidArgumentError
+
+_EDITS_MAX = 40
+_PLAIN = re.compile(r"[\w/][\w./%*-]*( [\w./%*-]+)*")
+_NOWHERE = Spot(0, 0, 0)
+
+
+class _TextEdit(NamedTuple):
+    start: int
+    end: int
+    text: str
+
+
+def rewritten(text: str, wanted: dict[str, Any]) -> str:
+    """Return one document's text, changed to hold `wanted`. Raises InvalidArgumentError."""
+    if not text:
+        return "\n".join(_block(wanted, is_document=True)) + "\n"
+    newline, edited = "\r\n" if "\r\n" in text else "\n", text
+    # An edit in the wrong place may leave no valid YAML; the error below then says what to do.
+    with suppress(InvalidArgumentError):
+        for _ in range(_EDITS_MAX):
+            edit = next(_edits(edited, read_yaml(edited)[0], wanted), None)
+            if edit is None:
+                if _comments(edited) == _comments(text):
+                    return edited
+                break
+            edited = edited[: edit.start] + edit.text.replace("\n", newline) + edited[edit.end :]
+    raise InvalidArgumentError(
+        "this change would drop a comment, or touch a value that an anchor shares: edit the YAML",
+        field="content",
+    )
+
+
+def flow(value: Any) -> str:
+    """Write a value as YAML on one line."""
+    if isinstance(value, dict):
+        return "{" + ", ".join(f"{flow(name)}: {flow(each)}" for name, each in value.items()) + "}"
+    if isinstance(value, list):
+        return "[" + ", ".join(map(flow, value)) + "]"
+    if not isinstance(value, str):
+        return json.dumps(value)
+    # Inside `json`, more spellings count as numbers and booleans than elsewhere.
+    plain = SourceNode(_NOWHERE, _NOWHERE, value, is_plain=True)
+    if _PLAIN.fullmatch(value) and plain.data(is_json=True) == value:
+        return value
+    quoted = json.dumps(value, ensure_ascii=False)
+    return "".join(each if each.isprintable() else f"\\U{ord(each):08x}" for each in quoted)
+
+
+def _block(fields: dict[str, Any], *, is_document: bool = False) -> Iterator[str]:
+    """Yield the lines of a mapping. A list of mappings gets a line for each, or for a rule more."""
+    for name, value in fields.items():
+        if _is_mappings(value):
+            yield f"{flow(name)}:"
+            for each in value:
+                yield from _entry(each, is_block=is_document and name == "rules")
+        else:
+            yield f"{flow(name)}: {flow(value)}"
+
+
+def _is_mappings(value: Any) -> bool:
+    return isinstance(value, list) and bool(value) and all(isinstance(e, dict) for e in value)
+
+
+def _entry(value: Any, *, is_block: bool) -> Iterator[str]:
+    lines = _block(value) if is_block and isinstance(value, dict) and value else [flow(value)]
+    return (f"{'  ' if index else '- '}{line}" for index, line in enumerate(lines))
+
+
+def _edits(text: str, node: SourceNode, wanted: Any, is_json: bool = False) -> Iterator[_TextEdit]:
+    """Yield edits towards `wanted`. Only the first is valid, because it moves the text."""
+    if _is_alike(node, wanted) and node.fields is not None:
+        for name, (key, value) in node.fields.items():
+            if name not in wanted:
+                continue
+            if (
+                node.is_plain
+                and value.data() is None
+                and not value.scalar
+                and _is_mappings(wanted[name])
+            ):
+                lines = list(_block({name: wanted[name]}, is_document=True))[1:]
+                yield _appended(text, key, "", lines, key.start.column)
+            for edit in _edits(text, value, wanted[name], is_json or name == "json"):
+                # A block or an empty value does not start after the ": " that a new one needs.
+                is_apart = value.is_plain and not value.scalar
+                if is_apart and not _is_alike(value, wanted[name]):
+                    yield _TextEdit(key.end.offset, edit.end, f": {edit.text}")
+                yield edit
+        if added := {name: each for name, each in wanted.items() if name not in node.fields}:
+            column = max((key.start for key, _ in node.fields.values()), default=node.start).column
+            yield _appended(text, node, flow(added)[1:-1], _block(added), column)
+        for name in node.fields:
+            if name not in wanted:
+                yield _removed(text, node, name)
+    elif _is_alike(node, wanted) and node.entries is not None:
+        for entry, each in zip(node.entries, wanted, strict=False):
+            yield from _edits(text, entry, each, is_json)
+        for each in wanted[len(node.entries) :]:
+            added_lines = _entry(each, is_block=any(entry.is_plain for entry in node.entries))
+            yield _appended(text, node, flow(each), added_lines, node.start.column)
+    elif json.dumps(node.data(is_json=is_json)) != json.dumps(wanted):
+        yield _TextEdit(node.start.offset, _end(text, node), flow(wanted))
+
+
+def _is_alike(node: SourceNode, wanted: Any) -> bool:
+    """Whether a collection can become `wanted` without being replaced."""
+    if node.fields is not None:
+        return isinstance(wanted, dict) and bool(wanted)
+    return (
+        node.entries is not None and isinstance(wanted, list) and len(wanted) >= len(node.entries)
+    )
+
+
+def _children(node: SourceNode) -> list[SourceNode]:
+    return node.entries or [value for _, value in (node.fields or {}).values()]
+
+
+def _end(text: str, node: SourceNode) -> int:
+    """Return the offset after a node's last character; the parser includes what follows a block."""
+    if node.is_plain and (children := _children(node)):
+        return max(_end(text, each) for each in children)
+    return node.start.offset + len(text[node.start.offset : node.end.offset].rstrip())
+
+
+def _appended(
+    text: str, node: SourceNode, in_flow: str, lines: Iterable[str], column: int
+) -> _TextEdit:
+    if node.is_plain:
+        at = _end(text, node)
+        at += len(re.split("[\r\n]", text[at:], maxsplit=1)[0])
+        return _TextEdit(at, at, "".join(f"\n{' ' * (column - 1)}{line}" for line in lines))
+    children = _children(node)
+    at = max((_end(text, each) for each in children), default=node.end.offset - 1)
+    return _TextEdit(at, at, f", {in_flow}" if children else in_flow)
+
+
+def _removed(text: str, node: SourceNode, name: str) -> _TextEdit:
+    assert node.fields is not None, "only mappings have fields"
+    key, value = node.fields[name]
+    start, end = key.start.offset, _end(text, value)
+    before, after = text[:start], text[end:]
+    if not node.is_plain:
+        if comma := re.match(r"\s*,\s*", after):
+            return _TextEdit(start, end + comma.end(), "")
+        return _TextEdit(len(before.rstrip().removesuffix(",")), end, "")
+    if re.match(r"[ \t]*#", after):
+        return _TextEdit(start, len(text) - len(after.lstrip()), "")
+    if before.rstrip(" ").endswith("\n"):
+        return _TextEdit(len(before.rstrip(" ").removesuffix("\n").removesuffix("\r")), end, "")
+    # The field follows a list's dash: the next one takes its place.
+    return _TextEdit(start, len(text) - len(after.lstrip()), "")
+
+
+def _comments(text: str) -> list[str]:
+    """Return the comments, which are all that stands between two tokens."""
+    found, at = [], 0
+    for token in yaml.scan(text, yaml.SafeLoader):
+        found += re.findall(r"#[^\r\n]*", text[at : token.start_mark.index])
+        at = max(at, token.end_mark.index)
+    return found

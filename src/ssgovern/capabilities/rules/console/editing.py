@@ -1,0 +1,284 @@
+"""Changes rules: by a form or as YAML, always through a review, and by a switch's button.
+
+Invariants: what is published is the text that was reviewed, and only over the version that it was
+compared with; a form applies to the present version, unless its own rule has changed meanwhile.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from typing import NamedTuple
+from urllib.parse import quote, unquote
+
+from starlette.responses import Response
+
+from ssgovern import limits
+from ssgovern.api.http.console.calls import ConsoleCall, form_of
+from ssgovern.api.http.console.site import Site, action_response, html
+from ssgovern.api.http.request import WANTED, note_changed
+from ssgovern.capabilities.configuration.console.difference import Diff, shown_difference
+from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
+from ssgovern.capabilities.rules.checking.rewriting import flow, rewritten
+from ssgovern.capabilities.rules.console import forms
+from ssgovern.capabilities.rules.console.queries import RuleQueries, rules_key
+from ssgovern.capabilities.rules.console.rows import written_rules
+from ssgovern.capabilities.rules.language.items import DocumentName, check_service
+from ssgovern.capabilities.rules.language.model import EVERY_SERVICE
+from ssgovern.capabilities.rules.store import RuleStore, StoredDocument, UnableClient
+from ssgovern.errors import (
+    InvalidArgumentError,
+    LimitExceededError,
+    NotFoundError,
+    RevisionConflictError,
+)
+
+_ASKER = "console"
+_FIELDS_MAX = 100
+_EDITING = ("config-read", "config-publish")
+_EXAMPLES = {
+    "lane": "# enter:\n# - {at: web, match: {headers: {x-tenant: acme}}}",
+    "switch": "# - {name: rush hour, answer: {status: 200, json: []}}",
+    "limit": "# - {name: per user, by: 'header:x-user', rate: 5/s}",
+    "breaker": "# - {level: service, open-when: {ratio: 80%, of-at-least: 50}}",
+    "route": "# - {name: testers, match: {headers: {x-user: qa-*}}, to: {version: v2}}",
+    "call": "# - {timeout: 800ms, retry: {attempts: 3}}",
+    "alarm": "# - {name: errors, when: {metric: error-ratio, above: 5%}, for: 1m}",
+}
+
+
+class RuleReview(NamedTuple):
+    """A change as the user sees it before publishing."""
+
+    name: DocumentName
+    present: StoredDocument | None = None
+    text: str = ""
+    compared: Diff | None = None
+    error: InvalidArgumentError | LimitExceededError | RevisionConflictError | None = None
+    unable: tuple[UnableClient, ...] = ()
+
+    @property
+    def version(self) -> int:
+        """The version that the text is compared with; 0 for a new document."""
+        return 0 if self.present is None else self.present.version.version
+
+    @property
+    def quoted(self) -> str:
+        """The text in a form in which a browser leaves its line endings alone."""
+        return quote(self.text)
+
+
+async def editor(site: Site, call: ConsoleCall) -> Response:
+    """Return the page that edits a document as YAML, or with `rule`, one rule in a form."""
+    queries = RuleQueries(site, call, rules_key(**call.names))
+    name = _name_in(queries, call.query)
+    queries.check(
+        name if name.part or name.kind != "lane" else name._replace(part="new"), *_EDITING
+    )
+    present = await _present(call, await queries.store(), name)
+    values: dict[str, object] = {
+        "key": queries.key,
+        "item": queries.item_of(name),
+        "name": name,
+        "began": 0 if present is None else present.version.version,
+        "text": _first_text(name) if present is None else present.text,
+        "position": None,
+        "content_max": limits.RULE_DOCUMENT_BYTES_MAX,
+        "field_max": forms.FIELD_CHARS_MAX,
+    }
+    if "rule" in call.query and name.kind in forms.FORMS:
+        position = _number(call.query["rule"])
+        rule = _rule_at(call, present.version, position) if present and position else {}
+        fields = [(each, forms.shown(each, rule)) for each in forms.FORMS[name.kind]]
+        values |= {"position": position, "fields": fields}
+    return site.whole(call, "rules_edit", "rules", values)
+
+
+async def review(site: Site, call: ConsoleCall) -> Response:
+    """Return the difference that a form or a text makes, with its fault or the publish button."""
+    queries = RuleQueries(site, call, rules_key(**call.names))
+    opened, texts = _name_in(queries, call.query), await _form(call)
+    began, position = (_number(call.query.get(each, "")) for each in ("version", "rule"))
+    is_form, found = "rule" in call.query, RuleReview(opened)
+    if opened.kind == "lane" and not began:
+        found = RuleReview(opened._replace(part=texts.get("name", "new").strip()))
+    queries.check(found.name, *_EDITING)
+    store, work = await queries.store(), site.worker_queue.do
+
+    async def compared_with(name: DocumentName) -> RuleReview:
+        queries.check(name, *_EDITING)
+        present = await _present(call, store, name)
+        if present is not None and name != opened:
+            raise RevisionConflictError(call.renderer.say("rules_exists", name=name.title))
+        return found._replace(name=name, present=present)
+
+    try:
+        if is_form:
+            found = await compared_with(found.name)
+            wanted = await _wanted(call, store, found, began, position, texts)
+            found = found._replace(text=await work(_ASKER, rewritten, _text_of(found), wanted))
+        else:
+            found = found._replace(text=texts.get("content", "").replace("\r\n", "\n"))
+        checked = await store.check(found.text)
+        if not is_form:
+            # The text says which document it is.
+            found = await compared_with(checked.name)
+        if not is_form and "\r\n" in _text_of(found):
+            found = found._replace(text=found.text.replace("\n", "\r\n"))
+        await store.try_publish(checked)
+        found = found._replace(unable=tuple(await store.unable(checked.document)))
+    except (InvalidArgumentError, LimitExceededError, RevisionConflictError) as error:
+        found = found._replace(error=error)
+    if found.text and (is_form or found.error is None):
+        compared = await work(_ASKER, shown_difference, _text_of(found), found.text)
+        found = found._replace(compared=compared)
+    is_overtaken = not is_form and found.name == opened and found.version != began
+    return html(
+        call.renderer.piece(
+            "rules_review",
+            queries.key,
+            found,
+            is_overtaken,
+            "dialog" in call.query,
+            limits.CONFIG_COMMENT_BYTES_MAX,
+        )
+    )
+
+
+async def publish(site: Site, call: ConsoleCall) -> Response:
+    """Publish a reviewed text, unless its document has changed since."""
+    queries = RuleQueries(site, call, rules_key(**call.names))
+    name = _name_in(queries, call.query)
+    call.scope[WANTED] = [("document", "", name.title)]
+    queries.check(name, "config-publish")
+    texts, store = await _form(call), await queries.store()
+    checked = await store.check(unquote(texts.get("text", "")))
+    if checked.name != name:
+        raise InvalidArgumentError(call.renderer.say("review_again"), field="content")
+    at = _number(call.query.get("version", ""))
+    try:
+        version = await store.publish(checked, comment=texts.get("comment", ""), if_version=at)
+    except RevisionConflictError:
+        queries.forget(name)
+        raise RevisionConflictError(call.renderer.say("rules_conflict", name=name.title)) from None
+    sentence = call.renderer.say("did_config_publish", name=name.title, n=version.version)
+    return _done(call, queries, name, version, sentence)
+
+
+async def switch(site: Site, call: ConsoleCall) -> Response:
+    """Turn a switch on or off."""
+    queries = RuleQueries(site, call, rules_key(**call.names))
+    name = _name_in(queries, {**call.query, "kind": "switch"})
+    rule, is_on = call.query.get("name", ""), call.query.get("on") == "true"
+    state = "on" if is_on else "off"
+    call.scope[WANTED] = [(rule[: limits.NAME_CHARS_MAX], "", state)]
+    queries.check(name, "config-publish")
+    store = await queries.store()
+    thrown = await store.set_switch(name.service, f"{name.title}#{rule}", on=is_on)
+    note_changed(call.scope, call.scope[WANTED])
+    sentence = call.renderer.say(f"rules_did_{state}", name=rule)
+    return _done(call, queries, name, thrown.version, sentence)
+
+
+def _done(
+    call: ConsoleCall, queries: RuleQueries, name: DocumentName, made: ConfigVersion, sentence: str
+) -> Response:
+    queries.forget(name)
+    if made.version:
+        note_changed(call.scope, [(name.title, "", f"version {made.version}")])
+        return action_response(sentence)
+    note_changed(call.scope, [(name.title, "", f"proposal {made.proposal}")])
+    return action_response(call.renderer.say("did_config_propose", name=name.title))
+
+
+# --- documents -----------------------------------------------------------------------------
+
+
+def _name_in(queries: RuleQueries, query: Mapping[str, str]) -> DocumentName:
+    """Return the document that a URL names. Its service is the page's, or the one in `of`."""
+    kind = query.get("kind", "route")
+    service = EVERY_SERVICE if kind == "lane" else query.get("of", queries.key.service)
+    check_service(service)
+    name = DocumentName(service, kind, query.get("part", ""))
+    if DocumentName.from_item(name.item) != name:
+        raise NotFoundError(f"{name.title!r:.200} names no document")
+    return name
+
+
+async def _present(
+    call: ConsoleCall, store: RuleStore, name: DocumentName
+) -> StoredDocument | None:
+    """Read a document. Raises RevisionConflictError during a trial, which an edit would end."""
+    listed = [each for each in await store.listed(name.service) if each.name == name]
+    if listed and listed[0].trial:
+        sentence = call.renderer.say("trial_first", n=listed[0].trial, name=name.title)
+        raise RevisionConflictError(sentence)
+    return next(iter(await store.read(listed)), None)
+
+
+def _text_of(found: RuleReview) -> str:
+    return "" if found.present is None else found.present.text
+
+
+def _head(name: DocumentName) -> forms.Plain:
+    if name.kind == "lane":
+        return {"kind": "lane", "name": name.part}
+    return {"kind": name.kind, "service": name.service} | ({"part": name.part} if name.part else {})
+
+
+def _first_text(name: DocumentName) -> str:
+    lines = [f"{field}: {flow(value)}" for field, value in _head(name).items()]
+    return "\n".join([*lines, *(["rules:"] * (name.kind != "lane")), _EXAMPLES[name.kind], ""])
+
+
+def _data_of(call: ConsoleCall, version: ConfigVersion) -> forms.Plain:
+    if not version.compiled:
+        raise InvalidArgumentError(call.renderer.say("rules_unreadable"), field="content")
+    data: forms.Plain = json.loads(version.compiled)
+    return data
+
+
+def _rule_at(call: ConsoleCall, version: ConfigVersion, position: int) -> forms.Plain:
+    rules = written_rules(_data_of(call, version))
+    if position > len(rules):
+        raise RevisionConflictError(call.renderer.say("rules_rule_changed"))
+    return rules[position - 1]
+
+
+async def _wanted(
+    call: ConsoleCall,
+    store: RuleStore,
+    found: RuleReview,
+    began: int,
+    position: int,
+    texts: Mapping[str, str],
+) -> forms.Plain:
+    """Return the present document's data with a form's rule changed, or at position 0, added."""
+    name, present = found.name, found.present
+    if name.kind != "route" and name.kind not in forms.FORMS:
+        raise InvalidArgumentError(f"there is no form for {name.kind}: edit the YAML", field="kind")
+    data = _head(name) if present is None else _data_of(call, present.version)
+    rules = [data] if name.kind == "lane" else list(data.get("rules") or ())
+    before = _rule_at(call, await store.get(name, began), position) if position else {}
+    if position and before not in rules:
+        raise RevisionConflictError(call.renderer.say("rules_rule_changed"))
+    if name.kind == "lane":
+        return forms.filled(forms.FORMS["lane"], before or {"kind": "lane"}, texts)
+    if name.kind == "route":
+        rule = forms.with_weights(before, texts)
+    else:
+        rule = forms.filled(forms.FORMS[name.kind], before, texts)
+    if not position:
+        rules.append(rule)
+    else:
+        rules[position - 1 if found.version == began else rules.index(before)] = rule
+    return {**data, "rules": rules}
+
+
+async def _form(call: ConsoleCall) -> dict[str, str]:
+    form = await form_of(call, _FIELDS_MAX, limits.HTTP_CONFIG_BODY_BYTES_MAX)
+    return {name: values[0] for name, values in form.items()}
+
+
+def _number(text: str) -> int:
+    return int(text) if text.isascii() and text.isdigit() and len(text) <= 18 else 0

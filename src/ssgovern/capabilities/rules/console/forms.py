@@ -1,0 +1,232 @@
+"""The forms for common rules, as conversions between a rule's plain data and texts. Pure.
+
+Invariant: a form changes only the fields whose texts the user has changed, so whatever else a rule
+says survives. Values are not judged here: the whole document is checked afterwards.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping
+from typing import Any, Literal, NamedTuple
+
+from ssgovern.capabilities.rules.checking.rewriting import flow
+from ssgovern.capabilities.rules.language.matching import is_literal
+from ssgovern.capabilities.rules.language.model import Labels, RouteRule, Rule
+from ssgovern.capabilities.rules.language.values import DataPath, flag, text
+from ssgovern.errors import InvalidArgumentError
+
+Plain = dict[str, Any]
+
+FIELD_CHARS_MAX = 2_000
+VERSIONS_MAX = 12
+"""The most running versions that a canary offers."""
+_COMMA = re.compile("[,，、]")
+
+
+class RuleField(NamedTuple):
+    """One input. Its label is the text `rules_field_NAME`."""
+
+    name: str
+    path: DataPath
+    type: Literal["text", "list", "pairs", "json", "flag", "choice"] = "text"
+    example: str = ""
+    """A placeholder; for a flag or a choice, the default."""
+    choices: tuple[str, ...] = ()
+
+
+_NAME = RuleField("name", ("name",))
+_ON = RuleField("on", ("on",), "flag", "true")
+_MATCH = (
+    RuleField("caller", ("match", "caller"), "list", "web, app"),
+    RuleField("path", ("match", "path"), "list", "/orders/*"),
+)
+FORMS: Mapping[str, tuple[RuleField, ...]] = {
+    "limit": (
+        _NAME,
+        RuleField("at", ("at",), "choice", "callee", ("callee", "caller")),
+        *_MATCH,
+        RuleField("rate", ("rate",), example="100/s"),
+        RuleField("burst", ("burst",)),
+        RuleField("concurrency", ("concurrency",)),
+        RuleField("by", ("by",), "list", "header:x-user"),
+        RuleField("shared", ("shared",), "flag", "false"),
+        _ON,
+    ),
+    "switch": (
+        _NAME,
+        RuleField("fallback", ("fallback",)),
+        *_MATCH,
+        RuleField("status", ("answer", "status"), example="503"),
+        RuleField("json", ("answer", "json"), "json", '{"items": []}'),
+    ),
+    "lane": (
+        _NAME._replace(example="gray"),
+        RuleField("enter", ("enter", 0, "at"), "list", "web"),
+        RuleField("headers", ("enter", 0, "match", "headers"), "pairs", "x-tenant=acme"),
+        RuleField("share", ("enter", 0, "share"), example="100%"),
+        RuleField("sticky", ("enter", 0, "sticky"), example="cookie:uid"),
+        RuleField("members", ("members",), "pairs", "version=v2"),
+        RuleField("otherwise", ("otherwise",), "choice", "baseline", ("baseline", "fail")),
+        _ON,
+    ),
+}
+"""The inputs by kind of rule."""
+STICKY = RuleField("sticky", ("sticky",))
+
+
+def shown(field: RuleField, rule: Plain) -> str:
+    """Return the text of an input for a valid rule."""
+    value: Any = rule
+    for step in field.path:
+        if value is not None:
+            value = value.get(step) if isinstance(step, str) else next(iter(_several(value)), None)
+    if value is None:
+        return field.example if field.type in ("flag", "choice") else ""
+    match field.type:
+        case "flag":
+            return text(flag(value))
+        case "json":
+            return json.dumps(value, ensure_ascii=False, sort_keys=True)
+        case "pairs":
+            return ", ".join(f"{n}={text(e)}" for n in sorted(value) for e in _several(value[n]))
+        case _:
+            return ", ".join(map(text, _several(value)))
+
+
+def filled(fields: tuple[RuleField, ...], rule: Plain, texts: Mapping[str, str]) -> Plain:
+    """Return a rule as a submitted form changes it. Raises InvalidArgumentError."""
+    for field in fields:
+        given = texts.get(field.name, "false" if field.type == "flag" else "").strip()
+        if given != shown(field, rule).strip():
+            rule = _with(rule, field.path, _value(field, given) if given else None) or {}
+    return rule
+
+
+def _value(field: RuleField, given: str) -> Any:
+    if len(given) > FIELD_CHARS_MAX:
+        raise InvalidArgumentError(f"{field.name}: at most {FIELD_CHARS_MAX} characters")
+    parts = [each.strip() for each in _COMMA.split(given) if each.strip()]
+    match field.type:
+        case "flag":
+            return given == "true"
+        case "list":
+            return _one_or_list(parts)
+        case "pairs":
+            found: dict[str, list[str]] = {}
+            for name, equals, value in (each.partition("=") for each in parts):
+                if not equals:
+                    raise InvalidArgumentError(f"{name!r:.80}: write name=value")
+                found.setdefault(name.strip(), []).append(value.strip())
+            return {name: _one_or_list(values) for name, values in found.items()}
+        case "json":
+            if given.count("[") + given.count("{") > 100:
+                raise InvalidArgumentError("the JSON has too many parts for a form: edit the YAML")
+            try:
+                return json.loads(given)
+            except ValueError as error:
+                raise InvalidArgumentError(f"not valid JSON: {error}") from None
+        case _:
+            return int(given) if re.fullmatch("0|[1-9][0-9]{0,9}", given) else given
+
+
+def _with(data: Any, path: DataPath, value: Any) -> Any:
+    """Return a copy with the value at a path. None removes it, and what that leaves empty."""
+    if not path:
+        return value
+    step, rest = path[0], path[1:]
+    if isinstance(step, int):
+        if isinstance(data, dict):
+            return _with(data, rest, value)
+        first, *others = data or [None]
+        return [each for each in (_with(first, rest, value), *others) if each] or None
+    fields = dict(data or {})
+    fields[step] = _with(fields.get(step), rest, value)
+    if fields[step] is None:
+        del fields[step]
+    return fields or None
+
+
+def _several(value: Any) -> list[Any]:
+    return value if isinstance(value, list) else [value]
+
+
+def _one_or_list(values: list[str]) -> str | list[str]:
+    return values[0] if len(values) == 1 else values
+
+
+# --- canaries ------------------------------------------------------------------------------
+
+
+class CanarySide(NamedTuple):
+    """One slider of a canary."""
+
+    input: str
+    """`weight.INDEX` for a side that the rule has, or `version.NAME` for one that it may get."""
+    label: str
+    weight: int
+    instances: int | None
+    """The available instances; None if the side is not a version."""
+
+
+def is_canary(rule: Rule) -> bool:
+    """Whether a rule has weights, or sends all calls to one version and so can get them."""
+    if not isinstance(rule, RouteRule):
+        return False
+    return bool(rule.split) or (rule.match == RouteRule().match and bool(_version_of(rule.to)))
+
+
+def sides_of(rule: RouteRule | None, running: Mapping[str, int]) -> list[CanarySide]:
+    """Return the sliders of a canary, or without a rule, of one that keeps traffic as it is.
+
+    `running` has the available instances by version. The weights add up to 100 or more.
+    """
+    portions = [] if rule is None else [(e.to, e.weight) for e in rule.split] or [(rule.to, 1)]
+    named = [_version_of(to) for to, _ in portions]
+    sides = [
+        CanarySide(
+            f"weight.{index}",
+            version or flow({name: _one_or_list(list(each)) for name, each in to}),
+            weight,
+            running.get(version, 0) if version else None,
+        )
+        for index, ((to, weight), version) in enumerate(zip(portions, named, strict=True))
+    ]
+    if all(named):
+        sides += [
+            CanarySide(f"version.{version}", version, 0 if rule else count, count)
+            for version, count in sorted(running.items())[:VERSIONS_MAX]
+            if version and is_literal(version) and version not in named
+        ]
+    total = sum(each.weight for each in sides)
+    if not total or (rule is not None and total >= 100):
+        return sides
+    weights = [each.weight * 100 // total for each in sides]
+    weights[weights.index(max(weights))] += 100 - sum(weights)
+    return [each._replace(weight=weight) for each, weight in zip(sides, weights, strict=True)]
+
+
+def with_weights(rule: Plain, texts: Mapping[str, str]) -> Plain:
+    """Return a route with the weights of its sliders. New sides come last, so few users move."""
+    split = _several(rule.get("split", [{"to": rule["to"]}] if "to" in rule else []))
+    split = [{**each, "weight": _weight(texts, f"weight.{i}")} for i, each in enumerate(split)]
+    for name in texts:
+        if name.startswith("version.") and (weight := _weight(texts, name)):
+            split.append({"to": {"version": name.removeprefix("version.")}, "weight": weight})
+    kept = {name: each for name, each in rule.items() if name != "to"} or {"name": "canary"}
+    return filled((STICKY,), {**kept, "split": split}, texts)
+
+
+def _weight(texts: Mapping[str, str], name: str) -> int:
+    if not re.fullmatch("[0-9]{1,9}", texts.get(name, "")):
+        raise InvalidArgumentError(f"{name:.80} is not a whole number", field="weight")
+    return int(texts[name])
+
+
+def _version_of(to: Labels) -> str:
+    """Return the version if that is all that the labels select; otherwise an empty text."""
+    match to:
+        case [("version", [version])] if is_literal(version):
+            return version
+    return ""

@@ -1,0 +1,202 @@
+"""The pages that show rules: all of a group, those of one service, and how a call is decided."""
+
+from __future__ import annotations
+
+from urllib.parse import urlencode
+
+from starlette.responses import Response
+
+from ssgovern import limits
+from ssgovern.api.http.console.calls import ConsoleCall, form_of, key_of, table_query_of
+from ssgovern.api.http.console.rendering import View, add_list, dom_id
+from ssgovern.api.http.console.site import Site, html
+from ssgovern.capabilities.rules.console import rows
+from ssgovern.capabilities.rules.console.queries import RuleQueries, rules_key
+from ssgovern.capabilities.rules.console.routes import rules_url
+from ssgovern.capabilities.rules.explaining import request_from
+from ssgovern.capabilities.rules.language.items import DocumentName
+from ssgovern.capabilities.rules.language.model import EVERY_SERVICE, KINDS
+from ssgovern.capabilities.rules.store import StoredDocument
+from ssgovern.errors import InvalidArgumentError, SsGovernError
+from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey
+
+_CALL_BYTES_MAX = 16 << 10
+_CALL_FIELDS = ("caller", "method", "path", "rpc", "ip", "lane")
+
+# --- all rules of a group ------------------------------------------------------------------
+
+
+async def listing(site: Site, call: ConsoleCall) -> View:
+    """Render the lanes and the rules for `*`, and one page of the list of all documents."""
+    granted = () if call.who is None else (*call.who.everywhere, *call.who.somewhere)
+    if site.access is not None and "config-read" not in granted:
+        # The right to read a service includes its rules.
+        site.access.check_somewhere(call.who, "read")
+    queries = RuleQueries(site, call, _key_in_query(call, EVERY_SERVICE))
+    renderer, filters, view = call.renderer, table_query_of(call), View()
+    view.pieces["config-waiting"] = renderer.piece("config_waiting", await queries.waiting())
+    view.pieces["rules-table"] = _table(site, call, queries, await queries.documents())
+    found = await queries.listed()
+    fault = renderer.fault(found) if isinstance(found, SsGovernError) else ""
+    wanted = filters.q.strip().casefold()
+    listed = [] if isinstance(found, SsGovernError) else found
+    listed = [each for each in listed if wanted in each.name.title.casefold()]
+    first, last = filters.first, filters.first + limits.CONSOLE_PAGE
+    lines = (
+        (dom_id("d", *each.name), renderer.piece("rules_document_row", queries, each, ""))
+        for each in listed[first:last]
+    )
+    add_list(view, "documents", lines)
+
+    def page(at: int) -> str:
+        return f"/rules?{filters.query(first=at, group=queries.key.group)}"
+
+    view.pieces["pager"] = renderer.piece(
+        "pager",
+        first + 1,
+        min(last, len(listed)),
+        len(listed),
+        page(max(0, first - limits.CONSOLE_PAGE)) if first else "",
+        page(last) if last < len(listed) else "",
+    )
+    view.pieces["rules-empty"] = renderer.piece("emptiness", "rules", not listed, fault)
+    return view
+
+
+def of_listing(_site: Site, call: ConsoleCall) -> dict[str, object]:
+    """Return the extra template values of the list."""
+    return {"key": _key_in_query(call, EVERY_SERVICE), "filters": table_query_of(call)}
+
+
+async def go_to_service(_site: Site, call: ConsoleCall) -> Response:
+    """Redirect to the rules of a service that need not have instances or rules yet."""
+    key = _key_in_query(call, call.query.get("service", "").strip())
+    return Response(status_code=303, headers={"location": rules_url(key)})
+
+
+def _key_in_query(call: ConsoleCall, service: str) -> ServiceKey:
+    namespace, group = (call.query.get(name, "").strip() for name in ("ns", "group"))
+    return rules_key(namespace or DEFAULT_NAMESPACE, group or DEFAULT_GROUP, service)
+
+
+# --- one service ---------------------------------------------------------------------------
+
+
+async def panel(site: Site, call: ConsoleCall) -> str:
+    """Render a service's rules for the page of its instances."""
+    queries = RuleQueries(site, call, key_of(call))
+    return _table(site, call, queries, await queries.documents(), is_panel=True)
+
+
+async def service(site: Site, call: ConsoleCall) -> View:
+    """Render a service's canaries, rules, documents and clients."""
+    key, renderer, view = rules_key(**call.names), call.renderer, View()
+    queries = RuleQueries(site, call, key)
+    if not any(queries.may_see(DocumentName(key.service, kind)) for kind in KINDS):
+        queries.check(DocumentName(key.service, "route"), "config-read")
+    found = await queries.documents()
+    documents = [] if isinstance(found, SsGovernError) else found
+    waiting = await queries.waiting(key.service, EVERY_SERVICE)
+    view.pieces["config-waiting"] = renderer.piece("config_waiting", waiting)
+    view.pieces["rules-table"] = _table(site, call, queries, found)
+    lines = (
+        (dom_id("d", *each.name), renderer.piece("rules_document_row", queries, each, each.text))
+        for each in documents
+    )
+    add_list(view, "documents", lines)
+    if queries.may_see_service():
+        running, canaries = await queries.versions(), []
+        if not isinstance(running, SsGovernError) and not isinstance(found, SsGovernError):
+            canaries = rows.canary_rows(key.service, found, _rule_rows(site, found), running)
+        view.pieces["rules-canaries"] = renderer.piece(
+            "rules_canaries",
+            queries,
+            canaries[: limits.CONSOLE_PAGE],
+            renderer.fault(running) if isinstance(running, SsGovernError) else "",
+        )
+        view.pieces["rules-followers"] = await _followers(call, queries, documents)
+    return view
+
+
+def of_service(site: Site, call: ConsoleCall) -> dict[str, object]:
+    """Return the extra template values of a service's page."""
+    key = rules_key(**call.names)
+    queries = RuleQueries(site, call, key)
+    # A lane is no document of one service.
+    kinds = [k for k in KINDS if k != "lane" and queries.may_edit(DocumentName(key.service, k))]
+    place = urlencode({"ns": key.namespace, "group": key.group})
+    return {"key": key, "kinds": kinds, "place": place}
+
+
+def _rule_rows(site: Site, documents: list[StoredDocument]) -> list[rows.RuleRow]:
+    return rows.rule_rows(documents, site.backend.runtime.wall_ms() / 1000.0)
+
+
+def _table(
+    site: Site,
+    call: ConsoleCall,
+    queries: RuleQueries,
+    found: list[StoredDocument] | SsGovernError,
+    *,
+    is_panel: bool = False,
+) -> str:
+    fault = call.renderer.fault(found) if isinstance(found, SsGovernError) else ""
+    lines = [] if isinstance(found, SsGovernError) else _rule_rows(site, found)
+    most, service = limits.CONSOLE_ROWS_MAX, queries.key.service
+    forms = [
+        name.kind
+        for name in (
+            DocumentName(service, "limit"),
+            DocumentName(service, "switch"),
+            DocumentName(EVERY_SERVICE, "lane", "new"),
+        )
+        if queries.may_edit(name) and not is_panel
+    ]
+    return call.renderer.piece(
+        "rules_table",
+        queries,
+        lines[:most],
+        max(0, len(lines) - most),
+        fault,
+        forms,
+        call.query.get("kind", ""),
+        is_panel,
+    )
+
+
+async def _followers(
+    call: ConsoleCall, queries: RuleQueries, documents: list[StoredDocument]
+) -> str:
+    found, most = await queries.followers(), limits.CONSOLE_PAGE
+    if isinstance(found, SsGovernError):
+        return call.renderer.piece("rules_followers", [], 0, call.renderer.fault(found))
+    lines = rows.follower_rows(found, documents)
+    return call.renderer.piece("rules_followers", lines[:most], len(lines), "")
+
+
+async def explanation(site: Site, call: ConsoleCall) -> Response:
+    """Explain the call that a form describes. It is posted, because headers may be secret."""
+    key = key_of(call)
+    if site.access is not None:
+        site.access.check(call.who, "read", *key)
+    form = await form_of(call, len(_CALL_FIELDS) + 2, _CALL_BYTES_MAX)
+    texts = {name: values[0].strip() for name, values in form.items()}
+    request = request_from(
+        headers=_pairs(texts.get("headers", "")),
+        caller_labels=_pairs(texts.get("labels", "")),
+        **{name: texts[name] for name in _CALL_FIELDS if texts.get(name)},
+    )
+    store = await RuleQueries(site, call, key).store()
+    found = await store.explain(key.service, request, site.backend.runtime.wall_ms() / 1000.0)
+    return html(call.renderer.piece("rules_explanation", found))
+
+
+def _pairs(text: str) -> dict[str, str]:
+    """Read lines of `name=value` or `name: value`."""
+    found = {}
+    for line in filter(None, map(str.strip, text.splitlines())):
+        at = min((line.index(each) for each in "=:" if each in line), default=0)
+        if not at:
+            raise InvalidArgumentError(f"{line[:100]!r}: write name=value, one on each line")
+        found[line[:at].strip()] = line[at + 1 :].strip()
+    return found

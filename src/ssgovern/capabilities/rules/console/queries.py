@@ -1,0 +1,155 @@
+"""What the rule pages ask the nodes (see `QueryCache`), and what the user may see of it.
+
+Invariant: results are cached for all users alike, so each is filtered by rights afterwards.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from ssgovern.api.http.console.calls import ConsoleCall
+from ssgovern.api.http.console.site import Site
+from ssgovern.capabilities.configuration.console import proposals
+from ssgovern.capabilities.configuration.console.queries import of_versions
+from ssgovern.capabilities.rules.language.items import DocumentName, check_service, item_group
+from ssgovern.capabilities.rules.language.model import EVERY_SERVICE
+from ssgovern.capabilities.rules.store import (
+    ListedDocument,
+    RuleFollower,
+    RuleStore,
+    StoredDocument,
+)
+from ssgovern.errors import SsGovernError
+from ssgovern.model import DEFAULT_GROUP, ServiceKey, check_name
+from ssgovern.wire.pb import configuration_pb2 as pb
+
+_VERSIONS_FRESH_S = 2.0
+"""Counting versions reads every instance, so it is done less often than other queries."""
+
+
+def rules_key(namespace: str, group: str, service: str) -> ServiceKey:
+    """Return the key of a service that may have rules, or of `*`. Raises InvalidArgumentError."""
+    check_name("namespace", namespace)
+    check_name("group", group)
+    check_service(service)
+    return ServiceKey(namespace, group, service)
+
+
+class RuleQueries:
+    """One user's view of the rules for a service, or for `*`."""
+
+    def __init__(self, site: Site, call: ConsoleCall, key: ServiceKey) -> None:
+        self.key = key
+        self._site = site
+        self._call = call
+
+    async def store(self) -> RuleStore:
+        """Return the rules, to be changed in the user's name once `check` has allowed it."""
+        backend, who = self._site.backend, self._call.who
+        return RuleStore(
+            await backend.gateway.registry(self.key.namespace),
+            self.key.group,
+            author="" if who is None else who.name,
+            worker=backend.runtime,
+        )
+
+    # --- rights ----------------------------------------------------------------------------
+
+    def item_of(self, name: DocumentName) -> ServiceKey:
+        """Return the configuration item that holds a document."""
+        return ServiceKey(self.key.namespace, item_group(name.service, self.key.group), name.item)
+
+    def check(self, name: DocumentName, *actions: str) -> None:
+        """Raise unless the user has these rights for a document."""
+        for action in actions:
+            if self._site.access is not None:
+                self._site.access.check(self._call.who, action, *self.item_of(name))
+
+    def may_edit(self, name: DocumentName) -> bool:
+        """Whether the user may publish a document."""
+        return self._allows("config-publish", self.item_of(name))
+
+    def may_see(self, name: DocumentName) -> bool:
+        """Whether the user may read a document."""
+        return self._allows("config-read", self.item_of(name))
+
+    def may_see_service(self) -> bool:
+        """Whether this is one service, and the user may see its instances and clients."""
+        return self.key.service != EVERY_SERVICE and self._allows("read", self.key)
+
+    def _allows(self, action: str, key: ServiceKey) -> bool:
+        return self._site.access is None or self._site.access.allows(self._call.who, action, key)
+
+    # --- queries ---------------------------------------------------------------------------
+
+    async def listed(self) -> list[ListedDocument] | SsGovernError:
+        """Return the documents of all services of the group."""
+
+        async def ask() -> list[ListedDocument]:
+            return await (await self.store()).listed()
+
+        found = await self._call.queries.fetch(("rules-all", *self.key[:2]), ask)
+        if isinstance(found, SsGovernError):
+            return found
+        return [each for each in found if self.may_see(each.name)]
+
+    async def documents(self) -> list[StoredDocument] | SsGovernError:
+        """Return the documents that apply to the service. Only a new version is read again."""
+
+        async def ask_names() -> list[ListedDocument]:
+            return await (await self.store()).listed(self.key.service, EVERY_SERVICE)
+
+        listed = await self._call.queries.fetch(("rules", self.key), ask_names)
+        if isinstance(listed, SsGovernError):
+            return listed
+
+        async def ask_texts() -> list[StoredDocument]:
+            return await (await self.store()).read(listed)
+
+        versions = tuple((each.name, each.version.version, each.trial) for each in listed)
+        found = await self._call.queries.fetch(("rules", self.key, versions), ask_texts, lasts=True)
+        if isinstance(found, SsGovernError):
+            return found
+        return [each for each in found if self.may_see(each.name)]
+
+    async def waiting(self, *services: str) -> list[pb.ConfigProposal]:
+        """Return the changes that await approval, for the named services or else for all."""
+        return [
+            each
+            for group in dict.fromkeys((self.key.group, DEFAULT_GROUP))
+            for each in await proposals.waiting_in(self._call, self.key.namespace, group)
+            if (name := DocumentName.from_item(each.item.service))
+            and (not services or name.service in services)
+            and self.item_of(name).group == group
+            and self.may_see(name)
+        ]
+
+    async def versions(self) -> Counter[str] | SsGovernError:
+        """Count the service's available instances by version, without those of lanes."""
+
+        async def ask() -> Counter[str]:
+            registry = await self._site.backend.gateway.registry(self.key.namespace)
+            found = await registry.get(self.key.service, group=self.key.group)
+            return Counter(e.version for e in found if e.available and "lane" not in e.metadata)
+
+        cache_key = ("rules-versions", self.key)
+        return await self._call.queries.fetch(cache_key, ask, fresh_s=_VERSIONS_FRESH_S)
+
+    async def followers(self) -> list[RuleFollower] | SsGovernError:
+        """Return the service's clients with the versions that they use."""
+
+        async def ask() -> list[RuleFollower]:
+            return await (await self.store()).followers(self.key.service)
+
+        return await self._call.queries.fetch(("rules-followers", self.key), ask)
+
+    def forget(self, name: DocumentName) -> None:
+        """Invalidate what a change of a document outdates, so that its author sees the change."""
+        item = self.item_of(name)
+        for cache_key in (
+            ("rules", self.key),
+            ("rules-all", *self.key[:2]),
+            of_versions(item),
+            proposals.of_proposals(item.namespace, item.group),
+        ):
+            self._call.queries.forget(cache_key)

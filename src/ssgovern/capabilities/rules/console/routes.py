@@ -1,0 +1,47 @@
+"""The URLs of the rule pages.
+
+Their handlers are imported at the first request, so that nodes start without YAML and the checks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from importlib import import_module
+from typing import Any
+
+from ssgovern.api.http.console.calls import ConsoleCall
+from ssgovern.api.http.console.rendering import Renderer, part
+from ssgovern.api.http.console.site import Page, Site
+from ssgovern.model import ServiceKey
+
+_SERVICE = "/rules/{namespace}/{group}/{service}"
+
+
+def add(site: Site) -> None:
+    """Add the pages to a console."""
+
+    def lazily(module: str, name: str) -> Callable[[ConsoleCall], Any]:
+        return lambda call: getattr(import_module(f"{__package__}.{module}"), name)(site, call)
+
+    site.page("/rules", Page("rules", lazily("pages", "listing"), lazily("pages", "of_listing")))
+    service = Page(
+        "rules_service", lazily("pages", "service"), lazily("pages", "of_service"), menu="rules"
+    )
+    site.page(_SERVICE, service)
+    site.service_panels["rules-table"] = lazily("pages", "panel")
+    site.on("POST", f"/review{_SERVICE}/explanation", lazily("pages", "explanation"))
+    site.on("GET", "/rules/open", lazily("pages", "go_to_service"))
+    site.on("GET", f"{_SERVICE}/edit", lazily("editing", "editor"))
+    site.on("POST", f"/review{_SERVICE}", lazily("editing", "review"))
+    site.on("POST", f"/do{_SERVICE}/publish", lazily("editing", "publish"))
+    site.on("POST", f"/do{_SERVICE}/switch", lazily("editing", "switch"))
+
+
+def template_globals(_renderer: Renderer) -> dict[str, object]:
+    """Return the functions that the templates call."""
+    return {"rules_url": rules_url}
+
+
+def rules_url(key: ServiceKey) -> str:
+    """Return the URL of the rules of a service, or of `*`."""
+    return f"/rules/{part(key.namespace)}/{part(key.group)}/{part(key.service)}"

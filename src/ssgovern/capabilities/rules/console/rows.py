@@ -1,0 +1,136 @@
+"""Arranges documents, rules and clients as the rows that the templates show. Pure."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Mapping, Sequence
+from typing import NamedTuple
+
+from ssgovern.capabilities.rules.checking.rewriting import flow
+from ssgovern.capabilities.rules.console import forms
+from ssgovern.capabilities.rules.language.features import features_of
+from ssgovern.capabilities.rules.language.items import DocumentName
+from ssgovern.capabilities.rules.language.model import KINDS, RouteRule, Rule, in_order
+from ssgovern.capabilities.rules.store import RuleFollower, StoredDocument
+
+_SHOWN_APART = ("kind", "name", "note", "on", "match", "enter")
+
+
+class RuleRow(NamedTuple):
+    """A rule with its document."""
+
+    stored: StoredDocument
+    rule: Rule
+    written: forms.Plain
+    """The rule's data in the words of its author."""
+    state: str
+    """on, off or ended."""
+
+    @property
+    def conditions(self) -> list[str]:
+        """The requests that the rule applies to."""
+        if "enter" in self.written:
+            return _phrases("enter", self.written["enter"])
+        return [f"{name}: {flow(each)}" for name, each in self.written.get("match", {}).items()]
+
+    @property
+    def effects(self) -> list[str]:
+        """The fields that say what the rule does."""
+        fields = [each for each in self.written.items() if each[0] not in _SHOWN_APART]
+        return [phrase for name, value in fields for phrase in _phrases(name, value)]
+
+
+class CanaryRow(NamedTuple):
+    """The sliders of one route."""
+
+    name: DocumentName
+    version: int
+    position: int
+    """The rule's place in its document, or 0 for a rule yet to be made."""
+    title: str
+    sticky: str
+    sides: list[forms.CanarySide]
+
+
+class FollowerRow(NamedTuple):
+    """A client, and how far it obeys."""
+
+    follower: RuleFollower
+    behind: list[str]
+    """The titles of the documents of which it uses an outdated version."""
+    unknown: list[str]
+    """The features in use that it does not know."""
+
+
+def _phrases(name: str, value: object) -> list[str]:
+    if name in ("split", "enter") and isinstance(value, list):
+        return [flow(each)[1:-1] for each in value]
+    return [f"{name}: {flow(value)}"]
+
+
+def written_rules(document: forms.Plain) -> list[forms.Plain]:
+    """Return the data of each rule of a valid document. A lane is its own only rule."""
+    return (document["rules"] or []) if "rules" in document else [document]
+
+
+def rule_rows(documents: Sequence[StoredDocument], now_s: float) -> list[RuleRow]:
+    """Return all rules in the order in which a call meets them."""
+    readable = {each.name.title: each for each in documents if each.document is not None}
+    written = {
+        title: written_rules(json.loads(each.version.compiled)) for title, each in readable.items()
+    }
+    rows = [
+        RuleRow(
+            readable[rule.document],
+            rule,
+            written[rule.document][rule.position - 1],
+            "on" if rule.in_force(now_s) else "ended" if rule.on else "off",
+        )
+        for rule in in_order(filter(None, (each.document for each in readable.values())))
+    ]
+    return sorted(rows, key=lambda each: KINDS.index(each.stored.name.kind))
+
+
+def canary_rows(
+    service: str,
+    documents: Sequence[StoredDocument],
+    rows: Iterable[RuleRow],
+    running: Mapping[str, int],
+) -> list[CanaryRow]:
+    """Return the service's canaries; if it has none but runs several versions, a new one."""
+    found = [
+        CanaryRow(
+            stored.name,
+            stored.version.version,
+            rule.position,
+            rule.id,
+            forms.shown(forms.STICKY, written),
+            forms.sides_of(rule, running),
+        )
+        for stored, rule, written, state in rows
+        if stored.name.service == service and state == "on"
+        if isinstance(rule, RouteRule) and forms.is_canary(rule)
+    ]
+    if not found:
+        name = DocumentName(service, "route")
+        version = next((each.version.version for each in documents if each.name == name), 0)
+        found = [CanaryRow(name, version, 0, "", "", forms.sides_of(None, running))]
+    return [each for each in found if len(each.sides) > 1]
+
+
+def follower_rows(
+    followers: Iterable[RuleFollower], documents: Sequence[StoredDocument]
+) -> list[FollowerRow]:
+    """Return the clients, those that do not obey first."""
+    present = {each.name.title: each.version.version for each in documents}
+    needed = {name for each in documents if each.document for name in features_of(each.document)}
+    rows = [
+        FollowerRow(
+            each,
+            # A version on trial, or one that this page has yet to see, is the higher one.
+            [title for title, used in each.versions.items() if used < present.get(title, 0)],
+            sorted(needed - {*each.client.features}) if each.client.features else [],
+        )
+        for each in followers
+    ]
+    return sorted(rows, key=lambda e: (not (e.follower.problem or e.unknown), not e.behind))

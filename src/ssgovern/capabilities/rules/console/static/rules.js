@@ -1,0 +1,50 @@
+// The sliders of a canary, and the editor of rules.
+(() => {
+  "use strict";
+  const slidersOf = (form) => [...form.querySelectorAll("input[type=range]")];
+
+  function showShares(form) {
+    for (const el of slidersOf(form)) {
+      el.nextElementSibling.textContent = `${Number((100 * el.value / el.max).toFixed(2))}%`;
+    }
+  }
+  // The other sliders divide what is left as they did when the page was made, so a long drag adds no rounding errors.
+  // A slider that the user has set counts with that value.
+  function balance(moved) {
+    moved.dataset.set = moved.value;
+    const others = slidersOf(moved.form).filter((el) => el !== moved);
+    const weights = others.map((el) => Number(el.dataset.set ?? el.defaultValue));
+    if (!weights.some(Boolean)) weights[0] = 1;
+    let left = moved.max - moved.value, total = weights.reduce((a, b) => a + b);
+    others.forEach((el, at) => {
+      el.value = total ? Math.round(left * weights[at] / total) : 0;
+      left -= el.value;
+      total -= weights[at];
+    });
+    showShares(moved.form);
+  }
+
+  document.addEventListener("input", (e) => {
+    if (e.target.matches(".canary input[type=range]")) balance(e.target);
+    // The difference on show is no longer what the form says.
+    if (e.target.closest("#rule-editor")) document.getElementById("publish")?.setAttribute("disabled", "");
+  });
+  document.addEventListener("reset", (e) => {
+    for (const el of slidersOf(e.target)) delete el.dataset.set;
+    setTimeout(() => showShares(e.target));
+  });
+  // Sliders must not stay at weights that were not published; a live update brings those that were.
+  document.getElementById("sheet").addEventListener("close", () => {
+    for (const form of document.querySelectorAll("form.canary")) form.reset();
+  });
+
+  document.addEventListener("click", (e) => {
+    if (e.target.id !== "go-to-fault") return;
+    const area = document.querySelector("textarea[name=content]"), { line, column } = e.target.dataset;
+    const lines = area.value.split("\n");
+    const at = lines.slice(0, line - 1).reduce((sum, each) => sum + each.length + 1, column - 1);
+    area.focus();
+    area.setSelectionRange(at, at + 1);
+    area.scrollTop = (line - 3) * area.scrollHeight / Math.max(lines.length, area.rows);
+  });
+})();

@@ -1,0 +1,267 @@
+"""Traffic rules in the console: people with browsers, and a governed caller that obeys them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+
+import httpx
+import pytest
+from callees import HttpCallee, publish_rules
+from playwright.sync_api import Browser, Page, expect
+from test_console_log_in import CONTRAST, Guarded
+from waiting import wait_until
+
+import ssgovern.blocking
+import ssgovern.httpx
+from ssgovern import Instance
+from ssgovern.client.operating.access import AccessAdministration
+
+Shot = Callable[[Page, str], None]
+Opened = Callable[..., Page]
+CART = "/rules/default/default/cart"
+ROUTE = """\
+# Ask the cart team before changing this.
+kind: route
+service: cart
+rules:
+- name: testers  # see the test plan
+  match: {headers: {x-user: qa-*}}
+  to: {version: v2}
+- name: canary
+  split:
+  - {to: {version: v1}, weight: 100}  # the stable one
+"""
+LIMITS = """\
+kind: limit
+service: {service}
+rules:
+- {{name: reads, rate: 1000/s}}  # measured
+- {{name: writes, match: {{method: POST}}, rate: 100/s}}
+"""
+
+
+@pytest.fixture(scope="module")
+def guarded(browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Guarded]:
+    one = Guarded(tmp_path_factory.mktemp("rules"))
+    one.node.arguments += ("--telemetry-start", "never")
+    try:
+        one.node.start()
+        one.registry.open()
+        yield one
+    finally:
+        one.stop()
+
+
+@pytest.fixture(scope="module")
+def caller(guarded: Guarded) -> Iterator[httpx.Client]:
+    """A governed client of `cart`, whose two instances answer with their versions."""
+    callees = [HttpCallee(version, 200) for version in ("v1", "v2")]
+    guarded.registry.register_all(
+        [
+            ("cart", Instance(id=f"cart-{e.name}", host="127.0.0.1", port=e.port, version=e.name))
+            for e in callees
+        ]
+    )
+    address, token = guarded.node.address, guarded.token
+    with (
+        ssgovern.blocking.connect(address, token=token, client_name="web") as registry,
+        ssgovern.httpx.blocking_client(registry, base_url="http://cart") as client,
+    ):
+        yield client
+    for each in callees:
+        each.stop()
+
+
+@pytest.fixture
+def opened(browser: Browser, guarded: Guarded) -> Iterator[Opened]:
+    """Open a page as the admin, or with another token. Any error of a script fails the test."""
+    contexts, complaints = [], list[str]()
+
+    def opening(path: str, token: str = guarded.token) -> Page:
+        context = browser.new_context(
+            base_url=f"http://127.0.0.1:{guarded.http_port}",
+            locale="en-US",
+            viewport={"width": 1366, "height": 900},
+            extra_http_headers={"authorization": f"Bearer {token}"},
+        )
+        contexts.append(context)
+        context.set_default_timeout(20_000)
+        page = context.new_page()
+        page.on("pageerror", lambda error: complaints.append(str(error)))
+        page.on("console", lambda e: complaints.append(e.text) if "Policy" in e.text else None)
+        page.goto(path)
+        return page
+
+    yield opening
+    for context in contexts:
+        context.close()
+    assert complaints == []
+
+
+def text_of(guarded: Guarded, service: str, kind: str) -> str:
+    return guarded.registry.configuration.get(f"@{service}/ssg-rules.{kind}.yaml").text
+
+
+def fill(page: Page, **texts: str) -> None:
+    for name, text in texts.items():
+        page.locator(f"main [name={name}]").fill(text)
+
+
+def publish(page: Page, shown: str) -> None:
+    """Publish once the difference shows a text."""
+    expect(page.locator("#reviewed .difference")).to_contain_text(shown)
+    page.locator("#publish").click()
+    page.wait_for_selector("#rules-table")
+
+
+def confirm(page: Page, word: str) -> None:
+    page.locator("main").get_by_role("button", name=word).click()
+    page.locator("#ask").get_by_role("button", name=word).click()
+
+
+def test_a_caller_obeys_the_slider(
+    guarded: Guarded, caller: httpx.Client, opened: Opened, shot: Shot
+) -> None:
+    """A slider moves calls to a running version and keeps the text; history takes it back."""
+
+    def reached() -> set[str]:
+        return {caller.get("/").text for _ in range(20)}
+
+    publish_rules(guarded.registry, ROUTE)
+    wait_until(lambda: reached() == {"v1"})
+    page = opened(CART)
+    page.get_by_role("slider", name="v2").fill("100")
+    expect(page.locator(".canary output")).to_have_text(["0%", "100%"])
+    page.locator(".canary .primary").click()
+    expect(page.locator("#sheet ins").last).to_contain_text("{to: {version: v2}, weight: 100}")
+    shot(page, "rules-review")
+    page.locator("#publish").click()
+    wait_until(lambda: reached() == {"v2"})
+    added = "  - {to: {version: v2}, weight: 100}\n"
+    assert text_of(guarded, "cart", "route") == ROUTE.replace("100", "0") + added
+    expect(page.locator("#rules-followers tr", has_text="web")).to_contain_text("cart.route · 2")
+
+    fill(page, headers="X-User: qa-7")
+    page.locator("#explain").click()
+    expect(page.locator("#explanation .result")).to_have_text("the call goes to cart-v2")
+    expect(page.locator("#explanation")).to_contain_text("cart.route#testers")
+    assert page.evaluate(CONTRAST, [4.5, 3.0]) == {}
+
+    page.get_by_role("link", name="History").click()
+    confirm(page, "Restore")
+    wait_until(lambda: reached() == {"v1"})
+
+
+def test_a_caller_obeys_the_button(caller: httpx.Client, opened: Opened, shot: Shot) -> None:
+    """A switch made in the form works from the service's page, is audited, and stays text."""
+    name = "<img src=x> & #1"
+    page = opened(CART)
+    page.locator("#new-switch").click()
+    fill(page, name=name, status="200", json='{"items": []}')
+    publish(page, "items")
+    assert caller.get("/").text in ("v1", "v2")
+    page.goto("/services/default/default/cart")
+    confirm(page, "Turn on")
+    wait_until(lambda: caller.get("/").text == '{"items":[]}')
+    expect(page.locator("#rules-table tr", has_text=name)).to_contain_text("Turn off")
+    expect(page.locator("main img")).to_have_count(0)
+    shot(page, "rules-beside-instances")
+    confirm(page, "Turn off")
+    wait_until(lambda: caller.get("/").text in ("v1", "v2"))
+    page.goto("/audit")
+    row = page.locator("tr", has_text="Set a switch of default/default/cart").first
+    expect(row).to_contain_text(name)
+
+
+def test_two_people_edit_one_document(guarded: Guarded, opened: Opened, shot: Shot) -> None:
+    """A form never publishes over a newer version, merges with it, and yields for its own rule."""
+    before = LIMITS.format(service="stock")
+    publish_rules(guarded.registry, before)
+    page = opened("/rules/default/default/stock/edit?kind=limit&rule=1")
+    fill(page, rate="7/s")
+    expect(page.locator("#reviewed ins")).to_contain_text("7/s")
+    shot(page, "rules-form")
+    theirs = before.replace("rules:\n", "rules:\n- {name: first, concurrency: 9}\n")
+    publish_rules(guarded.registry, theirs)
+    page.locator("#publish").click()
+    expect(page.locator(".toast.bad")).to_contain_text("nothing was published")
+    page.locator("#check").click()
+    publish(page, "first")
+    assert text_of(guarded, "stock", "limit") == theirs.replace("1000/s", "7/s")
+
+    page.goto("/rules/default/default/stock/edit?kind=limit&rule=2")
+    publish_rules(guarded.registry, theirs)
+    fill(page, burst="3")
+    expect(page.locator("#reviewed")).to_contain_text("Somebody has changed this rule")
+    expect(page.locator("#publish")).to_have_count(0)
+
+
+def test_a_fault_is_shown_at_its_place(guarded: Guarded, opened: Opened, shot: Shot) -> None:
+    """Both editors refuse bad YAML by line and column; a review names clients without rules."""
+    bad = "kind: call\nservice: mail\nrules:\n- {timeuot: 1s}\n"
+    page = opened("/config/edit?item=@mail/ssg-rules.call.yaml")
+    fill(page, content=bad)
+    page.locator("#check").click()
+    expect(page.locator("#review")).to_contain_text("line 4, column 4")
+    page.goto("/rules/default/default/mail/edit?kind=call")
+    fill(page, content=bad)
+    expect(page.locator("#review")).to_contain_text("line 4, column 4")
+    page.locator("#go-to-fault").click()
+    shot(page, "rules-fault")
+    assert page.evaluate("document.activeElement.selectionStart") == bad.index("timeuot")
+    with guarded.registry.subscribe("mail"):
+        fill(page, content=bad.replace("timeuot", "timeout"))
+        expect(page.locator("#unable")).to_contain_text("follows no rules")
+        publish(page, "timeout")
+        expect(page.locator("#rules-followers")).to_contain_text("follows no rules")
+
+
+def test_rights_and_approval(guarded: Guarded, opened: Opened, shot: Shot) -> None:
+    """A protected lane needs a second person, who sees only their rules and changes none."""
+
+    async def token_of_approver() -> str:
+        async with ssgovern.connect(guarded.node.address, token=guarded.token) as registry:
+            access = AccessAdministration(registry)
+            grants = [
+                ("prod", "default/pay", ["read"]),
+                ("prod", "default/@ssg-all/*", ["config-approve"]),
+            ]
+            await access.set_role("release", grants)
+            return (await access.create_token(roles=["release"])).token
+
+    # Playwright runs an event loop on this thread.
+    with ThreadPoolExecutor(1) as pool:
+        token = pool.submit(asyncio.run, token_of_approver()).result()
+    address = guarded.node.address
+    with ssgovern.blocking.connect(address, token=guarded.token, namespace="prod") as prod:
+        publish_rules(prod, LIMITS.format(service="pay"), LIMITS.format(service="hidden"))
+    admin = opened("/rules?ns=prod")
+    admin.locator("#new-lane").click()
+    fill(admin, name="gray", enter="web", headers="x-tenant=acme")
+    publish(admin, "x-tenant: acme")
+    expect(admin.locator("#config-waiting")).to_contain_text("lane.gray")
+
+    other = opened("/rules?ns=prod", token)
+    other.locator("#config-waiting a").click()
+    confirm(other, "Approve")
+    expect(admin.locator("#rules-table")).to_contain_text("x-tenant: acme")
+    other.goto("/rules?ns=prod")
+    expect(other.locator("#documents a.name")).to_have_text(["lane.gray", "pay.limit"])
+    shot(other, "rules-list")
+    other.get_by_role("link", name="pay.limit").click()
+    expect(other.locator("#rules-table")).to_contain_text("rate: 1000/s")
+    expect(other.locator("#rules-table .button")).to_have_count(0)
+    ours = {"x-ss-govern-console": "1"}
+    for method, path in (
+        ("GET", "/rules/prod/default/hidden"),
+        ("GET", "/rules/prod/default/pay/edit?kind=limit"),
+        ("POST", "/review/rules/prod/default/hidden/explanation"),
+        ("POST", "/review/rules/prod/default/pay?kind=limit&of=hidden"),
+        ("POST", "/do/rules/prod/default/pay/publish?kind=limit&version=1"),
+        ("POST", "/do/rules/prod/default/pay/switch?name=x&on=true"),
+    ):
+        answer = other.request.fetch(path, method=method, headers=ours)
+        assert answer.status == 403, path
+        assert "action" in answer.json()["fields"], "refused for a right, not for its origin"

@@ -1,0 +1,173 @@
+"""Forms change a rule's text by the least edit, and the pages' rows say who obeys."""
+
+from __future__ import annotations
+
+import json
+from contextlib import suppress
+from typing import Any
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from ssgovern.capabilities.rules.checking.documents import check_text
+from ssgovern.capabilities.rules.checking.rewriting import flow, rewritten
+from ssgovern.capabilities.rules.checking.source import read_yaml
+from ssgovern.capabilities.rules.console import forms
+from ssgovern.capabilities.rules.console.rows import follower_rows, written_rules
+from ssgovern.capabilities.rules.store import RuleFollower, StoredDocument
+from ssgovern.client.operating.subscribers import Subscriber
+from ssgovern.errors import InvalidArgumentError
+
+HEAD = "kind: limit\nservice: a\n"
+BLOCK = """\
+# above
+kind: limit
+service: a
+rules:
+  - name: one  # first
+    match:
+      # inside
+      caller:
+      - web
+      - app
+      path: /a
+    rate: 5/s
+    note: |
+      two # lines
+      of text
+
+  # between
+  - {name: two, rate: 1/s, shared: yes}
+# below"""
+LANE = "kind: lane\nname: g\nenter: {at: web, match: {headers: {b: [1, x], a: c}}}  # one\n"
+SWITCH = "kind: switch\nservice: a\nrules: [{name: s, answer: {json: {b: 1.50, a: TRUE}}}]\n"
+
+
+def submitted(text: str, index: int = 0, **changes: str) -> str:
+    """Return a document after its form was opened, changed and sent as a browser does."""
+    data = json.loads(check_text(text).canonical)
+    fields, rules = forms.FORMS[data["kind"]], written_rules(data)
+    texts = {each.name: forms.shown(each, rules[index]) for each in fields} | changes
+    sent = {name: each for name, each in texts.items() if each not in ("", "false")}
+    rules[index] = forms.filled(fields, rules[index], sent)
+    return rewritten(text, rules[0] if data["kind"] == "lane" else data)
+
+
+@pytest.mark.parametrize(("text", "index"), [(BLOCK, 0), (BLOCK, 1), (LANE, 0), (SWITCH, 0)])
+def test_an_untouched_form_changes_nothing(text: str, index: int) -> None:
+    """A form that is sent as it was shown leaves every character."""
+    assert submitted(text, index) == text
+
+
+@pytest.mark.parametrize("newline", ["\n", "\r\n"])
+@pytest.mark.parametrize(
+    ("index", "changes", "old", "new"),
+    [
+        (0, {"rate": "9/m"}, "5/s", "9/m"),
+        (0, {"burst": "3"}, "of text\n", "of text\n    burst: 3\n"),
+        (0, {"path": ""}, "      path: /a\n", ""),
+        (0, {"caller": "web，app, 42"}, "- app\n", '- app\n      - "42"\n'),
+        (0, {"caller": "web"}, "\n      - web\n      - app", " web"),
+        (0, {"name": ""}, "name: one  ", ""),
+        (1, {"shared": "false", "on": "false"}, "yes}", "false, on: false}"),
+        (1, {"name": "", "path": "*.png"}, "name: two, rate: 1/s, shared: yes", None),
+    ],
+)
+def test_a_form_makes_the_least_edit(
+    newline: str, index: int, changes: dict[str, str], old: str, new: str | None
+) -> None:
+    """Comments, layout, line endings and other rules stay as they are."""
+    new = 'rate: 1/s, shared: yes, match: {path: "*.png"}' if new is None else new
+    after = submitted(BLOCK.replace("\n", newline), index, **changes)
+    assert after == BLOCK.replace(old, new).replace("\n", newline)
+
+
+@pytest.mark.parametrize(
+    ("rules", "expected"),
+    [
+        ("rules:\n", "rules:\n- rate: 2/s\n"),
+        ("rules:  # none yet\n", "rules:  # none yet\n- rate: 2/s\n"),
+        ("rules: []", "rules: [{rate: 2/s}]"),
+        ("rules:\n- rate: 1/s  # x", "rules:\n- rate: 1/s  # x\n- rate: 2/s"),
+        ("rules:\n - {rate: 1/s}\n", "rules:\n - {rate: 1/s}\n - {rate: 2/s}\n"),
+    ],
+)
+def test_a_new_rule_follows_the_layout(rules: str, expected: str) -> None:
+    """A rule is added after the others, in their style."""
+    data = check_text(HEAD + rules).source.data()
+    data["rules"] = [*(data["rules"] or ()), {"rate": "2/s"}]
+    assert rewritten(HEAD + rules, data) == HEAD + expected
+
+
+@pytest.mark.parametrize(
+    ("text", "changes"),
+    [
+        (BLOCK, {"caller": "", "path": ""}),
+        (HEAD + "rules:\n- {rate: &r 1/s}\n- {rate: *r}\n", {"rate": "2/s"}),
+        (HEAD + "rules:\n- &r {rate: 1/s}\n- {<<: *r, name: b}\n", {"rate": "2/s"}),
+    ],
+)
+def test_a_lossy_edit_is_refused(text: str, changes: dict[str, str]) -> None:
+    """An edit that would drop a comment or change another rule points to the YAML instead."""
+    with pytest.raises(InvalidArgumentError, match="edit the YAML"):
+        submitted(text, **changes)
+
+
+@given(st.text() | st.text("aT1.0 -*#:,\"'\n~true"))
+def test_any_text_is_read_back(value: str) -> None:
+    """What a user types stays one value, also as a name and inside `json`."""
+    data = {"a": value, "json": {"b": [value]}, "c": {value[:50]: 1}}
+    assert read_yaml(flow(data))[0].data() == data
+
+
+@given(st.sampled_from([BLOCK, LANE, SWITCH]), st.data())
+def test_any_form_is_applied_or_refused(text: str, data: st.DataObject) -> None:
+    """Whatever is typed, the result keeps its comments or is a typed error."""
+    names = [each.name for each in forms.FORMS[check_text(text).document.kind]]
+    typed = st.text('a1=,{}[]": #\n', max_size=8) | st.sampled_from(["", "NaN", "1e5", "null"])
+    changes = data.draw(st.dictionaries(st.sampled_from(names), typed, max_size=3))
+    with suppress(InvalidArgumentError):
+        assert submitted(text, **changes).count("#") >= text.count("#")
+
+
+@pytest.mark.parametrize(
+    ("rule", "expected"),
+    [
+        ("", [("v1", 75, 3), ("v2", 25, 1)]),
+        ("{to: {version: v1}}", [("v1", 100, 3), ("v2", 0, 1)]),
+        (
+            "{split: [{to: {version: v0}, weight: 1}, {to: {version: v1}, weight: 999}]}",
+            [("v0", 1, 0), ("v1", 999, 3), ("v2", 0, 1)],
+        ),
+        (
+            "{split: [{to: {zone: a}, weight: 9}, {to: {zone: b}, weight: 1}]}",
+            [("{zone: a}", 90, None), ("{zone: b}", 10, None)],
+        ),
+    ],
+)
+def test_sliders_start_at_the_present_shares(rule: str, expected: list[Any]) -> None:
+    """Sliders offer the running versions, and sending them makes a route with those weights."""
+    checked = check_text(f"kind: route\nservice: a\nrules: [{rule}]\n")
+    data, routes = checked.source.data(), checked.document.rules
+    sides = forms.sides_of(routes[0] if rule else None, {"v1": 3, "v2": 1, "": 5})
+    assert [each[1:] for each in sides] == expected
+    texts = {each.input: str(each.weight) for each in sides}
+    data["rules"] = [forms.with_weights(data["rules"][0] if rule else {}, texts)]
+    [route] = check_text(rewritten(checked.text, data)).document.rules
+    assert [each.weight for each in route.split] == [each[1] for each in expected if each[1]]
+
+
+def test_clients_that_do_not_obey_come_first() -> None:
+    """A client that lacks a feature in use is listed before one that is only behind."""
+    checked = check_text(HEAD + "rules: [{rate: 1/s, shared: true}]")
+    version: Any = type("Version", (), {"version": 2})
+    stored = StoredDocument(checked.name, version, 0, checked.document)
+
+    def follower(used: int, *features: str) -> RuleFollower:
+        client = Subscriber("", "", "", 1, True, None, 0.0, features=features)
+        return RuleFollower(client, {"a.limit": used}, "")
+
+    clients = [follower(2, "limit", "shared"), follower(1, "limit", "shared"), follower(2, "limit")]
+    found = [each[1:] for each in follower_rows(clients, [stored])]
+    assert found == [([], ["shared"]), (["a.limit"], []), ([], [])]
