@@ -36,7 +36,8 @@ class RuleRow(NamedTuple):
     @property
     def effects(self) -> list[str]:
         """The fields that say what the rule does."""
-        fields = [each for each in self.written.items() if each[0] not in _SHOWN_APART]
+        implied = {"members": {"lane": self.rule.name}} if self.stored.name.kind == "lane" else {}
+        fields = [e for e in (implied | self.written).items() if e[0] not in _SHOWN_APART]
         return [phrase for name, value in fields for phrase in _phrases(name, value)]
 
 

@@ -36,6 +36,8 @@
   // Sliders must not stay at weights that were not published; a live update brings those that were.
   document.getElementById("sheet").addEventListener("close", () => {
     for (const form of document.querySelectorAll("form.canary")) form.reset();
+    // The focus in an input would hold that update back.
+    document.activeElement?.closest("form.canary")?.querySelector("button").focus();
   });
 
   document.addEventListener("click", (e) => {
