@@ -31,6 +31,7 @@ from ssgovern.capabilities.rules.sdk.counts import (
     REFUSED,
     RETRIED_SIDE,
     STATUS_CLASSES,
+    SWITCHED,
     SeriesKey,
     template_of,
 )
@@ -500,7 +501,7 @@ class GovernedCall(Passage):
             circuit.abandon(permit)
         if self.refusal is None or self.refusal.kind in ("deadline", "empty"):
             return NO_ANSWER
-        return REFUSED
+        return SWITCHED if self.refusal.kind == "switch" else REFUSED
 
     def _on_outcome(self, status: int, error: str) -> float | None:
         with self._surroundings.lock:

@@ -24,7 +24,10 @@ RETRIED_SIDE = 3
 
 NO_ANSWER = 0
 REFUSED = 6
-"""Status classes besides 1 to 5: an error or a cancellation; a rule answered instead."""
+SWITCHED = 7
+"""Status classes besides 1 to 5: an error or a cancellation; a rule answered instead; that rule was
+a switch.
+"""
 STATUS_CLASSES = {status: status // 100 for status in range(100, 600)}
 
 OTHER = "{other}"

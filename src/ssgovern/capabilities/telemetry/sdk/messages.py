@@ -9,6 +9,7 @@ from ssgovern.capabilities.rules.sdk.counts import (
     CALLEE_SIDE,
     NO_ANSWER,
     REFUSED,
+    SWITCHED,
     CallSeries,
     CallSpan,
 )
@@ -63,6 +64,9 @@ def kind_of(series: CallSeries) -> CallKind:
         # A callee that sheds load answers 429. A caller's refusal gets no answer from the callee,
         # so an edge behind an open breaker does not look healthy.
         status_class = _TURNED_AWAY if is_incoming else NO_ANSWER
+    elif status_class == SWITCHED:
+        # Not an error, or an alarm on errors that throws a switch could never clear.
+        status_class = _TURNED_AWAY
     peer = series.caller if is_incoming else series.callee
     return CallKind(
         is_incoming, peer, series.route, series.method, status_class, series.lane, series.version
@@ -100,6 +104,7 @@ def add_span(report: pb.TelemetryReport, span: CallSpan) -> None:
         "ssg.attempts": str(span.attempts) if span.attempts > 1 else "",
         "ssg.kept": span.kept,
     }
+    has_failed = not 0 < span.status < 500 or (bool(span.error) and not is_incoming)
     report.spans.add(
         trace_id=bytes.fromhex(span.trace_id),
         span_id=bytes.fromhex(span.span_id),
@@ -108,7 +113,7 @@ def add_span(report: pb.TelemetryReport, span: CallSpan) -> None:
         kind=_SERVER if is_incoming else _CLIENT,
         start_us=round(span.started_s * 1e6),
         duration_us=round(span.duration_s * 1e6),
-        failed=not 0 < span.status < 500 or (bool(span.error) and not is_incoming),
+        failed=has_failed and span.error != "switch",
         peer=encodable(span.caller if is_incoming else span.callee),
         route=encodable(span.route),
         lane=span.lane,

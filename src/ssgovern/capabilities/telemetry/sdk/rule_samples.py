@@ -10,6 +10,7 @@ from ssgovern.capabilities.rules.sdk.counts import (
     CELLS_PER_DOUBLING,
     REFUSED,
     RETRIED_SIDE,
+    SWITCHED,
     CallSeries,
 )
 from ssgovern.capabilities.rules.sdk.state import GovernorState
@@ -43,7 +44,7 @@ class RuleSampler:
             callee = ("service", series.callee)
             amount: float = series.calls
             key: _Series
-            if series.status_class == REFUSED:
+            if series.status_class in (REFUSED, SWITCHED):
                 at = ("at", "callee" if series.side == CALLEE_SIDE else "caller")
                 key = "process.calls.refused", (at, callee)
             elif series.side == RETRIED_SIDE:

@@ -14,6 +14,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from processes import free_port
+from ruled import Ruled
 
 from ssgovern import limits
 from ssgovern.capabilities.rules.sdk.counts import (
@@ -128,6 +129,13 @@ def test_a_refusal_is_an_error_only_at_the_caller() -> None:
     refused = CallSeries("web", "db", "/", "GET", REFUSED, "", "", CALLER_SIDE, {})
     assert kind_of(refused).status_class == 0
     assert kind_of(refused._replace(side=CALLEE_SIDE)).status_class == 4
+
+
+def test_a_switch_is_not_an_error() -> None:
+    """An alarm on errors that throws a switch can clear."""
+    ruled = Ruled(switch="{name: rush, on: true}")
+    ruled.begin().end()
+    assert [kind_of(each).status_class for each in ruled.counts.drain()] == [4]
 
 
 def test_a_full_inbox_counts_what_it_drops() -> None:
