@@ -7,13 +7,14 @@ code runs, because the server's thread is shared.
 from __future__ import annotations
 
 import http.client
+import sys
 from collections.abc import Iterable, Iterator
 from typing import Any
 from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
 from ssgovern.capabilities.rules.hooks.facts import LazyFacts, header_text
 from ssgovern.capabilities.rules.hooks.routes import wsgi_route
-from ssgovern.capabilities.rules.sdk.context import CARRIED, CURRENT
+from ssgovern.capabilities.rules.sdk.context import CARRIED, CURRENT, opentelemetry_parent
 from ssgovern.capabilities.rules.sdk.guard import Admission, ServiceGuard
 from ssgovern.capabilities.rules.sdk.refusal import CallRefusal
 from ssgovern.capabilities.rules.sdk.waiting import wait_blocking
@@ -51,6 +52,8 @@ class _WsgiRequest(LazyFacts):
     def start_response(self, status: str, *rest: Any, **named: Any) -> Any:
         self.status = int(status[:3])
         self.route = wsgi_route(self._environ)
+        if "opentelemetry.trace" in sys.modules:
+            self.admission.has_other_span = opentelemetry_parent() is not None
         return self._start_response(status, *rest, **named)
 
     def end(self, status: int) -> None:

@@ -92,7 +92,7 @@ class ServiceGuard:
 class Admission(Passage):
     """One request at the callee. Check `ticket`, then `refusal`, and always call `end`."""
 
-    __slots__ = ("_guard", "_is_ended", "_started_s", "context")
+    __slots__ = ("_guard", "_is_ended", "_started_s", "context", "has_other_span")
 
     def __init__(
         self, guard: ServiceGuard, facts: GovernedFacts, carried: Mapping[str, str]
@@ -102,6 +102,8 @@ class Admission(Passage):
         self._facts = facts
         self._started_s = now_s = surroundings.clock()
         self._is_ended = False
+        self.has_other_span = False
+        """Set by middleware that saw a span of OpenTelemetry which ends before the request does."""
         self._taken = []
         self.ticket = self.refusal = None
 
@@ -190,7 +192,7 @@ class Admission(Passage):
         if not kept and not (context.calls and context.calls[0][0]):
             return
         sink = counts.span_sink
-        if sink is None or opentelemetry_parent() is not None:
+        if sink is None or self.has_other_span or opentelemetry_parent() is not None:
             return
         own = context.span()
         wall_ahead_s = self._surroundings.wall_s() - self._surroundings.clock()

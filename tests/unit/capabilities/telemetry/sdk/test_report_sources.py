@@ -8,12 +8,15 @@ import os
 from collections.abc import Iterator
 from dataclasses import fields
 from pathlib import Path
+from typing import Any
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from opentelemetry import trace
 from ruled import Ruled
 
+from ssgovern.capabilities.rules.hooks.wsgi_middleware import serve
 from ssgovern.capabilities.rules.sdk.context import CURRENT
 from ssgovern.capabilities.rules.sdk.counts import CALLEE_SIDE, REFUSED, CallSeries, CallSpan
 from ssgovern.capabilities.rules.sdk.spans import RELATED_CALLS_MAX
@@ -90,6 +93,22 @@ def test_a_request_and_its_calls_are_kept_together(
     assert [each.kept for each in spans] == kept
     assert len({each.span_id for each in spans}) == len(spans)
     assert all(each.parent_id == spans[-1].span_id for each in spans[:-1])
+
+
+@pytest.mark.parametrize("is_instrumented", [False, True])
+def test_a_wsgi_request_has_one_span(is_instrumented: bool) -> None:
+    """OpenTelemetry's span ends with the handler, before the request does."""
+    ruled, spans = Ruled(), list[CallSpan]()
+    ruled.counts.span_sink = spans.append
+    theirs = trace.NonRecordingSpan(trace.SpanContext(1, 1, False))
+
+    def app(_environ: Any, start_response: Any) -> list[bytes]:
+        with trace.use_span(theirs if is_instrumented else trace.INVALID_SPAN):
+            start_response("500 Oops", [])
+        return []
+
+    serve(ruled.guard, app, {"REQUEST_METHOD": "GET"}, lambda *_: None)
+    assert (len(spans), ruled.counts.drain()[0].calls) == (0 if is_instrumented else 1, 1)
 
 
 # --- logs ----------------------------------------------------------------------------------
