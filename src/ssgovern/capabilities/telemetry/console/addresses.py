@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from typing import NamedTuple
 from urllib.parse import quote, urlencode
 
 from ssgovern import limits
@@ -26,6 +27,13 @@ LONG_RANGES = tuple(RANGES_S)[1:]
 _MS_MAX = 10**13 - 1
 
 
+class TimeWindow(NamedTuple):
+    """A range of time."""
+
+    since_ms: int
+    until_ms: int
+
+
 def url(path: str, **parameters: object) -> str:
     """Return a URL with the parameters that are not empty."""
     query = urlencode({name: value for name, value in parameters.items() if value})
@@ -35,6 +43,11 @@ def url(path: str, **parameters: object) -> str:
 def service_path(namespace: str, service: str) -> str:
     """Return the path of a service's charts."""
     return f"{HOME}/services/{quote(namespace, safe='')}/{quote(service, safe='')}"
+
+
+def rules_path(key: ServiceKey) -> str:
+    """Return the path of a service's rules."""
+    return "/".join(("/rules", *(quote(each, safe="") for each in key)))
 
 
 def of_service(key: ServiceKey) -> str:

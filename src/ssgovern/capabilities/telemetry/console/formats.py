@@ -7,7 +7,9 @@ import math
 from ssgovern.api.http.console.rendering import Renderer, size, span
 from ssgovern.capabilities.telemetry.answers import CallFigures
 from ssgovern.capabilities.telemetry.console.addresses import RANGES_S
+from ssgovern.capabilities.telemetry.console.charts import ChartUnit
 from ssgovern.capabilities.telemetry.console.graph import is_failing, is_slow
+from ssgovern.capabilities.telemetry.console.texts import TEXTS
 
 NOTHING = "–"
 
@@ -67,7 +69,28 @@ def fitted(name: str, width: int) -> str:
     return name if len(name) <= most else f"{name[: most - 1 - tail]}…{name[-tail:]}"
 
 
-def template_globals(_renderer: Renderer) -> dict[str, object]:
+RATES = ChartUnit(rate, 0.1)
+SHARES = ChartUnit(percent, 0.01)
+FULL_SHARES = ChartUnit(percent, 1)
+DURATIONS = ChartUnit(duration, 1)
+COUNTS = ChartUnit(brief, 2)
+SIZES = ChartUnit(size, 1024, base=2)
+THROUGHPUTS = ChartUnit(bytes_per_s, 1024, base=2)
+
+
+def template_globals(renderer: Renderer) -> dict[str, object]:
     """Return the formats for templates, as attributes of `tm`."""
-    formats = (brief, rate, percent, duration, success, cut, fitted, is_failing, is_slow)
-    return {"tm": {"ranges_s": RANGES_S, **{each.__name__: each for each in formats}}}
+
+    def word(kind: str, name: str) -> str:
+        """Translate a word from a collector, which may be newer and know more words."""
+        key = f"telemetry_{kind}_{name}"
+        return renderer.say(key) if key in TEXTS else name
+
+    formats = (brief, rate, percent, duration, success, cut, fitted, is_failing, is_slow, word)
+    return {
+        "tm": {
+            "ranges_s": RANGES_S,
+            "full_shares": FULL_SHARES,
+            **{each.__name__: each for each in formats},
+        }
+    }

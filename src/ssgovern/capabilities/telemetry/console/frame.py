@@ -17,9 +17,15 @@ from ssgovern.api.http.console.calls import ConsoleCall
 from ssgovern.api.http.console.rendering import View
 from ssgovern.api.http.console.site import Page, Site
 from ssgovern.capabilities.telemetry.answers import TelemetryAnswer
-from ssgovern.capabilities.telemetry.console.addresses import LONG_RANGES, RANGES_S, PageAddress
+from ssgovern.capabilities.telemetry.console.addresses import (
+    LONG_RANGES,
+    RANGES_S,
+    PageAddress,
+    TimeWindow,
+)
 from ssgovern.capabilities.telemetry.http import ask
 from ssgovern.capabilities.telemetry.queries import TelemetryQuery
+from ssgovern.capabilities.telemetry.sdk.collectors import COLLECTORS
 from ssgovern.capabilities.telemetry.service import NO_COLLECTOR
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Reach
@@ -39,13 +45,6 @@ _INTERVAL_MS = 10_000
 _FRESH_S, _FRESH_S_OF_LONG_RANGES = 3.0, 30.0
 _SLICE = 25
 _SECTION = Markup('<div id="tm-{}">{}</div>')
-
-
-class TimeWindow(NamedTuple):
-    """A range of time."""
-
-    since_ms: int
-    until_ms: int
 
 
 class PageVisit:
@@ -114,13 +113,20 @@ class TelemetryPage(NamedTuple):
     fill: Callable[[PageVisit], Awaitable[None]]
     ranges: Sequence[str] = LONG_RANGES
     action: str = "read"
+    values: Callable[[ConsoleCall], dict[str, object]] = lambda _: {}
+    """Returns further values for its template."""
 
     def at(self, site: Site) -> Page:
         """Return the page for a console."""
 
         def values(call: ConsoleCall) -> dict[str, object]:
-            namespaces = site.summary.within(_reach(site, call, self.action)).namespaces
-            return frame_values(call, self.tab, self.ranges) | {"namespaces": namespaces}
+            names = site.summary.within(_reach(site, call, self.action)).namespaces
+            namespaces = [each for each in names if each != COLLECTORS.namespace]
+            return {
+                **frame_values(call, self.tab, self.ranges),
+                **self.values(call),
+                "namespaces": namespaces,
+            }
 
         return Page(
             f"telemetry_{self.template}",
@@ -150,7 +156,14 @@ class TelemetryPage(NamedTuple):
         if not isinstance(found, SsGovernError):
             return found
         fault = "" if found.message == NO_COLLECTOR else call.renderer.fault(found)
-        return self._view_of({"notice": call.renderer.piece("telemetry_fault", fault)})
+        # The ranges stay on offer, because a shorter one may succeed.
+        visit = PageVisit(site, call, address)
+        return self._view_of(
+            {
+                "notice": call.renderer.piece("telemetry_fault", fault),
+                "window": call.renderer.piece("telemetry_window", address, visit.window(), 0),
+            }
+        )
 
     def _view_of(self, sections: dict[str, Markup]) -> View:
         names = ("notice", "window", *self.sections)

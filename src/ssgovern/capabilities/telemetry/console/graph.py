@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
+from itertools import accumulate
 from typing import Literal, NamedTuple
 
+from ssgovern import limits
 from ssgovern.capabilities.telemetry.answers import CallEdge, CallFigures, CallGraph, ServiceCalls
 from ssgovern.capabilities.telemetry.console.layout import Pair
 
@@ -108,6 +110,9 @@ def chosen(
     ranked = list(dict.fromkeys([*troubled, *busiest]))
     kept = [pair for pair in ranked[: int(top * _KEPT_RANK)] if pair in shown]
     pairs = list(dict.fromkeys([*troubled, *kept, *ranked]))[:top]
+    # Very long names must not make the page too large.
+    sizes = accumulate(len("".join(pair).encode()) for pair in pairs)
+    pairs = pairs[: sum(size <= limits.TELEMETRY_PAGE_TEXT_BYTES_MAX // 2 for size in sizes)]
     entries = [("", name) for pair in pairs for name in pair if ("", name) in hops]
     return list(dict.fromkeys([*pairs, *entries]))
 

@@ -2,22 +2,79 @@
 
 from __future__ import annotations
 
+from starlette.responses import Response
+
+from ssgovern import limits
+from ssgovern.api.http.console.calls import ConsoleCall
+from ssgovern.api.http.console.rendering import part
 from ssgovern.api.http.console.site import Site
-from ssgovern.capabilities.telemetry.console import topology
-from ssgovern.capabilities.telemetry.console.addresses import HOME, RANGES_S
-from ssgovern.capabilities.telemetry.console.frame import TelemetryPage
+from ssgovern.capabilities.telemetry.console import machines, records, service_calls, topology
+from ssgovern.capabilities.telemetry.console.addresses import (
+    HOME,
+    LONG_RANGES,
+    RANGES_S,
+    PageAddress,
+)
+from ssgovern.capabilities.telemetry.console.frame import PageVisit, TelemetryPage
+from ssgovern.capabilities.telemetry.queries import CollectorsQuery
+
+_HOUR_FIRST = ("1h", "15m", "6h", "24h", "7d")
+_DAY_FIRST = ("24h", "15m", "1h", "6h", "7d")
 
 
 def add(site: Site) -> None:
     """Add the pages to a console."""
+    picture = topology.TopologyPage(site.backend.runtime)
     pages = {
-        "": TelemetryPage(
+        "": TelemetryPage("topology", "topology", topology.SECTIONS, picture.fill, tuple(RANGES_S)),
+        "/services/{namespace}/{service}": TelemetryPage(
+            "service",
             "topology",
-            "topology",
-            topology.SECTIONS,
-            topology.TopologyPage(site.backend.runtime).fill,
-            tuple(RANGES_S),
+            service_calls.SECTIONS,
+            service_calls.fill,
+            values=service_calls.links,
+        ),
+        "/traces": TelemetryPage(
+            "traces", "traces", ["found"], records.fill_traces, _HOUR_FIRST, "telemetry-read"
+        ),
+        "/traces/{trace}": TelemetryPage(
+            "trace",
+            "traces",
+            ["facts", "spans", "span", "logs"],
+            records.fill_trace,
+            action="telemetry-read",
+        ),
+        "/logs": TelemetryPage(
+            "logs", "logs", ["found"], records.fill_logs, _HOUR_FIRST, "telemetry-read"
+        ),
+        "/machines": TelemetryPage(
+            "machines",
+            "machines",
+            ["machines", "runtimes", "pager"],
+            machines.fill_tables,
+            machines.TABLE_RANGES,
+        ),
+        "/samples": TelemetryPage(
+            "samples", "machines", ["charts", "runtimes"], machines.fill_charts
+        ),
+        "/collectors": TelemetryPage(
+            "collectors", "collectors", ["collectors"], _fill_collectors, _DAY_FIRST
         ),
     }
     for path, page in pages.items():
         site.page(f"{HOME}{path}", page.at(site))
+    site.on("GET", f"{HOME}/open-trace", _open_trace)
+
+
+async def _fill_collectors(visit: PageVisit) -> None:
+    found = await visit.ask(CollectorsQuery(**visit.scope(visit.window())))
+    losses = [(each.id, loss) for each in found.collectors for loss in each.losses]
+    losses.sort(key=lambda each: -each[1].count)
+    visit.show("collectors", "collectors", found, losses[: limits.CONSOLE_ROWS_MAX])
+
+
+async def _open_trace(call: ConsoleCall) -> Response:
+    """Redirect the form for a trace id to the trace's page."""
+    at = PageAddress.of(call.path, {}, call.query, LONG_RANGES)
+    trace = records.trace_id_in(at.text("id")) or part(at.text("id") or "-")
+    return Response(status_code=303, headers={"location": at.to(f"/traces/{trace}")})

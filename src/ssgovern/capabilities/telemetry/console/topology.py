@@ -9,13 +9,16 @@ from typing import NamedTuple
 from ssgovern import limits
 from ssgovern.capabilities.telemetry.answers import CallEdge, CallGraph
 from ssgovern.capabilities.telemetry.console import graph
-from ssgovern.capabilities.telemetry.console.frame import PageVisit, TimeWindow
+from ssgovern.capabilities.telemetry.console.addresses import TimeWindow
+from ssgovern.capabilities.telemetry.console.frame import PageVisit
 from ssgovern.capabilities.telemetry.console.graph import JudgedService
 from ssgovern.capabilities.telemetry.console.layout import Pair
 from ssgovern.capabilities.telemetry.console.picture import TopologyPicture, layout_of, picture_of
 from ssgovern.capabilities.telemetry.queries import TopologyQuery
 from ssgovern.capabilities.telemetry.subscribed import subscribed_pairs
+from ssgovern.client.operating.all_nodes import split_errors
 from ssgovern.errors import SsGovernError
+from ssgovern.model import NodeId
 from ssgovern.runtime import Runtime
 from ssgovern.transport.worker_queue import WorkerQueue
 from ssgovern.wire.capability import request_to
@@ -78,7 +81,8 @@ class TopologyPage:
         layer = await _graph(visit, window, focus, lane, version) if lane or version else whole
         services, measured = graph.judged(layer), _by_pair(whole)
         # If edges were left out, a subscription may well have calls.
-        dotted = set() if whole.more else await _subscribed(visit, known) - measured.keys()
+        subscribed, is_certain = (set(), False) if whole.more else await _subscribed(visit, known)
+        dotted = subscribed - measured.keys()
         pairs = [*measured, *dotted]
         hops = graph.near(pairs, around, depth) if around else dict.fromkeys(pairs, 0)
         top = int(at.choice("top", _TOPS))
@@ -93,8 +97,8 @@ class TopologyPage:
         tops = [each for each in _TOPS if len(hops) > int(_TOPS[0])]
         visit.show("choices", "choices", around, depth, top, tops, *_layers(whole))
         await _show_picture(visit, scene)
-        limits_ = graph.FAILING_SHARE, graph.SLOW_MS
-        visit.show("caption", "caption", len(picture.edges), len(hops), whole.more, *limits_)
+        counts = len(picture.edges), len(hops), whole.more
+        visit.show("caption", "caption", *counts, is_certain, graph.FAILING_SHARE, graph.SLOW_MS)
         _show_table(visit, services)
 
     async def _picture(
@@ -154,27 +158,27 @@ def _by_pair(found: CallGraph) -> dict[Pair, CallEdge]:
     return {(each.caller, each.callee): each for each in found.edges}
 
 
-async def _subscribed(visit: PageVisit, known: Collection[str]) -> set[Pair]:
-    """Return the subscriptions to known services, from the nodes that answer."""
+async def _subscribed(visit: PageVisit, known: Collection[str]) -> tuple[set[Pair], bool]:
+    """Return the subscriptions among known services, and whether all nodes answered."""
     namespace, queries = visit.address.namespace, visit.call.queries
 
-    async def ask() -> list[pb.ServiceClientsResponse]:
-        answers = await queries.gateway.ask_all(
+    async def ask() -> dict[NodeId, pb.ServiceClientsResponse | SsGovernError]:
+        return await queries.gateway.ask_all(
             MessageType.CAPABILITY,
             request_to("telemetry", "clients", pb.ServiceClientsRequest(namespace=namespace)),
             pb.ServiceClientsResponse,
             timeout_ms=limits.CONSOLE_TIMEOUT_MS // 2,
         )
-        return [each for each in answers.values() if not isinstance(each, SsGovernError)]
 
     found = await queries.fetch(("telemetry-clients", namespace), ask, fresh_s=_CLIENTS_FRESH_S)
     if isinstance(found, SsGovernError):
-        return set()
-    pairs = subscribed_pairs(found, known)
-    if (reach := visit.reach()) is None:
-        return pairs
-    readable = {e.key.service for e in visit.site.summary.within(reach).of_namespace(namespace)}
-    return {pair for pair in pairs if pair[1] in readable}
+        return set(), False
+    answers, failed = split_errors(found)
+    pairs = subscribed_pairs(answers.values(), known)
+    if (reach := visit.reach()) is not None:
+        readable = {e.key.service for e in visit.site.summary.within(reach).of_namespace(namespace)}
+        pairs = {pair for pair in pairs if pair[1] in readable}
+    return pairs, not failed
 
 
 def _layers(found: CallGraph) -> tuple[list[str], list[str]]:

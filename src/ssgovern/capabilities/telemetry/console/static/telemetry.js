@@ -1,14 +1,15 @@
-// Zooms, pans and highlights the topology. The node draws the picture; this script keeps the reader's view of it
-// while live updates replace it.
+// Zooms, pans and highlights the topology, and reads values off charts. The node draws both; this script keeps the
+// reader's view of them while live updates replace them.
 (() => {
   "use strict";
-  const READABLE = 0.7, LARGEST = 1.2, LABELS_MAX = 12;
+  const READABLE = 0.7, LARGEST = 1.2, LABELS_MAX = 12, NEAR_PERCENT = 4;
   const canvas = () => document.getElementById("tm-canvas");
   const graph = () => document.querySelector(".tm-graph");
   let scale = null, sized = null, drag = null, wasDragged = false;
 
   document.addEventListener("change", (e) => { if (e.target.matches("[data-submits]")) e.target.form.requestSubmit(); });
 
+  // --- the topology
   function fitting() {
     const box = canvas(), { width, height } = graph().viewBox.baseVal;
     return Math.min(LARGEST, (box.clientWidth - 2) / width, (parseFloat(getComputedStyle(box).maxHeight) - 2) / height);
@@ -66,7 +67,58 @@
   document.addEventListener("pointerover", highlight);
   document.addEventListener("focusin", highlight);
 
-  new MutationObserver(resize).observe(document.getElementById("main"), { childList: true, subtree: true });
+  // --- charts
+  const two = (n) => String(n).padStart(2, "0");
+  const day = (d) => `${two(d.getMonth() + 1)}-${two(d.getDate())}`, minute = (d) => `${two(d.getHours())}:${two(d.getMinutes())}`;
+  function localTicks() {
+    for (const el of document.querySelectorAll("[data-tick]")) {
+      const d = new Date(Number(el.dataset.tick));
+      delete el.dataset.tick;
+      el.textContent = el.dataset.days === undefined ? minute(d) : `${day(d)} ${minute(d)}`;
+    }
+  }
+  function hideReading() {
+    document.querySelector(".tm-reading")?.remove();
+    for (const guide of document.querySelectorAll(".tm-plot .guide")) guide.setAttribute("visibility", "hidden");
+  }
+  function showReading(plot, index) {
+    const row = JSON.parse(plot.dataset.readings)[index];
+    if (!row) return;
+    hideReading();
+    plot.dataset.index = index;
+    const [x, ms, ...values] = row, d = new Date(ms), keys = plot.parentElement.querySelectorAll(".tm-key span");
+    for (const guide of document.querySelectorAll(".tm-plot .guide")) {
+      for (const name of ["x1", "x2"]) guide.setAttribute(name, `${x}%`);
+      guide.removeAttribute("visibility");
+    }
+    const box = Object.assign(document.createElement("div"), { className: "tm-reading", role: "status" });
+    box.append(`${day(d)} ${minute(d)}:${two(d.getSeconds())}`);
+    values.forEach((value, i) => {
+      if (!value) return;
+      const line = box.appendChild(Object.assign(document.createElement("div"), { className: keys[i].className }));
+      line.append(document.createElement("i"), `${keys[i].textContent} `, Object.assign(document.createElement("b"), { textContent: value }));
+    });
+    plot.after(box);
+    const frame = plot.getBoundingClientRect(), at = frame.x - plot.parentElement.getBoundingClientRect().x + frame.width * x / 100;
+    box.style.left = `${x > 50 ? at - box.offsetWidth - 10 : at + 10}px`;
+  }
+  document.addEventListener("pointermove", (e) => {
+    const plot = e.target.closest?.(".tm-plot");
+    if (!plot) { hideReading(); return; }
+    const frame = plot.getBoundingClientRect(), x = 100 * (e.clientX - frame.x) / frame.width;
+    const distances = JSON.parse(plot.dataset.readings).map((row) => Math.abs(row[0] - x)), least = Math.min(...distances);
+    // Inside a gap there is no value to show.
+    if (least > NEAR_PERCENT) hideReading(); else showReading(plot, distances.indexOf(least));
+  });
+  document.addEventListener("keydown", (e) => {
+    const step = { ArrowLeft: -1, ArrowRight: 1 }[e.key];
+    if (!step || !e.target.matches(".tm-plot")) return;
+    e.preventDefault();
+    showReading(e.target, Number(e.target.dataset.index ?? (step < 0 ? JSON.parse(e.target.dataset.readings).length : -1)) + step);
+  });
+
+  const refresh = () => { resize(); localTicks(); };
+  new MutationObserver(refresh).observe(document.getElementById("main"), { childList: true, subtree: true });
   addEventListener("resize", resize);
-  resize();
+  refresh();
 })();

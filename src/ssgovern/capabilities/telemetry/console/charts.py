@@ -1,0 +1,115 @@
+"""The geometry of line charts over time, in percent of the plot. Pure.
+
+Invariant: a line is interrupted wherever points are missing, and never extended to the present.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+from collections.abc import Callable, Mapping, Sequence
+from typing import NamedTuple
+
+from ssgovern.capabilities.telemetry.console.addresses import TimeWindow
+
+LINES_MAX = 6
+"""The number of colours."""
+_TICKS_MAX = 5
+_TICKS_S = (10, 60, 300, 900, 1_800, 7_200, 21_600, 43_200, 172_800, 604_800)
+
+Points = Sequence[tuple[int, float]]
+
+
+class ChartUnit(NamedTuple):
+    """How values are written, the least height of the axis, and the base of its round numbers."""
+
+    write: Callable[[float], str]
+    least: float
+    base: int = 10
+
+
+class ChartMark(NamedTuple):
+    """Something that happened at one time: a `deployment` or a change of a `rule`."""
+
+    time_ms: int
+    kind: str
+    text: str
+
+
+class ChartLine(NamedTuple):
+    """A named line as SVG paths: its connected stretches, and its single points."""
+
+    name: str
+    path: str
+    dots: str
+
+
+class LineChart(NamedTuple):
+    """What the chart's template needs. `title` is the key of a text without its prefix."""
+
+    title: str
+    lines: list[ChartLine]
+    levels: list[tuple[int, str]]
+    """The horizontal rules, as y and label."""
+    ticks: list[tuple[float, int]]
+    """The labelled times, as x and milliseconds."""
+    marks: list[tuple[float, ChartMark]]
+    readings: str
+    """JSON for the pointer: x, time and each line's written value, for each step."""
+    has_days: bool
+
+
+class TimeAxis(NamedTuple):
+    """The range of some charts. Points further apart than `joined_ms` are not connected."""
+
+    window: TimeWindow
+    joined_ms: float
+    marks: Sequence[ChartMark] = ()
+
+    def x(self, time_ms: int) -> float:
+        """Return the position of a time."""
+        since_ms, until_ms = self.window
+        return round(min(max(100 * (time_ms - since_ms) / (until_ms - since_ms), 0), 100), 2)
+
+    def chart(self, title: str, unit: ChartUnit, series: Mapping[str, Points]) -> LineChart:
+        """Draw the first `LINES_MAX` series, whose points are in the order of time."""
+        shown = {name: dict(points) for name, points in list(series.items())[:LINES_MAX]}
+        most = max((value for each in shown.values() for value in each.values()), default=0)
+        top = _round_above(max(most, unit.least), unit.base)
+        since_ms, until_ms = self.window
+        range_s = (until_ms - since_ms) / 1000
+        tick_ms = 1000 * next((s for s in _TICKS_S if s * _TICKS_MAX >= range_s), _TICKS_S[-1])
+        ticks = range(-(-since_ms // tick_ms) * tick_ms, until_ms, tick_ms)
+        readings = [
+            [self.x(ms), ms, *(unit.write(e[ms]) if ms in e else "" for e in shown.values())]
+            for ms in sorted({ms for each in shown.values() for ms in each})
+        ]
+        return LineChart(
+            title,
+            [self._line(name, points, top) for name, points in shown.items()],
+            [(y, unit.write(top * (100 - y) / 100) if y < 100 else "0") for y in (0, 50, 100)],
+            [(self.x(ms), ms) for ms in ticks if 4 < self.x(ms) < 96],
+            [(self.x(each.time_ms), each) for each in self.marks],
+            json.dumps(readings, separators=(",", ":"), ensure_ascii=False),
+            range_s > 86_400,
+        )
+
+    def _line(self, name: str, points: Mapping[int, float], top: float) -> ChartLine:
+        stretches: list[list[str]] = []
+        last_ms = -math.inf
+        for time_ms, value in points.items():
+            if time_ms - last_ms > self.joined_ms:
+                stretches.append([])
+            stretches[-1].append(f"{self.x(time_ms):g} {100 - 100 * max(value, 0) / top:.1f}")
+            last_ms = time_ms
+        return ChartLine(
+            name,
+            "".join(f"M{'L'.join(each)}" for each in stretches if len(each) > 1),
+            "".join(f"M{each[0]}h0" for each in stretches if len(each) == 1),
+        )
+
+
+def _round_above(value: float, base: int) -> float:
+    """Return the next round number whose half is also round."""
+    power = float(base ** math.floor(math.log(value, base)))
+    return next((n * power for n in (1, 2, 4, 6, 8) if n * power >= value), base * power)

@@ -1,0 +1,143 @@
+"""The pages of samples: the tables of machines and runtimes, and the charts of each."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from itertools import pairwise
+from statistics import median_low
+from typing import Any, NamedTuple
+
+from ssgovern import limits
+from ssgovern.capabilities.telemetry.answers import SampledMachine, SampledRuntime, SampleSeries
+from ssgovern.capabilities.telemetry.console import measures
+from ssgovern.capabilities.telemetry.console.addresses import TimeWindow
+from ssgovern.capabilities.telemetry.console.charts import LINES_MAX, LineChart, Points, TimeAxis
+from ssgovern.capabilities.telemetry.console.frame import PageVisit
+from ssgovern.capabilities.telemetry.console.measures import Measure, MeasureSource, Readings
+from ssgovern.capabilities.telemetry.queries import MachinesQuery, RuntimesQuery, SampleSeriesQuery
+
+TABLE_RANGES = ("15m", "1h")
+"""Longer ranges are answered by means over minutes, which are not the latest values."""
+_STALE_MS = 150_000
+"""OpenTelemetry sends samples once a minute by default."""
+_SENDERS_MAX = 500
+_SERIES_MAX = 600
+_POINTS = 90
+
+
+class SenderRow(NamedTuple):
+    """A machine or a runtime with its latest samples."""
+
+    sender: SampledMachine | SampledRuntime
+    readings: Readings
+    time_ms: int
+    is_stale: bool
+
+
+async def fill_tables(visit: PageVisit) -> None:
+    """Render the machines, the fullest first, and the runtimes."""
+    at, window = visit.address, visit.window()
+    wanted: dict[str, Any] = {"service": at.text("service"), "top": _SENDERS_MAX}
+    machines = await visit.ask(MachinesQuery(**visit.scope(window), **wanted))
+    runtimes = await visit.ask(RuntimesQuery(**visit.scope(window), **wanted))
+    if not machines.machines:
+        visit.show("machines", "no_samples")
+        return
+    first, size = at.number("first", _SENDERS_MAX), limits.CONSOLE_PAGE
+    rows = _rows(machines.machines, window, measures.MACHINE_COLUMNS[:3])
+    columns, shares = measures.MACHINE_COLUMNS, measures.CONTAINER_LIMITS
+    visit.show("machines", "machines", rows[first : first + size], columns, shares)
+    others = _rows(runtimes.runtimes, window, measures.RUNTIME_COLUMNS[:1])
+    visit.show("runtimes", "runtimes", others[first : first + size], measures.RUNTIME_COLUMNS)
+    total = max(len(rows), len(others))
+    visit.show("pager", "sender_pager", first, size, total, machines.more or runtimes.more)
+
+
+async def fill_charts(visit: PageVisit) -> None:
+    """Render the charts of a service's instances, or else of a machine, and their runtimes."""
+    at, window = visit.address, visit.window()
+    wanted = {name: at.text(name) for name in ("machine", "service", "instance")}
+    scope = visit.scope(window) | wanted
+    runtimes = (await visit.ask(RuntimesQuery(**scope, top=_SENDERS_MAX))).runtimes
+    if wanted["service"]:
+        rows, shown = _rows(runtimes, window, measures.RUNTIME_COLUMNS[:1]), measures.OF_RUNTIMES
+        charts, is_cut = await _charts(visit, window, scope, rows, shown)
+    else:
+        machines = (await visit.ask(MachinesQuery(**scope, top=1))).machines
+        rows = _rows(machines if wanted["machine"] else (), window, ())
+        charts, is_cut = await _charts(visit, window, scope, rows, measures.OF_MACHINES)
+    if not charts:
+        visit.show("charts", "no_samples")
+        return
+    own = {} if wanted["service"] else measures.CONTAINER_LIMITS
+    visit.show("charts", "sample_charts", charts, is_cut, rows[0].readings, own)
+    recent = TimeWindow(window.until_ms - 900_000, window.until_ms)
+    latest = await visit.ask(RuntimesQuery(**visit.scope(recent) | wanted, top=_SENDERS_MAX))
+    rows = _rows(latest.runtimes, recent, measures.RUNTIME_COLUMNS[:1])[: limits.CONSOLE_PAGE]
+    visit.show("runtimes", "runtimes", rows, measures.RUNTIME_COLUMNS)
+
+
+def _rows(
+    senders: Sequence[SampledMachine | SampledRuntime],
+    window: TimeWindow,
+    order: Sequence[Measure],
+) -> list[SenderRow]:
+    """Return the senders that still report first, and among them the highest in `order`."""
+    rows = []
+    for sender in senders:
+        time_ms = max((each.time_ms for each in sender.samples), default=0)
+        recent = (each for each in sender.samples if time_ms - each.time_ms < _STALE_MS)
+        readings = measures.readings_of((each.name, each.labels, each.value) for each in recent)
+        rows.append(SenderRow(sender, readings, time_ms, window.until_ms - time_ms >= _STALE_MS))
+
+    def height(row: SenderRow) -> float:
+        # Rounded, so that rows do not change places at every update.
+        return round(max((each.value(row.readings) or 0 for each in order), default=0), 1)
+
+    return sorted(rows, key=lambda row: (row.is_stale, -height(row)))
+
+
+async def _charts(
+    visit: PageVisit,
+    window: TimeWindow,
+    scope: dict[str, Any],
+    rows: Sequence[SenderRow],
+    shown: Sequence[Measure],
+) -> tuple[list[LineChart], bool]:
+    """Return a chart of each measure that a sender has, and whether lines were left out."""
+    charts, is_cut = [], len(rows) > LINES_MAX
+    ranks = {getattr(row.sender, "instance", ""): rank for rank, row in enumerate(rows)}
+    for measure in shown:
+        source = next(filter(None, (measure.source(row.readings) for row in rows)), None)
+        if source is None:
+            continue
+        query = SampleSeriesQuery(**scope, name=source.name, top=_SERIES_MAX, points=_POINTS)
+        found = await visit.ask(query)
+        is_cut |= found.more
+        lines = _lines([e for e in found.series if e.name == source.name], source, ranks)
+        axis = TimeAxis(window, _joined_ms(list(lines.values()), found.step_ms))
+        charts.append(axis.chart(measure.key, measure.unit, lines))
+    return charts, is_cut
+
+
+def _lines(
+    series: Sequence[SampleSeries], source: MeasureSource, ranks: Mapping[str, int]
+) -> dict[str, Points]:
+    """Return a line for each instance, in the same order in all charts, or a machine's lines."""
+    steps: defaultdict[tuple[str, int], list[tuple[Any, float]]] = defaultdict(list)
+    for each in series:
+        labels = measures.labels_of(each.labels)
+        for time_ms, mean, _ in each.points:
+            steps[each.instance, time_ms].append((labels, mean))
+    lines: dict[str, list[tuple[int, float]]] = {}
+    for instance, time_ms in sorted(steps, key=lambda step: (ranks.get(step[0], len(ranks)), step)):
+        for line, value in source.lines(steps[instance, time_ms]).items():
+            lines.setdefault(instance or line, []).append((time_ms, value))
+    return dict(lines)
+
+
+def _joined_ms(lines: Sequence[Points], step_ms: int) -> float:
+    """Return the longest distance between points that is the sender's pace rather than a gap."""
+    distances = [b[0] - a[0] for line in lines for a, b in pairwise(line)]
+    return max(step_ms, min(2 * median_low(distances or [0]), _STALE_MS))

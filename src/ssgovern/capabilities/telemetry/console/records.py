@@ -1,0 +1,143 @@
+"""The pages of spans and logs: the search for traces, one trace, and the search in logs."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from typing import Any
+
+from ssgovern import limits
+from ssgovern.capabilities.telemetry.answers import LogLine, LogLineList, SpanSummary
+from ssgovern.capabilities.telemetry.console.addresses import PageAddress
+from ssgovern.capabilities.telemetry.console.frame import PageVisit
+from ssgovern.capabilities.telemetry.console.waterfall import waterfall
+from ssgovern.capabilities.telemetry.queries import LogsQuery, TraceQuery, TracesQuery
+from ssgovern.errors import InvalidArgumentError
+
+LEVELS = ("", "info", "warning", "error")
+_SPANS_PER_PAGE = 200
+_SKIPPED_MAX = 900
+"""Lines of one millisecond that paging can pass, within the limit of a query."""
+_TRACE_ID = re.compile(r"(?:00-)?([0-9a-f]{32}|[0-9a-f]{16})(?:-[0-9a-f]{16}-[0-9a-f]{2})?")
+_DURATION = re.compile(r"([0-9]{1,7}(?:[.,][0-9]{0,6})?) ?(ms|s|)")
+
+
+def trace_id_in(text: str) -> str:
+    """Return the id in a trace id or a `traceparent` header, or an empty string."""
+    found = _TRACE_ID.fullmatch(text.strip().lower())
+    return found[1] if found else ""
+
+
+async def fill_traces(visit: PageVisit) -> None:
+    """Render one page of the traces that match."""
+    at = visit.address
+    order = at.choice("order", ("newest", "slowest"))
+    filters = {name: at.text(name) for name in ("route", "name", "peer")}
+    found = await visit.ask(
+        TracesQuery(
+            **_page_scope(visit),
+            **filters,
+            failed=bool(at.text("failed")),
+            min_ms=_milliseconds(at.text("min")),
+            order="newest" if order == "newest" else "slowest",
+        )
+    )
+    rows, older = found.traces, ""
+    if order == "newest":
+        rows = sorted(rows, key=lambda each: -each.start_us)
+        if found.more and rows:
+            older = at.but(before=_traces_end_ms(rows, at.number("before") or visit.now_ms))
+    visit.show("found", "traces", rows, max((e.duration_us for e in rows), default=0) or 1, older)
+
+
+def _traces_end_ms(rows: Sequence[SpanSummary], until_ms: int) -> int:
+    """Return where the next page ends. It rather repeats a trace than misses one.
+
+    A trace was found by its newest span, which may start as late as the listed span ends.
+    """
+    end_ms = min(each.start_us + each.duration_us for each in rows) // 1000 + 1
+    return end_ms if end_ms < until_ms else rows[-1].start_us // 1000
+
+
+async def fill_logs(visit: PageVisit) -> None:
+    """Render one page of the lines that match. A trace id as the text finds that trace's lines."""
+    at = visit.address
+    trace_id = trace_id_in(at.text("trace"))
+    if len(as_id := trace_id_in(at.text("q"))) == 32:
+        trace_id = as_id
+    filters: dict[str, Any] = {
+        "text": "" if len(as_id) == 32 else at.text("q"),
+        "level": at.choice("level", LEVELS),
+    }
+    found = await visit.ask(LogsQuery(**_page_scope(visit), **filters, trace_id=trace_id))
+    visit.show("found", "logs", *_page_of_lines(at, found))
+
+
+async def fill_trace(visit: PageVisit) -> None:
+    """Render a page of a trace's spans, the chosen span, and the trace's logs."""
+    at = visit.address
+    trace_id = trace_id_in(visit.call.names["trace"])
+    if not trace_id:
+        raise InvalidArgumentError("a trace id has 16 or 32 hexadecimal digits", field="trace")
+    trace = await visit.ask(TraceQuery(namespace=at.namespace, trace_id=trace_id))
+    rows = waterfall(trace.spans)
+    logs = trace.logs[: _fitting(trace.logs, limits.TELEMETRY_PAGE_TEXT_BYTES_MAX // 2)]
+    visit.show("logs", "trace_logs", trace, logs)
+    if not rows:
+        visit.show("spans", "no_spans")
+        return
+    total_us = max(each.end_us for each in rows) or 1
+    slowest = max(rows, key=lambda each: each.own_us)
+    failed = max((e for e in rows if e.span.failed), key=lambda each: each.depth, default=None)
+    chosen = next((each for each in rows if each.id == at.text("span")), failed or slowest)
+    first = rows.index(chosen) // _SPANS_PER_PAGE * _SPANS_PER_PAGE if at.text("span") else 0
+    first = at.number("first", len(rows) - 1) or first
+    services = list(dict.fromkeys(each.span.service for each in rows))
+    page = rows[first : first + _SPANS_PER_PAGE]
+    lines = await visit.rendered("span_rows", page, total_us, chosen, slowest, services)
+    visit.show("facts", "trace_facts", trace, rows, total_us, slowest, failed, len(services))
+    visit.show("spans", "spans", lines, total_us, first, _SPANS_PER_PAGE, len(rows))
+    visit.show("span", "span", chosen, trace.resources.get(chosen.span.resource, {}))
+
+
+def _milliseconds(text: str) -> float:
+    found = _DURATION.fullmatch(text.lower() or "0")
+    if found is None:
+        raise InvalidArgumentError(f"{text!r:.40} is no duration: write 250ms or 1.5s", field="min")
+    return min(float(found[1].replace(",", ".")) * (1000 if found[2] == "s" else 1), 1e9)
+
+
+def _page_scope(visit: PageVisit) -> dict[str, Any]:
+    """Return the fields of a search. `before` and `skip` say where its previous page ended."""
+    at, window = visit.address, visit.window()
+    if before_ms := at.number("before"):
+        window = window._replace(since_ms=min(window.since_ms, before_ms - 1), until_ms=before_ms)
+    return {
+        **visit.scope(window),
+        **{name: at.text(name) for name in ("service", "instance", "lane", "version")},
+        "limit": limits.CONSOLE_PAGE + at.number("skip", _SKIPPED_MAX),
+    }
+
+
+def _page_of_lines(at: PageAddress, found: LogLineList) -> tuple[Sequence[LogLine], str]:
+    """Return the lines of this page, and the URL of the next one if there is one."""
+    skipped = at.number("skip", _SKIPPED_MAX)
+    end = skipped + _fitting(found.logs[skipped:], limits.TELEMETRY_PAGE_TEXT_BYTES_MAX)
+    lines = found.logs[skipped:end]
+    if not lines or not (found.more or end < len(found.logs)):
+        return lines, ""
+    # A query ends at a whole millisecond, so the next page skips what was shown of the last one.
+    last_ms = lines[-1].time_us // 1000
+    skip = sum(each.time_us // 1000 == last_ms for each in found.logs[:end])
+    if skip > _SKIPPED_MAX:
+        return lines, at.but(before=last_ms)
+    return lines, at.but(before=last_ms + 1, skip=skip)
+
+
+def _fitting(lines: Sequence[LogLine], room_bytes: int) -> int:
+    """Return how many of the first lines fit on a page; at least one, if there is any."""
+    for index, line in enumerate(lines[: limits.CONSOLE_PAGE]):
+        texts = line.body, line.service, line.instance, *line.attributes, *line.attributes.values()
+        if (room_bytes := room_bytes - len("".join(texts).encode())) < 0:
+            return max(index, 1)
+    return min(len(lines), limits.CONSOLE_PAGE)

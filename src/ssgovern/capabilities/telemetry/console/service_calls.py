@@ -1,0 +1,141 @@
+"""A service's page: its calls over time, by route, caller and callee, and what to do next."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from ssgovern import limits
+from ssgovern.api.http.console.calls import ConsoleCall
+from ssgovern.capabilities.telemetry.answers import CallPoint, CallSeriesList, NamedCalls
+from ssgovern.capabilities.telemetry.console import formats, graph, marks
+from ssgovern.capabilities.telemetry.console.addresses import TimeWindow, rules_path
+from ssgovern.capabilities.telemetry.console.charts import (
+    LINES_MAX,
+    ChartMark,
+    LineChart,
+    Points,
+    TimeAxis,
+)
+from ssgovern.capabilities.telemetry.console.frame import PageVisit
+from ssgovern.capabilities.telemetry.queries import (
+    BreakdownQuery,
+    CallSeriesQuery,
+    SampleSeriesQuery,
+    TopologyQuery,
+)
+from ssgovern.errors import SsGovernError
+from ssgovern.model import DEFAULT_GROUP, ServiceKey
+
+SECTIONS = ("advice", "cards", "charts", "routes", "neighbours")
+SPLITS = ("", "route", "version", "lane", "status")
+_MARKS_MAX = 20
+_NEIGHBOURS_MAX = 200
+_QUIET_MS = 60_000
+"""After this time without calls, the page says so."""
+
+
+def key_of(call: ConsoleCall) -> ServiceKey:
+    """Return the service that the URL names. Only its rules and its registration have a group."""
+    group = call.query.get("group", "")[: limits.NAME_CHARS_MAX] or DEFAULT_GROUP
+    service = call.names["service"][: limits.NAME_CHARS_MAX]
+    return ServiceKey(call.names["namespace"], group, service)
+
+
+def links(call: ConsoleCall) -> dict[str, object]:
+    """Return the template's values: the service, and the path of its rules."""
+    key = key_of(call)
+    return {"key": key, "rules": rules_path(key)}
+
+
+async def fill(visit: PageVisit) -> None:
+    """Render the sections."""
+    at, key = visit.address, key_of(visit.call)
+    window = visit.window(settled=True)
+    scope = visit.scope(window)
+    calls = {**scope, "service": key.service, "caller": at.text("caller")}
+    whole = await visit.ask(CallSeriesQuery(**calls, route=at.text("route")))
+    near = await visit.ask(TopologyQuery(**scope, around=key.service, top=_NEIGHBOURS_MAX))
+    callers = [each for each in near.edges if each.callee == key.service]
+    callees = [each for each in near.edges if each.caller == key.service]
+    size = limits.CONSOLE_PAGE
+    visit.show("neighbours", "neighbours", callers[:size], callees[:size])
+    if not whole.series:
+        visit.show("cards", "not_called", bool(near.edges))
+        return
+
+    total, last_ms = whole.series[0].total, whole.series[0].points[-1].time_ms + whole.step_ms
+    versions = (await visit.ask(BreakdownQuery(**calls, by="version"))).groups
+    service = graph.judged(near).get(key.service)
+    waits_for = service.waits_for if service else ""
+    quiet_ms = last_ms if window.until_ms - last_ms >= _QUIET_MS else 0
+    rules = rules_path(key)
+    visit.show("advice", "advice", total, waits_for, _worst_version(versions), quiet_ms, rules)
+    visit.show("cards", "totals", total)
+
+    by = at.choice("by", SPLITS)
+    split = whole
+    if by:
+        query = {**calls, "route": at.text("route"), "by": by, "top": LINES_MAX}
+        split = await visit.ask(CallSeriesQuery(**query))
+    # The axis reaches the present, so that a change of a moment ago is already marked.
+    shown = window if at.number("until") else window._replace(until_ms=visit.now_ms)
+    found, fault = await _marks(visit, key, window, shown)
+    axis = TimeAxis(shown, split.step_ms, found)
+    charts = _charts(axis, split, is_split=bool(by))
+    if refused := await _refused(visit, key.service, window):
+        charts.append(axis.chart("refused", formats.RATES, {"": refused}))
+    visit.show("charts", "service_charts", charts, SPLITS, by, found, fault, rules)
+    routes = await visit.ask(BreakdownQuery(**calls, by="route", top=size))
+    visit.show("routes", "routes", key.service, routes.groups, routes.more)
+
+
+def _worst_version(versions: Sequence[NamedCalls]) -> str:
+    """Return a version that is in trouble while another is not, or an empty string."""
+    by_health = {graph.condition_of(each) == "ok": each.name for each in versions if each.name}
+    return by_health[False] if len(by_health) == 2 else ""
+
+
+async def _marks(
+    visit: PageVisit, key: ServiceKey, settled: TimeWindow, shown: TimeWindow
+) -> tuple[list[ChartMark], str]:
+    """Return the latest marks, and why changes of rules are missing if they are."""
+    found, fault = await marks.deployments(visit, key.service, settled), ""
+    reach = visit.reach()
+    if reach is None or reach.matches(key):
+        try:
+            found += await marks.rule_changes(visit, key, shown)
+        except SsGovernError as error:
+            fault = visit.call.renderer.fault(error)
+    return sorted(found)[-_MARKS_MAX:], fault
+
+
+def _charts(axis: TimeAxis, found: CallSeriesList, *, is_split: bool) -> list[LineChart]:
+    def lines(value: Callable[[CallPoint], float]) -> dict[str, Points]:
+        return {
+            each.name: [(point.time_ms, value(point)) for point in each.points]
+            for each in found.series
+        }
+
+    latency = lines(lambda point: point.p99_ms)
+    if not is_split:
+        latency = {
+            "p99": latency[""],
+            "p90": lines(lambda point: point.p90_ms)[""],
+            "p50": lines(lambda point: point.p50_ms)[""],
+        }
+    return [
+        axis.chart("p99" if is_split else "latency", formats.DURATIONS, latency),
+        axis.chart("rate", formats.RATES, lines(lambda point: point.rate)),
+        axis.chart("errors", formats.SHARES, lines(lambda p: p.errors / (p.calls or 1))),
+    ]
+
+
+async def _refused(visit: PageVisit, service: str, window: TimeWindow) -> Points:
+    """Return the rate of calls to a service that rules refused, at its callers and itself."""
+    query = SampleSeriesQuery(**visit.scope(window), name="process.calls.refused")
+    rates: dict[int, float] = {}
+    for series in (await visit.ask(query)).series:
+        if f"service={service}" in series.labels.split(","):
+            for time_ms, mean, _ in series.points:
+                rates[time_ms] = rates.get(time_ms, 0) + mean
+    return sorted(rates.items())

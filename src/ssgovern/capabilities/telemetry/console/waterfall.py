@@ -1,0 +1,113 @@
+"""Arranges the spans of a trace as a tree on one time axis. Pure.
+
+Invariants: every span gets exactly one row, whatever its parent's id; a span is moved only if its
+time contradicts its parent's or would squeeze the others out of sight, and its row says how far.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from ssgovern.capabilities.telemetry.answers import TraceSpan
+
+_GAP_US_MIN, _GAP_FACTOR = 1_000_000, 20
+"""A gap is closed if it exceeds both a second and this many times the spans on its sides."""
+
+
+class WaterfallRow(NamedTuple):
+    """A span on the axis."""
+
+    span: TraceSpan
+    depth: int
+    start_us: int
+    """From the start of the trace."""
+    own_us: int
+    """The part of its duration that no child covers."""
+    moved_us: int
+    is_orphan: bool
+
+    @property
+    def id(self) -> str:
+        """Its id in URLs. A client and a server span may share their span id."""
+        return f"{self.span.span_id}-{self.span.kind}"
+
+    @property
+    def end_us(self) -> int:
+        """From the start of the trace."""
+        return self.start_us + self.span.duration_us
+
+
+def waterfall(spans: Sequence[TraceSpan]) -> list[WaterfallRow]:
+    """Return the rows of spans that are sorted by start, each followed by its descendants."""
+    parents = _parents(spans)
+    children: defaultdict[int | None, list[int]] = defaultdict(list)
+    for index, parent in enumerate(parents):
+        children[parent].append(index)
+    rows: dict[int, WaterfallRow] = {}
+    first_us = end_us = 0
+    # Spans that are left after the roots have a cycle among their ancestors.
+    roots = sorted(children[None], key=lambda index: bool(spans[index].parent_id))
+    for root in (*roots, *range(len(spans))):
+        if root in rows:
+            continue
+        span = spans[root]
+        if not rows:
+            first_us = end_us = span.start_us
+        start_us = _near(span, first_us, end_us)
+        row = WaterfallRow(span, 0, start_us, 0, start_us - span.start_us, bool(span.parent_id))
+        stack = [(root, row)]
+        while stack:
+            index, row = stack.pop()
+            rows[index] = row
+            below = [(e, _child_row(spans[e], row)) for e in children[index] if e not in rows]
+            below.sort(key=lambda each: each[1].start_us)
+            rows[index] = row._replace(own_us=_uncovered_us(row, [each for _, each in below]))
+            stack += reversed(below)
+            first_us, end_us = min(first_us, row.start_us), max(end_us, row.end_us)
+    return [each._replace(start_us=each.start_us - first_us) for each in rows.values()]
+
+
+def _parents(spans: Sequence[TraceSpan]) -> list[int | None]:
+    """Return the index of each span's parent. A server that shares a client's id is its child."""
+    clients = {each.span_id: index for index, each in enumerate(spans) if each.kind == "client"}
+    by_id = clients | {e.span_id: index for index, e in enumerate(spans) if e.kind != "client"}
+    return [
+        clients[each.span_id]
+        if each.kind == "server" and each.span_id in clients
+        else by_id.get(each.parent_id)
+        for each in spans
+    ]
+
+
+def _near(span: TraceSpan, first_us: int, end_us: int, offset_us: int = 0) -> int:
+    """Return a span's start, or one next to the other spans if it is very far from them."""
+    start_us = span.start_us + offset_us
+    most_us = max(_GAP_US_MIN, _GAP_FACTOR * (end_us - first_us + span.duration_us))
+    is_far = start_us - end_us > most_us or first_us - start_us > most_us
+    return end_us if is_far else start_us
+
+
+def _child_row(span: TraceSpan, parent: WaterfallRow) -> WaterfallRow:
+    above = parent.span
+    has_same_clock = (span.service, span.instance) == (above.service, above.instance)
+    offset_us = parent.moved_us if has_same_clock else 0
+    start_us = span.start_us + offset_us
+    is_answer = (above.kind, span.kind) == ("client", "server")
+    if start_us < parent.start_us or (is_answer and start_us > parent.end_us):
+        # As in NTP, the way there is assumed to take as long as the way back.
+        start_us = parent.start_us + max(above.duration_us - span.duration_us, 0) // 2
+    else:
+        start_us = _near(span, parent.start_us, parent.end_us, offset_us)
+    return WaterfallRow(
+        span, parent.depth + 1, start_us, 0, start_us - span.start_us, is_orphan=False
+    )
+
+
+def _uncovered_us(row: WaterfallRow, children: Sequence[WaterfallRow]) -> int:
+    own_us, reached_us = 0, row.start_us
+    for child in children:
+        own_us += max(min(child.start_us, row.end_us) - reached_us, 0)
+        reached_us = max(reached_us, child.end_us)
+    return own_us + max(row.end_us - reached_us, 0)
