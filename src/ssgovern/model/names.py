@@ -18,6 +18,8 @@ from ssgovern import limits
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
 
 DEFAULT_NAMESPACE = "default"
+SYSTEM_NAMESPACE = "ssg-system"
+"""Holds the services and items of ss-govern itself, whose names start with `ssg-`."""
 DEFAULT_GROUP = "default"
 
 

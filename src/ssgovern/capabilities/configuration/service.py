@@ -48,6 +48,7 @@ from ssgovern.model import (
     check_text,
     shard_of,
 )
+from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.model.topics import SCHEMA, home_of, split_group, topic_of
 from ssgovern.node.config.keys import ServerConfig
 from ssgovern.replication.primary import Waiter
@@ -596,7 +597,13 @@ def configure(
     service: ConfigService, config: ServerConfig, runtime: Runtime, access: Access
 ) -> None:
     """Set the service's retention, keys and approval rule, and log any missing keys."""
-    service.is_protected = lambda key: access.is_granted("config-approve", key)
+
+    def is_protected(key: ServiceKey) -> bool:
+        # The state that ss-govern keeps in items, such as that of alarms, cannot wait for a person.
+        is_own = key.namespace == SYSTEM_NAMESPACE and key.service.startswith("ssg-")
+        return not is_own and access.is_granted("config-approve", key)
+
+    service.is_protected = is_protected
     settings = config.config
     service.versions_kept = settings.versions_kept
     if settings.days_kept:
