@@ -393,8 +393,14 @@ _SWITCH: Fields = {**_RULE, "auto": ("auto", record(model.AutoSwitch, _AUTO, "al
 
 _METRICS: dict[str, Read[float]] = {
     **dict.fromkeys(("rate", "instances", "open-breakers"), amount),
-    **dict.fromkeys(("error-ratio", "refused-ratio", "cpu", "memory", "disk"), share),
+    **dict.fromkeys(("error-ratio", "refused-ratio", "cpu", "memory", "disk", "load"), share),
     **dict.fromkeys(("p50", "p95", "p99", "loop-lag", "gc-pause"), pause),
+}
+
+
+_METRICS_ON = {
+    "instance": ("cpu", "load", "loop-lag", "gc-pause"),
+    "machine": ("cpu", "memory", "disk"),
 }
 
 
@@ -403,6 +409,8 @@ def _condition(**given: Any) -> model.AlarmCondition:
     bound = "above" if "above" in given else "below"
     if bound not in given:
         raise RuleSyntaxError("a condition needs 'above' or 'below'")
+    if given["metric"] not in (known := _METRICS_ON.get(given.get("on", ""), _METRICS)):
+        raise RuleSyntaxError(f"on: {given['on']} has only the metrics {', '.join(known)}", "on")
     with inside(bound):
         given[bound] = _METRICS[given["metric"]](given[bound])
     return model.AlarmCondition(**given)
@@ -416,7 +424,7 @@ _WHEN: Fields = {
     "on": ("on", choice("service", "instance", "machine")),
 }
 _ALARM: Fields = {
-    **_RULE,
+    **_COMMON,
     "when": ("when", record(_condition, _WHEN, "metric")),
     "for": ("for_s", pause),
     "clear-after": ("clear_after_s", pause),
