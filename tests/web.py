@@ -40,6 +40,7 @@ from ssgovern.wire.capability import request_to
 from ssgovern.wire.codec import error_from_message, instance_from_wire, key_from_wire, key_to_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import configuration_pb2, native_pb2
+from ssgovern.wire.pb.telemetry_pb2 import CollectorAddress
 
 CLUSTER = bytes(range(1, 17))
 T = TypeVar("T")
@@ -394,6 +395,13 @@ class NearCollector(TelemetryService):
         from telemetry import sample_stores
 
         return sample_stores().answer(question)
+
+    async def collectors(self, gateway: Any) -> list[CollectorAddress]:
+        return [CollectorAddress(id="near", is_available=True)]
+
+    async def post(self, collector: Any, path: str, body: bytes, timeout_ms: int) -> bytes:
+        """Answer the test of a receiver, as a collector without receivers does."""
+        return b'{"collector": "near", "status": "failed", "error": "there is no such receiver"}'
 
 
 class Site:

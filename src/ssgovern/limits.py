@@ -840,6 +840,36 @@ TELEMETRY_STALE_RIGHTS_MS = 600_000
 """How long cached rights stay valid while no node answers."""
 TELEMETRY_TOKENS_MAX = 10_000
 
+ALARMS_ROUND_MS = 3_000
+"""The pause between two looks at the ledger, in every collector."""
+ALARMS_LAG_MS = 15_000
+"""How long after its end an interval is evaluated, so that its reports have arrived."""
+ALARMS_CATCH_UP_MS = 300_000
+"""The longest delay that an evaluator makes up for. After a longer one, `for` starts again."""
+ALARMS_CHECKPOINT_MS = 30_000
+"""The least time between two writes of the ledger that hold no event."""
+ALARMS_NO_DATA_S = 90
+"""Longer than the minute after which OpenTelemetry sends its next sample."""
+ALARMS_FORGET_S = 3_600
+"""How long an alarm outlives the last sign of its instance, machine, or service under `*`."""
+ALARMS_MAX = 20_000
+ALARMS_STORED_MAX = 2_000
+"""Alarms that are not ok. Further ones are evaluated, but not listed."""
+ALARMS_OPEN_MAX = 500
+"""Alarms that have fired and are not resolved. Further ones stay pending."""
+ALARMS_EVENTS_MAX = 1_000
+ALARMS_LEDGER_BYTES_MAX = 16 << 20
+"""The ledger after decompression."""
+ALARMS_SILENCES_MAX = 200
+ALARMS_SILENCE_MS_MAX = 30 * 86_400_000
+ALARMS_RECEIVERS_MAX = 64
+ALARMS_RECEIVERS_BYTES_MAX = 256 << 10
+ALARMS_BATCH_MAX = 100
+"""Events in one message."""
+ALARMS_ATTEMPTS_MAX = 8
+ALARMS_SEND_S = 10
+"""How long a receiver may take to accept a connection, and then to answer."""
+
 REPORT_INBOX_MAX = 2_048
 """Spans, and log lines, that wait for the reporter's thread. Further ones are dropped."""
 REPORT_SPANS_MAX = 2_048

@@ -18,7 +18,7 @@ CAPABILITY = Capability(
         "telemetry-writer": ("telemetry-write",),
         "telemetry-collector": ("read", "register", "telemetry-collect"),
     },
-    implied_rights=f"{_HERE}.sdk.settings:implied_rights",
+    implied_rights=f"{_HERE}.rights:implied_rights",
     settings=f"{_HERE}.settings:TelemetrySettings",
     service=f"{_HERE}.service:TelemetryService",
     configure=f"{_HERE}.service:configure",
@@ -31,5 +31,6 @@ CAPABILITY = Capability(
             f"{_HERE}.commands.telemetry:telemetry",
             "Run a collector of calls, traces and logs; query it.",
         ),
+        "alarms": (f"{_HERE}.alarms.commands:alarms", "List and silence alarms; test a receiver."),
     },
 )

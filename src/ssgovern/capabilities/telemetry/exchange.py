@@ -21,6 +21,8 @@ QUERY_PATH = "/ssg/v1/query"
 """Answered for all collectors."""
 PART_PATH = "/ssg/v1/part"
 """Answered from one collector's own store."""
+TEST_RECEIVER_PATH = "/ssg/v1/test-receiver"
+"""Sends a test message to the receiver of alarms that the body names."""
 
 _HEAD = re.compile(rb"HTTP/1\.1 ([0-9]{3}) .*?\r\ncontent-length: ([0-9]{1,10})\r\n", re.S | re.I)
 

@@ -11,6 +11,7 @@ from ssgovern.api.http.context import ApiContext
 from ssgovern.api.http.operation import FORWARDED, PREFIX, Operation
 from ssgovern.api.http.request import ApiRequest
 from ssgovern.capabilities.telemetry import queries
+from ssgovern.capabilities.telemetry.alarms import http as alarms
 from ssgovern.capabilities.telemetry.answers import TelemetryAnswer
 from ssgovern.capabilities.telemetry.service import TelemetryService
 from ssgovern.errors import ErrorCode, InvalidArgumentError
@@ -73,4 +74,5 @@ OPERATIONS = (
     _operation("listRuntimes", queries.RuntimesQuery, "Instances with their latest samples"),
     _operation("getSampleSeries", queries.SampleSeriesQuery, "Samples over time"),
     _operation("listCollectors", queries.CollectorsQuery, "The collectors, and what was dropped"),
+    *alarms.OPERATIONS,
 )

@@ -8,6 +8,7 @@ from pydantic import ValidationError
 
 from ssgovern import limits
 from ssgovern.api.native.capabilities import NativeOperation, NativeRequest
+from ssgovern.capabilities.telemetry.alarms import native as alarms
 from ssgovern.capabilities.telemetry.sdk.collectors import COLLECTORS
 from ssgovern.capabilities.telemetry.service import TelemetryService
 from ssgovern.capabilities.telemetry.subscribed import clients_here
@@ -72,6 +73,7 @@ def _about_collectors(_request: object) -> model_pb2.ServiceKey:
 
 
 OPERATIONS: dict[str, NativeOperation[Any]] = {
+    **alarms.OPERATIONS,
     "collectors": NativeOperation(pb.CollectorsRequest, _collectors, ""),
     "clients": NativeOperation(pb.ServiceClientsRequest, _clients, "read"),
     "query": NativeOperation(pb.TelemetryQueryRequest, _query, ""),

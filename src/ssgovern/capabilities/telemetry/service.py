@@ -145,13 +145,19 @@ class TelemetryService:
         available = [each for each in collectors if each.is_available]
         # Starting at a different one each time spreads the merging and gets past a hung collector.
         first = self.runtime.rng.randrange(len(available) or 1)
-        key, timeout_ms = self._sign("query")[0], 2 * limits.TELEMETRY_QUERY_MS
         for each in available[first:] + available[:first]:
             try:
-                return await post(each, self._trust(each), QUERY_PATH, key, question, timeout_ms)
+                return await self.post(each, QUERY_PATH, question, 2 * limits.TELEMETRY_QUERY_MS)
             except (UnavailableError, UnauthenticatedError, ShuttingDownError) as error:
                 why = error.message
         raise UnavailableError(why)
+
+    async def post(
+        self, collector: pb.CollectorAddress, path: str, body: bytes, timeout_ms: int
+    ) -> bytes:
+        """Send one request to one collector, as `exchange.post` does."""
+        key = self._sign("query")[0]
+        return await post(collector, self._trust(collector), path, key, body, timeout_ms)
 
     def _trust(self, collector: pb.CollectorAddress) -> Trust | None:
         if self.tls is None:

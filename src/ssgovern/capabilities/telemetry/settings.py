@@ -69,3 +69,9 @@ class TelemetrySettings(Section):
     memory_bytes: Annotated[
         int, Field(ge=256 << 20, le=1 << 40, description="memory for the collector's databases")
     ] = 1 << 30
+    receivers_file: Annotated[
+        str,
+        AfterValidator(values.path_or_nothing),
+        Allowed("the path of a file"),
+        Field(description="TOML file that defines where the messages of alarms go"),
+    ] = ""

@@ -255,3 +255,35 @@ class TelemetryQueryResponse(_message.Message):
     ANSWER_JSON_FIELD_NUMBER: _ClassVar[int]
     answer_json: bytes
     def __init__(self, answer_json: _Optional[bytes] = ...) -> None: ...
+
+class AlarmDocumentsRequest(_message.Message):
+    __slots__ = ("page_token", "shards")
+    PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    SHARDS_FIELD_NUMBER: _ClassVar[int]
+    page_token: str
+    shards: bytes
+    def __init__(self, page_token: _Optional[str] = ..., shards: _Optional[bytes] = ...) -> None: ...
+
+class AlarmDocumentsResponse(_message.Message):
+    __slots__ = ("documents", "next_page_token")
+    DOCUMENTS_FIELD_NUMBER: _ClassVar[int]
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    documents: _containers.RepeatedCompositeFieldContainer[AlarmDocument]
+    next_page_token: str
+    def __init__(self, documents: _Optional[_Iterable[_Union[AlarmDocument, _Mapping]]] = ..., next_page_token: _Optional[str] = ...) -> None: ...
+
+class AlarmDocument(_message.Message):
+    __slots__ = ("item", "revision")
+    ITEM_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    item: _model_pb2.ServiceKey
+    revision: int
+    def __init__(self, item: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., revision: _Optional[int] = ...) -> None: ...
+
+class AlarmsRequest(_message.Message):
+    __slots__ = ("request_json", "name")
+    REQUEST_JSON_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    request_json: bytes
+    name: str
+    def __init__(self, request_json: _Optional[bytes] = ..., name: _Optional[str] = ...) -> None: ...

@@ -117,7 +117,11 @@ class RealAlarmCluster:
         comment = f"{_comment_start(hold, on=on)}{hold.alarm}"
         thrown = await store.set_switch(hold.service, hold.rule_id, on=on, comment=comment)
         done = f"the switch {name!r} is {'on' if on else 'off'}"
-        return done if thrown.version.version else f"once proposal {thrown.version.proposal} is approved, {done}"
+        return (
+            done
+            if thrown.version.version
+            else f"once proposal {thrown.version.proposal} is approved, {done}"
+        )
 
     async def _was_thrown_by_alarm(
         self, store: RuleStore, name: DocumentName, hold: SwitchHold

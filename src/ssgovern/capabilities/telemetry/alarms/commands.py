@@ -130,7 +130,9 @@ async def history(target: Target, /, service: str, limit: int) -> None:
 @alarms.command()
 @click.argument("service")
 @click.argument("name", default="*", metavar="[ALARM]")
-@click.option("--for", "length", default="1h", show_default=True, metavar="TIME", help="30m, 2h, 7d.")
+@click.option(
+    "--for", "length", default="1h", show_default=True, metavar="TIME", help="30m, 2h, 7d."
+)
 @click.option("-m", "--comment", default="", help="Why.")
 @client_command
 async def silence(target: Target, /, service: str, name: str, length: str, comment: str) -> None:
@@ -167,6 +169,8 @@ async def send_test(target: Target, /, receiver: str) -> int:
     answer = await _ask(target, "test_receiver", name=receiver)
     if answer["status"] != "sent":
         outcome = "may not have arrived" if answer["status"] == "unknown" else "failed"
-        raise UnavailableError(f"the message from {answer['collector']} {outcome}: {answer['error']}")
+        raise UnavailableError(
+            f"the message from {answer['collector']} {outcome}: {answer['error']}"
+        )
     note = answer["error"] and f"; {answer['error']}"
     return print_done(target, f"{receiver} accepted the message from {answer['collector']}{note}")

@@ -7,7 +7,12 @@ also stops the readings, and would otherwise stay on for ever.
 
 from __future__ import annotations
 
-from ssgovern.capabilities.telemetry.alarms.ledger import EVERY, AlarmLedger, SwitchHold, WatchedRule
+from ssgovern.capabilities.telemetry.alarms.ledger import (
+    EVERY,
+    AlarmLedger,
+    SwitchHold,
+    WatchedRule,
+)
 from ssgovern.capabilities.telemetry.alarms.watching import AlarmRules, PlacedSwitch
 
 
@@ -40,7 +45,11 @@ def update_holds(ledger: AlarmLedger, rules: AlarmRules, now_ms: int) -> None:
         if alarm is not None and (namespace, *alarm) in firing:
             if hold is None or hold.calm_since_ms:
                 hold = SwitchHold(
-                    namespace=namespace, group=group, service=service, rule_id=rule.id, alarm=alarm[1]
+                    namespace=namespace,
+                    group=group,
+                    service=service,
+                    rule_id=rule.id,
+                    alarm=alarm[1],
                 )
         elif hold is not None:
             hold.calm_since_ms = hold.calm_since_ms or now_ms
@@ -57,7 +66,7 @@ def switches_without_alarm(rules: AlarmRules) -> list[WatchedRule]:
             namespace=each.namespace,
             service=each.service,
             name=each.rule.name,
-            problem=f"this switch waits for the alarm {each.rule.auto.alarm!r}, which no rule defines",
+            problem=f"no rule defines the alarm of this switch: {each.rule.auto.alarm}",
         )
         for each in rules.switches
         if each.rule.auto is not None and _alarm_of(each, rules) is None

@@ -144,7 +144,9 @@ class AlarmLedger(AlarmRecord):
         """Append an event to the history."""
         self.last_id += 1
         known = {name: getattr(facts, name) for name in AlarmFacts.model_fields}
-        event = AlarmEvent.model_validate({**known, "id": self.last_id, "time_ms": now_ms, **fields})
+        event = AlarmEvent.model_validate(
+            {**known, "id": self.last_id, "time_ms": now_ms, **fields}
+        )
         self.events.append(event)
         return event
 

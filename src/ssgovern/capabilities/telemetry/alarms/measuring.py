@@ -48,7 +48,9 @@ async def measure(
 
 
 class _NamespaceMeasurer:
-    def __init__(self, ask: AskCollectors, namespace: str, intervals: dict[int, IntervalData]) -> None:
+    def __init__(
+        self, ask: AskCollectors, namespace: str, intervals: dict[int, IntervalData]
+    ) -> None:
         self._ask = ask
         self._namespace = namespace
         self._intervals = intervals

@@ -44,7 +44,9 @@ class ReceiverRequest(NamedTuple):
     body: bytes
 
 
-def request_for(receiver: AlarmReceiver, events: Sequence[AlarmEvent], now_ms: int) -> ReceiverRequest:
+def request_for(
+    receiver: AlarmReceiver, events: Sequence[AlarmEvent], now_ms: int
+) -> ReceiverRequest:
     """Return the request that delivers events to any receiver but e-mail."""
     url, secret, now_s = urlsplit(receiver.url), receiver.secret, str(now_ms // 1000)
     document: Any
@@ -61,7 +63,9 @@ def request_for(receiver: AlarmReceiver, events: Sequence[AlarmEvent], now_ms: i
     else:
         document = {"msgtype": "text", "text": {"content": _chat_text(receiver, events)}}
         if secret:
-            signed = urlencode({"timestamp": now_ms, "sign": _signed(secret, f"{now_ms}\n{secret}")})
+            signed = urlencode(
+                {"timestamp": now_ms, "sign": _signed(secret, f"{now_ms}\n{secret}")}
+            )
             url = url._replace(query="&".join(filter(None, (url.query, signed))))
     body = json.dumps(document, ensure_ascii=False).encode(errors="replace")
     headers = {"content-type": "application/json", "user-agent": "ss-govern"}

@@ -47,7 +47,9 @@ def documents_page(
             after = "@" if key.service < "@" else max(start.service, _AFTER_ALL)
             start = key._replace(service=after)
             keys = iter(directory.after(start))
-        elif (ALARM_MARK in key.service or SWITCH_MARK in key.service) and shards >> shard_of(*key) & 1:
+        elif (ALARM_MARK in key.service or SWITCH_MARK in key.service) and shards >> shard_of(
+            *key
+        ) & 1:
             response.documents.add(
                 item=key_to_wire(key._replace(group=split_group(key.group)[1])),
                 revision=registry.state_of(key).parts[_CONFIG].topics[key].revision,
@@ -89,7 +91,9 @@ def _operation(
                 call.note(call.request.name, action=audited)
             encoded = answer.model_dump_json().encode()
             if len(encoded) > (most := limits.FRAME_BODY_BYTES_MAX - 16):
-                raise LimitExceededError(f"the answer exceeds {most} bytes: name a service", limit=most)
+                raise LimitExceededError(
+                    f"the answer exceeds {most} bytes: name a service", limit=most
+                )
             call.reply(pb.TelemetryQueryResponse(answer_json=encoded))
 
         call.wait(lambda: run(operations, call), then=reply)
@@ -100,22 +104,23 @@ def _operation(
 
 OPERATIONS: dict[str, NativeOperation[Any]] = {
     "alarm_documents": NativeOperation(
-        pb.AlarmDocumentsRequest,
-        _documents,
-        "telemetry-collect",
-        _about_everything
+        pb.AlarmDocumentsRequest, _documents, "telemetry-collect", _about_everything
     ),
     "alarms": _operation("read", lambda do, call: do.overview(_parsed(bodies.AlarmsQuery, call))),
     "alarm_history": _operation(
         "read", lambda do, call: do.history(_parsed(bodies.AlarmHistoryQuery, call))
     ),
     "silence": _operation(
-        SILENCING, lambda do, call: do.silence(_parsed(bodies.SilenceAsk, call), call.name), "silence"
+        SILENCING,
+        lambda do, call: do.silence(_parsed(bodies.SilenceAsk, call), call.name),
+        "silence",
     ),
     "end_silence": _operation(
         SILENCING, lambda do, call: do.end_silence(call.request.name), "end_silence"
     ),
     "test_receiver": _operation(
-        "admin", lambda do, call: do.test(call.request.name[: limits.NAME_CHARS_MAX]), "test_receiver"
+        "admin",
+        lambda do, call: do.test(call.request.name[: limits.NAME_CHARS_MAX]),
+        "test_receiver",
     ),
 }

@@ -113,7 +113,9 @@ def _of_calls(when: AlarmCondition, interval: IntervalData) -> Iterator[tuple[st
         for series, value in interval.samples.get(name, ()):
             by_rules[_labels(series).get("service", "")] += value
     for service in {**interval.at_callee, **interval.at_callers}:
-        sides = [each[service] for each in (interval.at_callee, interval.at_callers) if service in each]
+        sides = [
+            each[service] for each in (interval.at_callee, interval.at_callers) if service in each
+        ]
         calls = max(each.calls for each in sides)
         enough = [each for each in sides if each.calls >= max(when.of_at_least, 1)]
         if when.metric == "rate":

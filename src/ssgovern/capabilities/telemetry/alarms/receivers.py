@@ -85,7 +85,7 @@ def parse_receivers(content: bytes) -> ReceiverList:
 
 def _receiver(table: object) -> AlarmReceiver:
     if not isinstance(table, dict):
-        raise ValueError("write each receiver as a table: [NAME], then type and url")  # noqa: TRY004
+        raise ValueError("write each receiver as a table: [NAME], then type and url")
     given: dict[str, Any] = {key.lower().replace("-", "_"): value for key, value in table.items()}
     type_ = re.sub("[-_ ]", "", str(given.get("type", "")).lower())
     type_ = _TYPE_NAMES.get(type_, type_)

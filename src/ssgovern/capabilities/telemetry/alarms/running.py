@@ -14,7 +14,9 @@ from ssgovern.runtime import Runtime
 class CollectorAlarms:
     """One per collector. Used from the collector's loop only."""
 
-    def __init__(self, receivers_file: str, membership: CollectorMembership, runtime: Runtime) -> None:
+    def __init__(
+        self, receivers_file: str, membership: CollectorMembership, runtime: Runtime
+    ) -> None:
         self._membership = membership
         self._runtime = runtime
         self._sender = AlarmSender(receivers_file, runtime.wall_ms)

@@ -27,6 +27,7 @@ from ssgovern.capabilities.telemetry.alarms.receivers import (
     ReceiverList,
     parse_receivers,
 )
+from ssgovern.capabilities.telemetry.sdk.collectors import COLLECTORS
 from ssgovern.model.hosts import is_loopback
 
 _ANSWER_BYTES_MAX = 4 << 10
@@ -90,8 +91,8 @@ class AlarmSender:
             fired_ms=now_ms,
             change="firing",
             level="info",
-            namespace="ssg-system",
-            service="ssg-telemetry",
+            namespace=COLLECTORS.namespace,
+            service=COLLECTORS.service,
             name="test",
             detail="this is a test message; nothing is wrong",
         )
@@ -122,7 +123,7 @@ def _post(
         except OSError as error:
             return SendResult("retry", f"cannot load ca_file: {_describe(receiver, error)}")
     try:
-        with opener.open(urllib.request.Request(url, body, headers), timeout=timeout_s) as answer:  # noqa: S310
+        with opener.open(urllib.request.Request(url, body, headers), timeout=timeout_s) as answer:
             return messages.result_of(receiver, answer.status, answer.read(_ANSWER_BYTES_MAX))
     except URLError as error:
         # Raised only until the whole request has been written.
@@ -169,4 +170,6 @@ def _mail_server(receiver: AlarmReceiver, timeout_s: float) -> smtplib.SMTP:
 
 def _refusal(receiver: AlarmReceiver, code: int, reply: bytes | str) -> SendResult:
     text = reply.decode(errors="replace") if isinstance(reply, bytes) else reply
-    return SendResult("retry" if code // 100 == 4 else "failed", _describe(receiver, f"{code} {text}"))
+    return SendResult(
+        "retry" if code // 100 == 4 else "failed", _describe(receiver, f"{code} {text}")
+    )

@@ -187,7 +187,9 @@ class AlarmOperations:
             version, silences = await self._silences()
             changed = change(silences)
             try:
-                await write_item(registry, SILENCES, encode(StoredSilences(silences=silences)), version)
+                await write_item(
+                    registry, SILENCES, encode(StoredSilences(silences=silences)), version
+                )
             except RevisionConflictError:
                 if not tries_left:
                     raise
@@ -202,10 +204,14 @@ class AlarmOperations:
         evaluator = (await self._ledger()).evaluator
         found = [e for e in await self._service.collectors(self._gateway) if e.is_available]
         if not found:
-            raise UnavailableError("no telemetry collector is running, and collectors send messages")
+            raise UnavailableError(
+                "no telemetry collector is running, and collectors send messages"
+            )
         collector = min(found, key=lambda each: each.id != evaluator)
         timeout_ms = 3_000 * limits.ALARMS_SEND_S
-        answer = await self._service.post(collector, TEST_RECEIVER_PATH, receiver.encode(), timeout_ms)
+        answer = await self._service.post(
+            collector, TEST_RECEIVER_PATH, receiver.encode(), timeout_ms
+        )
         try:
             return bodies.ReceiverTest.model_validate_json(answer)
         except ValidationError:

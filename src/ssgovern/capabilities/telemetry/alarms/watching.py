@@ -188,6 +188,8 @@ def watched_rules(ledger: AlarmLedger, rules: AlarmRules, now_ms: int) -> list[W
         unknown = ", ".join(each for each in rule.tell if each not in ledger.receivers)
         problem = unknown and f"no such receiver in telemetry.receivers_file: {unknown[:200]}"
         found.append(
-            WatchedRule(namespace=key[0], service=key[1], name=key[2], ok=fine[key], problem=problem)
+            WatchedRule(
+                namespace=key[0], service=key[1], name=key[2], ok=fine[key], problem=problem
+            )
         )
     return found

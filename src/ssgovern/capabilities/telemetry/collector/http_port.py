@@ -7,7 +7,7 @@ fails one request, not the collector.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 
 from google.protobuf.json_format import MessageToJson
 from starlette.types import Receive, Scope, Send
@@ -27,7 +27,7 @@ from ssgovern.capabilities.telemetry.collector.responses import (
     statuses_of,
     token_in,
 )
-from ssgovern.capabilities.telemetry.exchange import PART_PATH, QUERY_PATH
+from ssgovern.capabilities.telemetry.exchange import PART_PATH, QUERY_PATH, TEST_RECEIVER_PATH
 from ssgovern.capabilities.telemetry.ingest.deliveries import Signal, TelemetryDelivery
 from ssgovern.capabilities.telemetry.sdk.collectors import PROTOBUF, REPORT_PATH
 from ssgovern.errors import (
@@ -57,7 +57,9 @@ _QUESTION_BYTES_MAX = 1 << 20
 def body_bytes_max(_method: str, path: str) -> int:
     """Return the size limit of a request's body."""
     return (
-        _QUESTION_BYTES_MAX if path in (QUERY_PATH, PART_PATH) else limits.TELEMETRY_BODY_BYTES_MAX
+        _QUESTION_BYTES_MAX
+        if path in (QUERY_PATH, PART_PATH, TEST_RECEIVER_PATH)
+        else limits.TELEMETRY_BODY_BYTES_MAX
     )
 
 
@@ -65,11 +67,19 @@ class CollectorApp:
     """The ASGI application."""
 
     def __init__(
-        self, intake: Intake, membership: CollectorMembership, federation: Federation
+        self,
+        intake: Intake,
+        membership: CollectorMembership,
+        federation: Federation,
+        test_receiver: Callable[[bytes], Awaitable[bytes]],
     ) -> None:
         self._intake = intake
         self._membership = membership
-        self._queries = {QUERY_PATH: federation.answer_json, PART_PATH: federation.part_json}
+        self._queries: dict[str, Callable[[bytes], Awaitable[bytes]]] = {
+            QUERY_PATH: federation.answer_json,
+            PART_PATH: federation.part_json,
+            TEST_RECEIVER_PATH: test_receiver,
+        }
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one request."""

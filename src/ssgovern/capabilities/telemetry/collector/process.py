@@ -13,6 +13,7 @@ from pathlib import Path
 
 from ssgovern import limits
 from ssgovern.api.http.port.server import Bounds, HttpServer
+from ssgovern.capabilities.telemetry.alarms.running import CollectorAlarms
 from ssgovern.capabilities.telemetry.answers import CollectorState
 from ssgovern.capabilities.telemetry.collector.federation import Federation
 from ssgovern.capabilities.telemetry.collector.grpc_port import OtlpGrpcPort
@@ -38,7 +39,7 @@ from ssgovern.node.config.keys import TlsConfig
 from ssgovern.node.server import resident_bytes
 from ssgovern.node.tls.ports import NodeTls
 from ssgovern.runtime import Runtime
-from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.runtime.tasks import TaskGroup, cancelled
 from ssgovern.transport.tls import TlsDialler
 from ssgovern.version import __version__
 from ssgovern.wire.pb.telemetry_pb2 import CollectorAddress
@@ -82,6 +83,7 @@ class Collector:
         self._started_ms = runtime.wall_ms()
         self._grpc_port = 0
         self.membership = CollectorMembership(registry)
+        self._alarms = CollectorAlarms(plan.settings.receivers_file, self.membership, runtime)
         self.writer: TelemetryWriter
         self.intake: Intake
         self.federation: Federation
@@ -102,6 +104,8 @@ class Collector:
                     gc.freeze()
                     gc.set_threshold(50_000, 20, 100)
                     on_ready(self.state())
+                    alarms = tasks.create_task(self._alarms.run(self.federation), name="alarms")
+                    ports.push_async_callback(cancelled, alarms)
                     await self.membership.run()
         except BaseExceptionGroup as failures:
             raise failures.exceptions[0] from None
@@ -146,7 +150,7 @@ class Collector:
         if tls is not None:
             tls.start()
             stack.callback(tls.stop)
-        app = CollectorApp(self.intake, self.membership, self.federation)
+        app = CollectorApp(self.intake, self.membership, self.federation, self._alarms.test_json)
         bounds = Bounds(connections_max=4 * limits.TELEMETRY_REQUESTS_MAX)
         http = HttpServer(app, self._runtime.wall_ms, bounds, body_bytes_max=body_bytes_max)
         grpc = OtlpGrpcPort(self.intake, self.membership)

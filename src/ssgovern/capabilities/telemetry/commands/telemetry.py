@@ -42,6 +42,7 @@ _KEYS = {
     "telemetry.disk_bytes": "Size above which the oldest data is deleted.  [default: 4 GiB]",
     "telemetry.free_bytes": "Free disk space to leave alone.  [default: 256 MiB]",
     "telemetry.memory_bytes": "Memory for its databases.  [default: 1 GiB]",
+    "telemetry.receivers_file": "TOML file that defines where the messages of alarms go.",
     "tls.cert": "Its certificate; turns TLS on, for its ports and towards the nodes.",
     "tls.key": "The key of the certificate.",
     "tls.ca": "CA of the nodes and of other collectors.  [default: the system's]",
@@ -55,7 +56,7 @@ def _variable(key: str) -> str:
 def _with_key_options(command: Callable[..., int]) -> Callable[..., int]:
     for key, text in reversed(_KEYS.items()):
         flag = "--" + _variable(key).replace("_", "-")
-        is_path = key.startswith("tls.") or key.endswith("dir")
+        is_path = key.startswith("tls.") or key.endswith(("dir", "file"))
         metavar = "PATH" if is_path else "N" if "_" in key else "HOST"
         command = click.option(flag, metavar=metavar, help=text)(command)
     return command

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from ssgovern.client.capability import CapabilityClient
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
+from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
-COLLECTORS = ServiceKey("ssg-system", DEFAULT_GROUP, "ssg-telemetry")
+COLLECTORS = ServiceKey(SYSTEM_NAMESPACE, DEFAULT_GROUP, "ssg-telemetry")
 REPORT_PATH = "/ssg/v1/report"
 PROTOBUF = "application/x-protobuf"
 

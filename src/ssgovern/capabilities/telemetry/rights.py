@@ -1,0 +1,20 @@
+"""The rights that come with others: to read the reporter's settings, and to evaluate alarms."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from ssgovern.capabilities.telemetry.alarms import LEDGER, SILENCES, SWITCH_MARK
+from ssgovern.capabilities.telemetry.sdk import settings
+from ssgovern.model import ServiceKey
+
+
+def implied_rights(action: str, services: ServiceKey) -> Iterator[tuple[str, ServiceKey]]:
+    """Let a collector keep the ledger of alarms and throw switches, but publish nothing else."""
+    yield from settings.implied_rights(action, services)
+    if action == "telemetry-collect" and services == ("*", "*", "*"):
+        ledger, silences = (key._replace(service=f"{key.service}*") for key in (LEDGER, SILENCES))
+        yield "config-read", ledger
+        yield "config-read", silences
+        yield "config-publish", ledger
+        yield "config-publish", services._replace(service=f"@*{SWITCH_MARK}*")
