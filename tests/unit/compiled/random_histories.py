@@ -298,6 +298,9 @@ class HistoryNode:
                 self.config.is_protected = lambda _: True
             case _:
                 self.connect()
+                # Only a session that owns nothing can become quiet.
+                for _ in range(6):
+                    self.connections[-1][0].data_received(random_requests.heartbeat(rng))
 
     def heal(self) -> None:
         self.wal.is_full = self.server.stopping = False

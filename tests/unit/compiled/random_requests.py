@@ -181,13 +181,35 @@ def heartbeat(rng: random.Random) -> bytes:
     return rng.choice((HEARTBEAT_PUSH, asking))
 
 
+def drained_and_back(rng: random.Random) -> bytes:
+    """Return frames that register an instance again after an operator's decision outlived it."""
+    key, name = service(rng), instance_id(rng)
+    register = native_pb2.RegisterRequest()
+    register.registrations.add(service=key, instance=model_pb2.Instance(id=name, host="h", port=1))
+    change = native_pb2.InstanceChange(out_of_service=True)
+    requests = (
+        (MessageType.REGISTER, register),
+        (
+            MessageType.UPDATE,
+            native_pb2.UpdateRequest(service=key, instance_id=name, change=change),
+        ),
+        (MessageType.DEREGISTER, native_pb2.DeregisterRequest(service=key, instance_id=name)),
+        (MessageType.REGISTER, register),
+    )
+    return b"".join(
+        encode_frame(Kind.REQUEST, type_, 1, each.SerializeToString()) for type_, each in requests
+    )
+
+
 def frame(rng: random.Random) -> bytes:
-    """Return one frame from a client."""
+    """Return a frame from a client, or rarely a few that belong together."""
 
     def request(type_: MessageType, body: bytes) -> bytes:
         return encode_frame(Kind.REQUEST, type_, rng.choice((1, 300, 2**32 - 1)), body)
 
     draw = rng.random()
+    if draw < 0.002:
+        return drained_and_back(rng)
     if draw < 0.62:
         return request(MessageType.REGISTER, _register(rng))
     if draw < 0.84:

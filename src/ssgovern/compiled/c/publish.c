@@ -34,7 +34,8 @@ static PyObject *new_version(const PublishedEntry *entry, Span content, Stamp st
     return written(version, to);
 }
 
-// Whether the newest version is the present one, is not secret, and has other content.
+// Whether the newest version is the present one, is not secret, and has other content. A trial or
+// a release would add a document.
 static bool is_plain_change(PyObject *item, Span checksum, uint64_t *last) {
     if (item == NULL || !is_a(item, &Item.class)) return false;
     PyObject *documents = get(item, Item.documents), *stored = get(item, Item.stored);
@@ -114,13 +115,11 @@ PyObject *twin_apply_publish(PyObject *items, PyObject *const *arguments) {
     if (!read_limit(names.CONFIG_PUSH_BYTES_MAX, &push_bytes_max)) return NULL;
     if (entry.size_bytes > push_bytes_max) return DECLINED;
 
-    OWNED preparing = PyObject_GetAttr(items, names.preparing);
-    OWNED prepared = preparing == NULL ? NULL : PyObject_GetAttr(preparing, names.prepared);
-    OWNED name = prepared == NULL ? NULL : new_bytes(entry.item);
+    OWNED name = new_bytes(entry.item);
     OWNED named =
         name == NULL ? NULL : PyObject_CallFunctionObjArgs(shared.topics_named, name, NULL);
     if (named == NULL) return NULL;
-    if (!is_empty_dict(prepared) || !is_tuple_of(named, NAMED_ITEMS)) return DECLINED;
+    if (!is_tuple_of(named, NAMED_ITEMS)) return DECLINED;
 
     PyObject *topics = get(items, Topics.topics);
     OWNED item = Py_XNewRef(PyDict_GetItemWithError(topics, PyTuple_GetItem(named, NAMED_TOPIC)));

@@ -53,5 +53,5 @@
     X(_admit_to_streak) X(_begin_streak) X(_wake) X(append) X(apply) X(check_room) X(compact) \
     X(digest) X(forget_superseded) X(heartbeat_body) \
     X(heartbeats) X(in_flight) X(is_closing) X(is_needed) \
-    X(now_ms) X(on_frame) X(on_outcome) X(pop) X(popleft) X(prepared) X(preparing) X(propose) \
+    X(now_ms) X(on_frame) X(on_outcome) X(pop) X(popleft) X(propose) \
     X(registrations) X(registry) X(reply) X(retains) X(sessions) X(touch) X(write)
