@@ -103,11 +103,12 @@ static void check_parsers(Span input) {
     }
 }
 
-static void run(const Input *input) {
+// Keeps an input for further mutation if it is a seed or reaches new code.
+static void run(const Input *input, bool is_seed) {
     uint8_t *exact = malloc(input->size);
     ASSERT(exact != NULL);
     memcpy(exact, input->bytes, input->size);
-    is_new = false;
+    is_new = is_seed;
     previous = 0;
     check_parsers((Span){exact, input->size});
     free(exact);
@@ -149,7 +150,7 @@ int main(int argument_count, char **arguments) {
         input.size = (size_t)length[0] << 8 | length[1];
         ASSERT(input.size <= INPUT_CAPACITY);
         ASSERT(fread(input.bytes, 1, input.size, stdin) == input.size);
-        run(&input);
+        run(&input, true);
     }
     ASSERT(corpus_size > 0);
     memset(accepted, 0, sizeof accepted);
@@ -158,7 +159,7 @@ int main(int argument_count, char **arguments) {
         memcpy(input.bytes, parent->bytes, input.size = parent->size);
         for (size_t times = 1 + below(3); times > 0; times--)
             mutate(&input);
-        run(&input);
+        run(&input, false);
     }
     printf("%s rounds, corpus of %zu; accepted by each parser:", arguments[1], corpus_size);
     for (size_t i = 0; i < sizeof accepted / sizeof *accepted; i++) {
