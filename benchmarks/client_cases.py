@@ -53,6 +53,12 @@ class IdleCost:
     def per_client_s(self) -> float:
         return (self.loaded_share - statistics.mean(self.empty_shares)) / self.clients
 
+    @property
+    def is_clear(self) -> bool:
+        """Whether the clients' cost is well above the drift of the cost that is subtracted."""
+        before, after = self.empty_shares
+        return self.per_client_s * self.clients > 4 * abs(after - before)
+
     def __str__(self) -> str:
         return (
             f"{self.clients:,} clients with {self.connections / self.clients:.2f} connections each;"
@@ -80,7 +86,7 @@ async def idle_clients(bench: Bench) -> list[Result]:
             f"{many.nodes} nodes: the same",
             {OURS: Figure(many.per_client_s, "s")},
             wanted=f"≤ 1.3 × that of {few.nodes} nodes",
-            met=ratio <= 1.3,
+            met=ratio <= 1.3 if few.is_clear and many.is_clear else None,
             notes=[f"{ratio:.2f} × that of {few.nodes} nodes", str(many)],
         ),
         Result(
