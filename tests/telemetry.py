@@ -98,9 +98,9 @@ def spans_of(service: str, *spans: dict[str, Any], resource: Mapping[str, str] =
 class Stores:
     """A collector's writer and stores with a clock that the test sets. Use with `closing`."""
 
-    def __init__(self, directory: Path, **settings: Any) -> None:
+    def __init__(self, directory: Path, now_ms: int = NOW_MS, **settings: Any) -> None:
         directory.mkdir(exist_ok=True)
-        self.now_ms = NOW_MS
+        self.now_ms = now_ms
         self.free_bytes = 1 << 40
         self.writer = TelemetryWriter(
             CountStore(directory, 128 << 20),

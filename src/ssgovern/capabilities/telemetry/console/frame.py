@@ -57,7 +57,9 @@ class PageVisit:
         self.missing: dict[str, str] = {}
         """Why each collector is missing from an answer."""
         self.shown: TimeWindow | None = None
-        """The range of time that the page names as that of its data."""
+        """The range that was asked for last."""
+        self.covered: TimeWindow | None = None
+        """The range of the first answer about it, which is wider if only coarse data is kept."""
 
     def window(self, range_: str = "", *, settled: bool = False) -> TimeWindow:
         """Return the chosen range.
@@ -69,7 +71,7 @@ class PageVisit:
         length_ms = RANGES_S[range_ or self.address.range] * 1000
         until_ms = min(self.address.number("until") or latest_ms, latest_ms)
         until_ms = max(until_ms, length_ms)
-        self.shown = TimeWindow(until_ms - length_ms, until_ms)
+        self.shown, self.covered = TimeWindow(until_ms - length_ms, until_ms), None
         return self.shown
 
     def scope(self, window: TimeWindow) -> dict[str, Any]:
@@ -82,7 +84,14 @@ class PageVisit:
         """Answer a query with what the visitor may see."""
         answer = await ask(self.site.backend, self.call.who, query)
         self.missing |= {each.id: each.reason for each in answer.missing}
+        self.covered = self.covered or TimeWindow(
+            answer.since_ms, min(answer.until_ms, self.now_ms)
+        )
         return answer
+
+    def time_bar(self) -> Markup:
+        """Render the range of the page's data, and the choice of another."""
+        return self._render("window", self.shown, self.covered or self.shown, self.now_ms)
 
     def reach(self, action: str = "read") -> Reach | None:
         """Return the services for which the visitor has a right; None means all."""
@@ -144,8 +153,7 @@ class TelemetryPage(NamedTuple):
             visit = PageVisit(site, call, address)
             await self.fill(visit)
             notice = call.renderer.piece("telemetry_missing", visit.missing)
-            shown = call.renderer.piece("telemetry_window", address, visit.shown, visit.now_ms)
-            return self._view_of({**visit.sections, "notice": notice, "window": shown})
+            return self._view_of({**visit.sections, "notice": notice, "window": visit.time_bar()})
 
         is_long = RANGES_S[address.range] > RANGES_S["1h"]
         found = await call.queries.fetch(
@@ -158,12 +166,9 @@ class TelemetryPage(NamedTuple):
         fault = "" if found.message == NO_COLLECTOR else call.renderer.fault(found)
         # The ranges stay on offer, because a shorter one may succeed.
         visit = PageVisit(site, call, address)
-        return self._view_of(
-            {
-                "notice": call.renderer.piece("telemetry_fault", fault),
-                "window": call.renderer.piece("telemetry_window", address, visit.window(), 0),
-            }
-        )
+        visit.window()
+        notice = call.renderer.piece("telemetry_fault", fault)
+        return self._view_of({"notice": notice, "window": visit.time_bar()})
 
     def _view_of(self, sections: dict[str, Markup]) -> View:
         names = ("notice", "window", *self.sections)

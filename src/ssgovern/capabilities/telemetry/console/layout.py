@@ -54,8 +54,8 @@ def lay_out(
     previous: GraphLayout | None = None,
 ) -> GraphLayout:
     """Lay out nodes and the links between different ones."""
-    same = previous and (previous.shape, previous.nodes.keys(), previous.routes.keys())
-    if previous is not None and same == (shape, set(names), set(links)):
+    wanted = shape, set(names), set(links)
+    if previous and (previous.shape, set(previous.nodes), set(previous.routes)) == wanted:
         return previous
     before = {} if previous is None else {(n, "", -1): y for n, (_, y) in previous.nodes.items()}
     parts = [_lay_out_part(*each, shape, before) for each in _connected(names, links)]

@@ -24,7 +24,7 @@ _DAY_FIRST = ("24h", "15m", "1h", "6h", "7d")
 
 def add(site: Site) -> None:
     """Add the pages to a console."""
-    picture = topology.TopologyPage(site.backend.runtime)
+    picture = topology.TopologyPage(site.worker_queue)
     pages = {
         "": TelemetryPage("topology", "topology", topology.SECTIONS, picture.fill, tuple(RANGES_S)),
         "/services/{namespace}/{service}": TelemetryPage(

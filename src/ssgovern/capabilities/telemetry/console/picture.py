@@ -98,7 +98,7 @@ def _course(pair: Pair, layout: GraphLayout) -> tuple[str, list[Point]]:
     if is_backward:
         points.reverse()
     points[-1] = points[-1][0] + (_ARROW if is_backward else -_ARROW), points[-1][1]
-    path, places = "M{} {}".format(*points[0]), []
+    path, places = "M{} {}".format(*points[0]), list[Point]()
     for (x0, y0), (x1, y1) in pairwise(points):
         middle = round((x0 + x1) / 2)
         path += f"H{x1}" if y0 == y1 else f"C{middle} {y0} {middle} {y1} {x1} {y1}"

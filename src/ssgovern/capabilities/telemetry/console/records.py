@@ -32,7 +32,7 @@ async def fill_traces(visit: PageVisit) -> None:
     """Render one page of the traces that match."""
     at = visit.address
     order = at.choice("order", ("newest", "slowest"))
-    filters = {name: at.text(name) for name in ("route", "name", "peer")}
+    filters: dict[str, Any] = {name: at.text(name) for name in ("route", "name", "peer")}
     found = await visit.ask(
         TracesQuery(
             **_page_scope(visit),

@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from ssgovern import limits
 from ssgovern.api.http.console.calls import ConsoleCall
 from ssgovern.capabilities.telemetry.answers import CallPoint, CallSeriesList, NamedCalls
-from ssgovern.capabilities.telemetry.console import formats, graph, marks
+from ssgovern.capabilities.telemetry.console import formats, graph
 from ssgovern.capabilities.telemetry.console.addresses import TimeWindow, rules_path
 from ssgovern.capabilities.telemetry.console.charts import (
     LINES_MAX,
@@ -99,6 +99,9 @@ async def _marks(
     visit: PageVisit, key: ServiceKey, settled: TimeWindow, shown: TimeWindow
 ) -> tuple[list[ChartMark], str]:
     """Return the latest marks, and why changes of rules are missing if they are."""
+    # Imported here, so that nodes start without the rule language.
+    from ssgovern.capabilities.telemetry.console import marks
+
     found, fault = await marks.deployments(visit, key.service, settled), ""
     reach = visit.reach()
     if reach is None or reach.matches(key):

@@ -19,7 +19,6 @@ from ssgovern.capabilities.telemetry.subscribed import subscribed_pairs
 from ssgovern.client.operating.all_nodes import split_errors
 from ssgovern.errors import SsGovernError
 from ssgovern.model import NodeId
-from ssgovern.runtime import Runtime
 from ssgovern.transport.worker_queue import WorkerQueue
 from ssgovern.wire.capability import request_to
 from ssgovern.wire.frames import MessageType
@@ -59,8 +58,8 @@ class TopologyScene(NamedTuple):
 class TopologyPage:
     """Remembers recent pictures, so that the next one moves as little as possible."""
 
-    def __init__(self, runtime: Runtime) -> None:
-        self._worker_queue = WorkerQueue(runtime)
+    def __init__(self, worker_queue: WorkerQueue) -> None:
+        self._worker_queue = worker_queue
         self._pictures: OrderedDict[object, TopologyPicture] = OrderedDict()
 
     async def fill(self, visit: PageVisit) -> None:

@@ -19,7 +19,8 @@
     if (!svg) return;
     // A picture that would be too small as a whole fills the width, and is scrolled.
     const { width } = svg.viewBox.baseVal, wide = Math.min(1, Math.max(READABLE, (box.clientWidth - 2) / width));
-    box.style.setProperty("--width", `${Math.floor(width * (scale ?? (fitting() >= READABLE ? fitting() : wide)))}px`);
+    // Not set on the canvas: htmx would copy its style attribute, which the content security policy forbids.
+    document.documentElement.style.setProperty("--graph-width", `${Math.floor(width * (scale ?? (fitting() >= READABLE ? fitting() : wide)))}px`);
     if (sized === box) return;
     sized = box;
     const first = [".chosen", ".slow", ".failing", ""].map((kind) => svg.querySelector(".tm-node" + kind)).find(Boolean);
@@ -119,6 +120,6 @@
 
   const refresh = () => { resize(); localTicks(); };
   new MutationObserver(refresh).observe(document.getElementById("main"), { childList: true, subtree: true });
-  addEventListener("resize", resize);
+  addEventListener("resize", () => { hideReading(); resize(); });
   refresh();
 })();

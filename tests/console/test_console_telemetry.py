@@ -1,0 +1,194 @@
+"""The telemetry pages in a real browser, over a real node and its collector."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import httpx
+import pytest
+from playwright.sync_api import Browser, Page, expect
+from processes import NodeProcess, free_port
+from telemetry import calls, now_ms, post_report, report
+from telemetry_traffic import TRACE_ID, company, shop
+from waiting import wait_until
+
+import ssgovern.blocking
+from ssgovern import Instance
+
+CONTRAST = Path(__file__).with_name("contrast.js").read_text("utf-8")
+RULE = "kind: call\nservice: orders\nrules:\n- {name: patience, timeout: 2s}\n"
+PLACES = "nodes => nodes.map((each) => each.dataset.name + each.getAttribute('transform'))"
+
+expect.set_options(timeout=20_000)
+
+
+class Observed:
+    """A node with its collector, and a client that is `orders` and subscribes to `mail`."""
+
+    def __init__(self, root: Path) -> None:
+        self.http_port, self.collector_port = free_port(), free_port()
+        self.node = NodeProcess(
+            root / "node",
+            *("--http-port", str(self.http_port), "--telemetry-start", "auto"),
+            *("--telemetry-http-port", str(self.collector_port), "--telemetry-grpc-port", "0"),
+            *("--telemetry-free-bytes", "0"),
+        )
+        self.registry = ssgovern.blocking.connect(self.node.address, timeout=60.0)
+        self.http = httpx.Client(timeout=60.0)
+
+    def start(self) -> None:
+        self.node.start()
+        self.registry.open()
+        names = ("orders", "mail")
+        self.registry.register_all([(n, Instance(id=n, host="127.0.0.2", port=80)) for n in names])
+        self.registry.subscribe("mail").open()
+        self.registry.configuration.publish("@orders/ssg-rules.call.yaml", RULE)
+        wait_until(lambda: self._post(report("nobody")) == 200)
+        self.send(shop(now_ms(), minutes=4))
+
+    def send(self, reports: Iterable[bytes]) -> None:
+        # Side by side, so that the collector commits many at once.
+        with ThreadPoolExecutor(32) as pool:
+            assert set(pool.map(self._post, reports)) == {200}
+
+    def _post(self, body: bytes) -> int:
+        return post_report(self.http, f"http://127.0.0.1:{self.collector_port}", body)
+
+    def stop(self) -> None:
+        self.http.close()
+        self.registry.close()
+        self.node.kill()
+
+
+@pytest.fixture(scope="module")
+def observed(browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Observed]:
+    one = Observed(tmp_path_factory.mktemp("observed"))
+    try:
+        one.start()
+        yield one
+    finally:
+        one.stop()
+
+
+@pytest.fixture
+def page(browser: Browser, observed: Observed) -> Iterator[Page]:
+    """A page in which any error, such as a violation of the content policy, fails the test."""
+    complaints: list[str] = []
+    with browser.new_context(
+        base_url=f"http://127.0.0.1:{observed.http_port}",
+        locale="en-US",
+        viewport={"width": 1366, "height": 820},
+    ) as context:
+        context.set_default_timeout(20_000)
+        page = context.new_page()
+        page.on("pageerror", lambda error: complaints.append(str(error)))
+        page.on("console", lambda e: complaints.append(e.text) if e.type == "error" else None)
+        yield page
+    assert complaints == []
+
+
+def is_legible(page: Page) -> None:
+    """Check the contrast of all text in both themes, and that a phone needs no sideways scroll."""
+    for theme in ("dark", "light"):
+        page.evaluate("theme => { document.documentElement.dataset.theme = theme; }", theme)
+        assert page.evaluate(CONTRAST, [4.5, 3]) == {}
+    page.set_viewport_size({"width": 390, "height": 820})
+    assert page.evaluate("document.documentElement.scrollWidth") <= 390
+    page.set_viewport_size({"width": 1366, "height": 820})
+
+
+def test_the_slow_service_is_two_clicks_away(page: Page, shot: Callable[[Page, str], None]) -> None:
+    """From the overview, the topology marks the slow service, which leads to its trace and logs."""
+    page.goto("/")
+    page.get_by_role("link", name="Telemetry", exact=True).click()
+    expect(page.locator(".tm-node.slow")).to_have_attribute("data-name", "payments")
+    expect(page.locator(".tm-node.failing")).to_have_attribute("data-name", "stock")
+    expect(page.locator(".tm-edge.dotted")).to_have_attribute("data-to", "mail")
+    shot(page, "topology")
+    is_legible(page)
+    page.locator("#tm-slowest a").first.click()
+    expect(page.locator("h1")).to_have_text("payments")
+    timeout = page.get_by_role("link", name="Set a time-out")
+    expect(timeout).to_have_attribute("href", "/rules/default/default/payments?kind=call")
+    page.get_by_role("link", name="Slow traces").first.click()
+    page.get_by_role("link", name="POST /charge").click()
+    expect(page.locator("a.tm-span")).to_have_count(7)
+    expect(page.locator("#tm-most-time")).to_contain_text("payments")
+    expect(page.locator("#tm-logs")).to_contain_text("the bank answered")
+    page.locator("a.tm-span", has_text="POST /orders").click()
+    expect(page.locator("#tm-span")).to_contain_text("orders-1")
+    is_legible(page)
+    page.locator("#tm-span").get_by_role("link", name="host-2").click()
+    expect(page.locator("#tm-chart-processor")).to_contain_text("of 2 cores")
+
+
+def test_charts_mark_deployments_and_rule_changes(page: Page) -> None:
+    """The registry's page links to charts with marks, values under the pointer, and splits."""
+    page.goto("/services/default/default/orders")
+    page.get_by_role("link", name="Calls and latency").click()
+    expect(page.locator(".tm-mark.deployment").last).to_contain_text("v2")
+    expect(page.locator(".tm-mark.rule")).to_contain_text("orders.call #1")
+    expect(page.locator("#tm-chart-latency .mark.rule")).to_have_count(1)
+    expect(page.locator("#tm-callees")).to_contain_text("payments")
+    is_legible(page)
+    page.locator("#tm-plot-latency").press("ArrowLeft")
+    expect(page.locator(".tm-reading")).to_contain_text(re.compile(r"p99 [\d.]+ m?s"))
+    page.get_by_role("link", name="Version", exact=True).click()
+    expect(page.locator("#tm-chart-rate .tm-key span")).to_have_text(["v1", "v2"])
+
+
+def test_layers_and_live_updates_keep_the_picture(page: Page, observed: Observed) -> None:
+    """A lane dims the other edges, and new figures arrive without moving a node."""
+    page.goto("/telemetry?range=15m")
+    expect(page.locator(".tm-node")).to_have_count(6)
+    places = page.locator(".tm-node").evaluate_all(PLACES)
+    page.get_by_role("link", name="gray").click()
+    expect(page.locator(".tm-edge:not(.faded)")).to_have_attribute("data-to", "orders")
+    page.go_back()
+    failures = calls("web", [0.01] * 2_000, now_ms() - 30_000, is_incoming=True, status_class=5)
+    observed.send([report("catalog", calls=[failures])])
+    expect(page.locator(".tm-node.failing")).to_have_count(2)
+    assert page.locator(".tm-node").evaluate_all(PLACES) == places
+
+
+def test_one_of_300_services_is_found(page: Page, observed: Observed) -> None:
+    """A large system shows its trouble at once, all of itself on request, and one by search."""
+    observed.send(company(now_ms()))
+    page.goto("/telemetry?ns=big&range=15m")
+    expect(page.locator(".tm-node.slow")).to_be_in_viewport()
+    assert page.locator(".tm-node").count() < 60
+    page.get_by_role("link", name="1000", exact=True).click()
+    expect(page.locator(".tm-node")).to_have_count(300)
+    page.locator("#q").fill("STORE-29")
+    page.locator("#tm-matches a").click()
+    chosen = page.locator(".roomy .tm-node.chosen")
+    expect(chosen).to_have_attribute("data-name", "shipping-store-29")
+    chosen.hover()
+    expect(page.locator(".tm-edge.lit")).to_have_count(page.locator(".tm-edge").count())
+
+
+def test_logs_machines_and_collectors(page: Page, observed: Observed) -> None:
+    """Each list shows its data and leads to the details."""
+    page.goto("/telemetry/logs")
+    page.get_by_role("searchbox").fill("LOCK THE")
+    page.keyboard.press("Enter")
+    expect(page.locator(".tm-line")).to_have_count(1)
+    is_legible(page)
+    page.get_by_role("link", name="Trace", exact=True).click()
+    expect(page.locator("h1")).to_contain_text(TRACE_ID)
+    page.goto("/telemetry/traces")
+    page.get_by_label("Trace id").fill(TRACE_ID.upper())
+    page.keyboard.press("Enter")
+    expect(page.locator("a.tm-span")).to_have_count(7)
+    page.get_by_role("link", name="Machines").click()
+    expect(page.locator("#tm-machines tbody tr").first).to_contain_text("host-2")
+    is_legible(page)
+    page.locator("#tm-runtimes").get_by_role("link", name="orders", exact=True).click()
+    expect(page.locator("#tm-chart-lag")).to_contain_text("orders-1")
+    observed.send([report("web", losses=[{"what": "spans", "count": 1_234}])])
+    page.goto("/telemetry/collectors?lang=zh")
+    expect(page.locator("#tm-losses")).to_contain_text(re.compile("1,234.*被发送方丢弃.*web"))
+    is_legible(page)

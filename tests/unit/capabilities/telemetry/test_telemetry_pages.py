@@ -1,0 +1,260 @@
+"""The telemetry pages over real stores, without processes or a browser."""
+
+from __future__ import annotations
+
+import asyncio
+import gzip
+import html
+import random
+import re
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from typing import Any
+from urllib.parse import quote
+
+import httpx
+import pytest
+from telemetry import Stores, calls, now_ms, report
+from telemetry_traffic import TRACE_ID, company, shop
+from web import FarNodes, Site
+
+from ssgovern import limits
+from ssgovern.api.http.console.console import Console
+from ssgovern.api.http.port.app import HttpApp
+from ssgovern.capabilities.telemetry.answers import MissingCollector
+from ssgovern.capabilities.telemetry.collector.federation import parse_question
+from ssgovern.capabilities.telemetry.collector.merging import merged
+from ssgovern.capabilities.telemetry.console import topology
+from ssgovern.capabilities.telemetry.ingest.deliveries import TelemetryDelivery
+from ssgovern.capabilities.telemetry.service import NO_COLLECTOR, TelemetryService
+from ssgovern.errors import SsGovernError, UnavailableError
+from ssgovern.model import NodeId, Reach, ServiceKey
+from ssgovern.service.access import Access, Principal
+
+EVIL = "<img/src=x/onerror=alert(1)>\"'&{0}"
+EVIL_TRACE, HUGE_TRACE = "ee" * 16, "cc" * 16
+COUNTED = (
+    "",
+    "/services/default/orders",
+    "/machines",
+    "/samples?machine=host-1",
+    "/samples?service=orders",
+    "/collectors",
+)
+RECORDED = ("/traces", f"/traces/{TRACE_ID}", "/logs")
+
+
+class StoredTelemetry(TelemetryService):
+    """Answers from stores in this process."""
+
+    stores: Stores
+    absent: tuple[MissingCollector, ...] = ()
+    fails: SsGovernError | None = None
+
+    async def send(self, gateway: Any, question: bytes) -> bytes:
+        if self.fails is not None:
+            raise self.fails
+        query, parsed = parse_question(question)
+        answer = merged(query, [self.stores.part(query, parsed)], self.absent, now_ms())
+        return str(answer.model_dump_json()).encode()
+
+
+class NodesWithoutClients(FarNodes):
+    async def ask_all(self, type_: int, request: Any, answer: Any, **_: Any) -> dict[NodeId, Any]:
+        return {NodeId(2): answer()}
+
+
+class Visitor:
+    """A console's gate for one caller, who has all rights unless some are given."""
+
+    stylesheet = ""
+
+    def __init__(self, stores: Stores, rights: dict[str, str] | None = None) -> None:
+        self.access = Access(now_ms, required=rights is not None)
+        self.listeners: list[Callable[[], None]] = []
+        self.rights = rights
+        site = Site()
+        site.gateway = NodesWithoutClients(site.rig)
+        site.telemetry = self.telemetry = StoredTelemetry(site.rig.registry)  # type: ignore[assignment]
+        self.telemetry.stores, self.telemetry.access = stores, self.access
+        self.telemetry.runtime = site.runtime
+        self._front = HttpApp(site, ("site.example",), Console(site, now_ms, self))  # type: ignore[arg-type]
+
+    def who(self, headers: object) -> Principal | None:
+        if self.rights is None:
+            return None
+        somebody = Principal("somebody", "token:somebody")
+        somebody.somewhere = {
+            action: Reach([ServiceKey("default", "*", each)])
+            for action, each in self.rights.items()
+        }
+        return somebody
+
+    def csrf(self, headers: object) -> str:
+        return ""
+
+    def get(self, path: str, status: int = 200) -> str:
+        async def getting() -> httpx.Response:
+            transport = httpx.ASGITransport(app=self._front)
+            async with httpx.AsyncClient(transport=transport, base_url="http://127.0.0.1") as http:
+                return await http.get(path, headers={"accept": "text/html"})
+
+        answer = asyncio.run(getting())
+        assert answer.status_code == status, answer.text
+        return answer.text
+
+    def page(self, path: str = "") -> str:
+        text = self.get(f"/telemetry{path}")
+        assert "tm-fault" not in text, text
+        return text
+
+
+def odd_reports(at_ms: int) -> Iterator[bytes]:
+    """Yield markup in every name, a trace and logs as large as can be, and old calls."""
+    names = dict.fromkeys(("instance", "version", "machine"), EVIL)
+    ids = {"trace_id": bytes.fromhex(EVIL_TRACE), "span_id": b"1" * 8, "attributes": {EVIL: EVIL}}
+    texts = dict.fromkeys(("route", "lane"), EVIL)
+    yield report(
+        EVIL,
+        namespace="evil",
+        **names,
+        calls=[calls(EVIL, [1], at_ms, is_incoming=True, version=EVIL, **texts)],
+        spans=[{**ids, **texts, "name": EVIL, "peer": EVIL, "start_us": at_ms * 1000}],
+        logs=[{**ids, "body": EVIL, "time_us": at_ms * 1000}],
+        samples=[
+            {"time_ms": at_ms, "name": name, "labels": {"mountpoint": EVIL}, "value": -1e99}
+            for name in ("system.filesystem.utilization", "process.thread.count")
+        ],
+    )
+    rng = random.Random(1)
+    huge = {"trace_id": bytes.fromhex(HUGE_TRACE)}
+    spans = [
+        {
+            **huge,
+            "span_id": n.to_bytes(8),
+            "name": rng.randbytes(200).hex(),
+            "start_us": at_ms * 1000,
+        }
+        for n in range(1, 451)
+    ]
+    spans[0]["attributes"] = {"sql": rng.randbytes(500_000).hex()}
+    logs = [
+        {**huge, "time_us": at_ms * 1000 + n, "body": f"line-{n}- {rng.randbytes(4_000).hex()}"}
+        for n in range(70)
+    ]
+    yield report("huge", namespace="huge", spans=spans, logs=logs)
+    old_ms = at_ms - 600_000
+    samples = [{"time_ms": old_ms, "name": "system.cpu.utilization", "value": 0.77}]
+    yield report(
+        "a", namespace="old", machine="m", calls=[calls("b", [1], old_ms)], samples=samples
+    )
+
+
+@pytest.fixture(scope="module")
+def stores(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stores]:
+    at_ms = now_ms()
+    with closing(Stores(tmp_path_factory.mktemp("pages"), at_ms)) as stores:
+        for body in (*shop(at_ms, minutes=2), *odd_reports(at_ms - 30_000)):
+            stores.send("report", body)
+        yield stores
+
+
+@pytest.fixture(autouse=True)
+def _patient(monkeypatch: pytest.MonkeyPatch) -> None:
+    """On a loaded machine a page would otherwise come without its data."""
+    monkeypatch.setattr(limits, "TELEMETRY_PAGE_WAIT_MS", 60_000)
+
+
+def test_text_from_services_stays_text(stores: Stores) -> None:
+    """Markup in any name, value or parameter is escaped on every page, in both languages."""
+    visitor, evil = Visitor(stores), quote(EVIL, safe="")
+    for path in (
+        f"?lane={evil}&around={evil}",
+        f"/services/evil/{evil}?by=route&route={evil}&caller={evil}",
+        f"/traces?service={evil}",
+        f"/traces/{EVIL_TRACE}?lang=zh",
+        f"/logs?q={evil}",
+        "/machines?lang=zh",
+        f"/samples?machine={evil}",
+        f"/samples?service={evil}",
+    ):
+        page = visitor.page(f"{path}&ns=evil&range=15m")
+        assert "<img/src=x" not in page
+        assert "&lt;img/src=x" in page.partition('id="tm-notice"')[2], path
+
+
+def test_any_parameter_gives_a_page(stores: Stores) -> None:
+    """Edited URLs are corrected or explained."""
+    visitor = Visitor(stores)
+    odd = "range=9y&until=1&first=99999999999999&top=x&depth=0&skip=5000&before=1&sort=x&by=x"
+    for path in (*COUNTED, *RECORDED):
+        visitor.page(f"{path}{'&' if '?' in path else '?'}{odd}")
+    assert "write 250ms" in visitor.get("/telemetry/traces?min=fast")
+    assert "hexadecimal" in visitor.get("/telemetry/traces/xyz")
+    assert "not sampled" in visitor.get(f"/telemetry/traces/{'0f' * 16}")
+    assert "POST /charge" in visitor.page("/traces?min=0,5+S&service=payments")
+
+
+def test_rights_are_respected(stores: Stores) -> None:
+    """Pages show only permitted services, and a cached view never outlives a right."""
+    visitor = Visitor(stores, {"read": "catalog", "telemetry-read": "stock"})
+    picture = visitor.page("?range=15m")
+    assert "catalog" in picture
+    assert "payments" not in picture
+    assert "/charge" not in visitor.page("/services/default/payments")
+    for path in ("/logs", f"/traces/{TRACE_ID}"):
+        assert "could not lock" in visitor.page(path)
+        assert "the bank" not in visitor.page(path)
+    visitor.rights = {"read": "catalog"}
+    for path in RECORDED:
+        assert "telemetry-read" in visitor.get(f"/telemetry{path}", 403)
+    visitor.rights = {}
+    for path in COUNTED:
+        visitor.get(f"/telemetry{path}", 403)
+
+
+def test_every_page_names_what_is_missing(stores: Stores) -> None:
+    """A silent collector is named, and without any the page says what to run."""
+    partial, none = Visitor(stores), Visitor(stores)
+    partial.telemetry.absent = (MissingCollector(id="rack-7", reason="timed out"),)
+    none.telemetry.fails = UnavailableError(NO_COLLECTOR)
+    for path in (*COUNTED, *RECORDED):
+        assert "the collector rack-7 did not answer" in partial.page(path)
+        assert "ss-govern[telemetry]" in none.page(path)
+
+
+def test_old_data_is_not_shown_as_new(stores: Stores) -> None:
+    """Calls and samples that stopped say so, and an empty namespace says what to do."""
+    visitor = Visitor(stores)
+    assert "No calls in the last minute" in visitor.page("?ns=old")
+    assert "No calls since" in visitor.page("/services/old/b")
+    machines = visitor.page("/machines?ns=old")
+    assert "last seen" in machines
+    assert "77%" not in machines
+    assert "OTEL_SERVICE_NAME" in visitor.page("?ns=empty")
+
+
+def test_paging_shows_every_line_once(stores: Stores) -> None:
+    """Lines of one millisecond are neither lost nor repeated between pages."""
+    visitor, seen = Visitor(stores), list[int]()
+    path = "/telemetry/logs?ns=huge"
+    while path:
+        page = visitor.get(path)
+        seen += map(int, re.findall(r"line-(\d+)-", page))
+        older = re.search(r'id="tm-older" href="([^"]+)"', page)
+        path = html.unescape(older[1]) if older else ""
+    assert seen == list(range(69, -1, -1))
+
+
+def test_pages_stay_small(stores: Stores, monkeypatch: pytest.MonkeyPatch) -> None:
+    """With its scripts and styles, no page exceeds 300 KB compressed."""
+    monkeypatch.setattr(topology, "_LAID_OUT_HERE_MAX", 2_000)
+    stores.writer.write([TelemetryDelivery("report", e) for e in company(now_ms())], now_ms())
+    visitor = Visitor(stores)
+    whole = visitor.page("?ns=big&top=1000&range=15m")
+    assert whole.count('class="tm-node') == 300
+    files = "".join(map(visitor.get, set(re.findall(r'"(/static/[^"#]+)', whole))))
+    others = f"/traces/{HUGE_TRACE}?ns=huge", "/logs?ns=huge", "/services/big/cart-gate-0"
+    for page in (whole, *map(visitor.page, others)):
+        assert len(gzip.compress((page + files).encode(), 6)) <= 300_000
+    assert "401–450 of 450" in visitor.page(f"/traces/{HUGE_TRACE}?ns=huge&first=400")
