@@ -20,11 +20,18 @@ import ssgovern
 from ssgovern import limits
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.language.request import PlainRequest
+from ssgovern.capabilities.rules.sdk.context import ANONYMOUS
 from ssgovern.capabilities.rules.sdk.governor import Governor, governor_of
 from ssgovern.capabilities.rules.sdk.target import CallTarget
 from ssgovern.errors import ClosedError
 
 SWITCH = "{name: off, on: true, answer: {status: 418}}"
+
+
+@pytest.fixture(autouse=True)
+def unnamed_process(monkeypatch: pytest.MonkeyPatch) -> None:
+    """New governors adopt the name of the default one, which other modules' tests have set."""
+    monkeypatch.setattr(governor_of(None)._surroundings, "identity", ANONYMOUS)
 
 
 @pytest.fixture(scope="module")
