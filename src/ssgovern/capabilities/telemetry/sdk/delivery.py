@@ -15,7 +15,7 @@ from collections.abc import Mapping
 from ssgovern import limits
 from ssgovern.capabilities.telemetry.sdk import posting
 from ssgovern.capabilities.telemetry.sdk.following import CollectorFinder
-from ssgovern.capabilities.telemetry.sdk.outbox import Outbox
+from ssgovern.capabilities.telemetry.sdk.outbox import ReportOutbox
 from ssgovern.capabilities.telemetry.sdk.posting import CollectorEndpoint
 from ssgovern.errors import PermissionDeniedError, UnavailableError
 
@@ -39,7 +39,9 @@ class Courier:
         self.is_accepted = True
         """False while the last answer was a rejection."""
 
-    def deliver(self, outbox: Outbox, sender: Mapping[str, str], *, is_last: bool = False) -> bool:
+    def deliver(
+        self, outbox: ReportOutbox, sender: Mapping[str, str], *, is_last: bool = False
+    ) -> bool:
         """Send all that the outbox holds; return whether nothing is left to try again.
 
         `sender` holds the report's fields that name it. The last delivery ignores pauses.
@@ -69,7 +71,9 @@ class Courier:
             return True
         return not outbox.has_news and not outbox.in_doubt
 
-    def _send(self, outbox: Outbox, sender: Mapping[str, str], endpoint: CollectorEndpoint) -> bool:
+    def _send(
+        self, outbox: ReportOutbox, sender: Mapping[str, str], endpoint: CollectorEndpoint
+    ) -> bool:
         try:
             with posting.connect(endpoint) as connection:
                 report = outbox.report_for(endpoint.id, time.monotonic())

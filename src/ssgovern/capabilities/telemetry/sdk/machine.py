@@ -17,7 +17,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from ssgovern.capabilities.telemetry.sdk.messages import Reading
+from ssgovern.capabilities.telemetry.sdk.messages import Measurement
 
 UNREADABLE = (OSError, ValueError, LookupError, ZeroDivisionError)
 
@@ -78,7 +78,7 @@ class MachineSampler:
         self._totals: dict[str, tuple[float, float]] = {}
         self._now_s = 0.0
 
-    def read(self, now_s: float) -> list[Reading]:
+    def read(self, now_s: float) -> list[Measurement]:
         """Return the samples. `now_s` is monotonic."""
         self._before, self._totals, self._now_s = self._totals, {}, now_s
         parts = [self._load()]
@@ -93,7 +93,7 @@ class MachineSampler:
                     )
         elif (psutil := psutil_or_none()) is not None:
             parts.append(self._by_psutil(psutil))
-        readings: list[Reading] = []
+        readings: list[Measurement] = []
         for part in parts:
             with contextlib.suppress(*UNREADABLE):
                 readings += part
@@ -108,34 +108,36 @@ class MachineSampler:
 
     def _growth(
         self, name: str, total: float, per: float | None = None, **labels: str
-    ) -> list[Reading]:
+    ) -> list[Measurement]:
         """Return the growth of a total per second, or per growth of another total."""
         key, per = f"{name} {labels}", self._now_s if per is None else per
         self._totals[key] = total, per
         total_before, per_before = self._before.get(key, (total, per))
         if per <= per_before or total < total_before:
             return []
-        return [Reading(name, (total - total_before) / (per - per_before), tuple(labels.items()))]
+        return [
+            Measurement(name, (total - total_before) / (per - per_before), tuple(labels.items()))
+        ]
 
     # --- the machine -----------------------------------------------------------------------
 
-    def _load(self) -> Iterator[Reading]:
-        yield Reading("system.cpu.logical.count", os.cpu_count() or 1)
+    def _load(self) -> Iterator[Measurement]:
+        yield Measurement("system.cpu.logical.count", os.cpu_count() or 1)
         if hasattr(os, "getloadavg"):
-            yield Reading("system.cpu.load_average.1m", os.getloadavg()[0])
+            yield Measurement("system.cpu.load_average.1m", os.getloadavg()[0])
 
-    def _cpu(self) -> Iterator[Reading]:
+    def _cpu(self) -> Iterator[Measurement]:
         # The fields after the eighth repeat the time of guests.
         ticks = [int(each) for each in self._text("proc/stat").split(maxsplit=9)[1:9]]
         idle = ticks[3] + ticks[4]
         yield from self._growth("system.cpu.utilization", sum(ticks) - idle, sum(ticks))
 
-    def _memory(self) -> Iterator[Reading]:
+    def _memory(self) -> Iterator[Measurement]:
         table = self._table("proc/meminfo")
         size_bytes = table["MemTotal"] * 1024
         yield from _filling("system.memory", size_bytes - table["MemAvailable"] * 1024, size_bytes)
 
-    def _filesystems(self) -> Iterator[Reading]:
+    def _filesystems(self) -> Iterator[Measurement]:
         mounts: dict[str, str] = {}
         for line in self._text("proc/mounts").splitlines():
             device, place, _, options = line.split()[:4]
@@ -151,7 +153,7 @@ class MachineSampler:
                 size_bytes = used_bytes + found.f_bavail * found.f_frsize
                 yield from _filling("system.filesystem", used_bytes, size_bytes, mountpoint=place)
 
-    def _disks(self) -> Iterator[Reading]:
+    def _disks(self) -> Iterator[Measurement]:
         whole = {each.name for each in (self._root / "sys/block").iterdir()}
         rows = [line.split() for line in self._text("proc/diskstats").splitlines()]
         rows = [row for row in rows if row[2] in whole and not row[2].startswith(_VIRTUAL_DISKS)]
@@ -159,7 +161,7 @@ class MachineSampler:
             total_bytes = _SECTOR_BYTES * sum(int(row[column]) for row in rows)
             yield from self._growth("system.disk.io", total_bytes, direction=direction)
 
-    def _network(self) -> Iterator[Reading]:
+    def _network(self) -> Iterator[Measurement]:
         lines = self._text("proc/net/dev").splitlines()[2:]
         rows = [line.replace(":", " ").split() for line in lines]
         rows = [row for row in rows if not row[0].startswith(_VIRTUAL_LINKS)]
@@ -167,11 +169,11 @@ class MachineSampler:
             total_bytes = sum(int(row[column]) for row in rows)
             yield from self._growth("system.network.io", total_bytes, direction=direction)
 
-    def _pressure(self, owner: str, path: str, resource: str) -> Iterator[Reading]:
+    def _pressure(self, owner: str, path: str, resource: str) -> Iterator[Measurement]:
         stalled_us = int(self._text(path).splitlines()[0].rpartition("total=")[2])
         yield from self._growth(f"{owner}.pressure", stalled_us / 1e6, resource=resource)
 
-    def _by_psutil(self, psutil: Any) -> Iterator[Reading]:
+    def _by_psutil(self, psutil: Any) -> Iterator[Measurement]:
         times, memory = psutil.cpu_times(), psutil.virtual_memory()
         yield from self._growth("system.cpu.utilization", sum(times) - times.idle, sum(times))
         yield from _filling("system.memory", memory.total - memory.available, memory.total)
@@ -187,7 +189,7 @@ class MachineSampler:
 
     # --- the container, whose cgroup is mounted as the root; a host's root has no limits -----
 
-    def _container_cpu(self) -> Iterator[Reading]:
+    def _container_cpu(self) -> Iterator[Measurement]:
         if (self._root / "sys/fs/cgroup/cpu.max").exists():
             quota, period = self._text("sys/fs/cgroup/cpu.max").split()
             table = self._table("sys/fs/cgroup/cpu.stat")
@@ -200,14 +202,14 @@ class MachineSampler:
         if quota in ("max", "-1"):
             return
         cores = int(quota) / int(period)
-        yield Reading("container.cpu.limit", cores)
+        yield Measurement("container.cpu.limit", cores)
         for usage in self._growth("container.cpu.usage", used_s):
             yield usage
-            yield Reading("container.cpu.utilization", usage.value / cores)
+            yield Measurement("container.cpu.utilization", usage.value / cores)
         throttled, periods = table["nr_throttled"], table["nr_periods"]
         yield from self._growth("container.cpu.throttled", throttled, periods)
 
-    def _container_memory(self) -> Iterator[Reading]:
+    def _container_memory(self) -> Iterator[Measurement]:
         folder, limit, usage, cache = "sys/fs/cgroup", "max", "current", "inactive_file"
         if not (self._root / folder / "memory.max").exists():
             folder, cache = "sys/fs/cgroup/memory", "total_inactive_file"
@@ -220,6 +222,8 @@ class MachineSampler:
             yield from _filling("container.memory", max(0, used_bytes), int(size))
 
 
-def _filling(name: str, used_bytes: int, size_bytes: int, **labels: str) -> list[Reading]:
+def _filling(name: str, used_bytes: int, size_bytes: int, **labels: str) -> list[Measurement]:
     values = {"utilization": used_bytes / size_bytes, "usage": used_bytes, "limit": size_bytes}
-    return [Reading(f"{name}.{key}", each, tuple(labels.items())) for key, each in values.items()]
+    return [
+        Measurement(f"{name}.{key}", each, tuple(labels.items())) for key, each in values.items()
+    ]

@@ -49,7 +49,7 @@ class LoggedLine(NamedTuple):
         return 200 + len(self.body) + sum(map(len, self.attributes.values()))
 
 
-class Reading(NamedTuple):
+class Measurement(NamedTuple):
     """One measurement of a machine or a process."""
 
     name: str
@@ -135,7 +135,7 @@ def add_line(report: pb.TelemetryReport, line: LoggedLine) -> None:
     )
 
 
-def add_reading(report: pb.TelemetryReport, time_ms: int, reading: Reading) -> None:
+def add_reading(report: pb.TelemetryReport, time_ms: int, reading: Measurement) -> None:
     """Add a sample."""
     labels = {key: encodable(value) for key, value in reading.labels}
     report.samples.add(time_ms=time_ms, name=reading.name, labels=labels, value=reading.value)

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from ssgovern import limits
 from ssgovern.capabilities.rules.sdk.counts import CallSpan
 from ssgovern.capabilities.telemetry.sdk import messages
-from ssgovern.capabilities.telemetry.sdk.messages import CallKind, LoggedLine, Reading
+from ssgovern.capabilities.telemetry.sdk.messages import CallKind, LoggedLine, Measurement
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
 _CELLS_PER_REPORT = 20_000
@@ -46,7 +46,7 @@ class _Interval:
         return 0
 
 
-class Outbox:
+class ReportOutbox:
     """The unsent items of one service, and its reports that were sent but not acknowledged."""
 
     def __init__(self, reporter: bytes) -> None:
@@ -59,13 +59,13 @@ class Outbox:
         self._notable: deque[CallSpan] = deque()
         self._lines: deque[LoggedLine] = deque()
         self._line_chars = 0
-        self._readings: deque[tuple[int, Reading]] = deque()
+        self._readings: deque[tuple[int, Measurement]] = deque()
         self._losses = Counter[str]()
         self._in_doubt: dict[str, tuple[pb.TelemetryReport, float]] = {}
         """By collector, oldest first: the report, and when it was first sent."""
 
     def __repr__(self) -> str:
-        return f"<Outbox intervals={len(self._intervals)} in_doubt={list(self._in_doubt)}>"
+        return f"<ReportOutbox intervals={len(self._intervals)} in_doubt={list(self._in_doubt)}>"
 
     @property
     def has_news(self) -> bool:
@@ -119,7 +119,7 @@ class Outbox:
             self._line_chars -= self._lines.popleft().chars
             self.lose("logs", 1)
 
-    def add_readings(self, time_ms: int, readings: Iterable[Reading]) -> None:
+    def add_readings(self, time_ms: int, readings: Iterable[Measurement]) -> None:
         """Add the samples of one moment."""
         self._readings.extend((time_ms, each) for each in readings)
         while len(self._readings) > limits.REPORT_SAMPLES_MAX:

@@ -14,7 +14,7 @@ from contextvars import Context
 from pathlib import Path
 
 from ssgovern.capabilities.telemetry.sdk.machine import UNREADABLE, psutil_or_none
-from ssgovern.capabilities.telemetry.sdk.messages import Reading
+from ssgovern.capabilities.telemetry.sdk.messages import Measurement
 
 _LOOPS_MAX = 16
 
@@ -62,18 +62,18 @@ class ProcessSampler:
                 with contextlib.suppress(RuntimeError):
                     loop.call_soon_threadsafe(self._on_probe, loop, now_s, context=Context())
 
-    def read(self) -> list[Reading]:
+    def read(self) -> list[Measurement]:
         """Return the samples, and start the next period."""
         now_s, cpu_s = time.monotonic(), time.process_time()
         period_s = max(now_s - self._since_s, 1e-3)
         readings = [
-            Reading("process.cpu.utilization", (cpu_s - self._cpu_s) / period_s),
-            Reading("cpython.gc.collections", self._collections / period_s),
-            Reading("cpython.gc.pause", self._pauses_s / period_s),
-            Reading("cpython.gc.pause.max", self._pause_s_max),
+            Measurement("process.cpu.utilization", (cpu_s - self._cpu_s) / period_s),
+            Measurement("cpython.gc.collections", self._collections / period_s),
+            Measurement("cpython.gc.pause", self._pauses_s / period_s),
+            Measurement("cpython.gc.pause.max", self._pause_s_max),
         ]
         if self._lag_s is not None:
-            readings.append(Reading("cpython.eventloop.lag", self._lag_s))
+            readings.append(Measurement("cpython.eventloop.lag", self._lag_s))
         self._since_s, self._cpu_s, self._lag_s = now_s, cpu_s, None
         self._pauses_s, self._pause_s_max, self._collections = 0.0, 0.0, 0
         with contextlib.suppress(*UNREADABLE):
@@ -98,26 +98,26 @@ class ProcessSampler:
             self._pause_s_max = max(self._pause_s_max, pause_s)
 
 
-def _resources() -> Iterator[Reading]:
+def _resources() -> Iterator[Measurement]:
     if sys.platform != "win32":
         import resource
 
         if (limit := resource.getrlimit(resource.RLIMIT_NOFILE)[0]) > 0:
-            yield Reading("process.open_file_descriptor.limit", limit)
+            yield Measurement("process.open_file_descriptor.limit", limit)
     own = Path("/proc/self")
     if own.exists():
         # The second field is the program's name, which may contain spaces.
         fields = (own / "stat").read_bytes().rpartition(b")")[2].split()
-        yield Reading("process.thread.count", int(fields[17]))
-        yield Reading("process.memory.usage", int(fields[21]) * os.sysconf("SC_PAGE_SIZE"))
+        yield Measurement("process.thread.count", int(fields[17]))
+        yield Measurement("process.memory.usage", int(fields[21]) * os.sysconf("SC_PAGE_SIZE"))
         # The listing includes its own descriptor.
         descriptors = len(os.listdir(own / "fd")) - 1
-        yield Reading("process.open_file_descriptor.count", descriptors)
+        yield Measurement("process.open_file_descriptor.count", descriptors)
     elif (psutil := psutil_or_none()) is not None:
         process = psutil.Process()
-        yield Reading("process.thread.count", process.num_threads())
-        yield Reading("process.memory.usage", process.memory_info().rss)
+        yield Measurement("process.thread.count", process.num_threads())
+        yield Measurement("process.memory.usage", process.memory_info().rss)
         if hasattr(process, "num_fds"):
-            yield Reading("process.open_file_descriptor.count", process.num_fds())
+            yield Measurement("process.open_file_descriptor.count", process.num_fds())
     else:
-        yield Reading("process.thread.count", threading.active_count())
+        yield Measurement("process.thread.count", threading.active_count())

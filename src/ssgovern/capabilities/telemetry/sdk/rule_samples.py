@@ -14,7 +14,7 @@ from ssgovern.capabilities.rules.sdk.counts import (
     CallSeries,
 )
 from ssgovern.capabilities.rules.sdk.state import GovernorState
-from ssgovern.capabilities.telemetry.sdk.messages import Reading
+from ssgovern.capabilities.telemetry.sdk.messages import Measurement
 
 ZEROS_S = 60.0
 """How long a series that has fallen to zero is still reported, so that alarms see it recover."""
@@ -37,7 +37,7 @@ class RuleSampler:
 
     def read(
         self, calls: Iterable[CallSeries], state: GovernorState | None, period_s: float
-    ) -> list[Reading]:
+    ) -> list[Measurement]:
         """Return the samples of a period with these calls."""
         rates: dict[_Series, float] = {}
         for series in calls:
@@ -64,9 +64,9 @@ class RuleSampler:
                     rates[name, (("service", service),)] = count
         quiet_s = {key: each + period_s for key, each in self._quiet_s.items() if each < ZEROS_S}
         self._quiet_s = quiet_s | dict.fromkeys(rates, 0.0)
-        readings = [Reading(key[0], rates.get(key, 0.0), key[1]) for key in self._quiet_s]
+        readings = [Measurement(key[0], rates.get(key, 0.0), key[1]) for key in self._quiet_s]
         if self._looks:
-            readings.append(Reading("process.load", self._loads / self._looks))
+            readings.append(Measurement("process.load", self._loads / self._looks))
             self._loads, self._looks = 0.0, 0
         return readings
 

@@ -29,8 +29,8 @@ from ssgovern.capabilities.telemetry.sdk.delivery import Courier
 from ssgovern.capabilities.telemetry.sdk.following import CollectorFinder, SettingsFeed
 from ssgovern.capabilities.telemetry.sdk.inbox import BoundedInbox
 from ssgovern.capabilities.telemetry.sdk.machine import MachineClaim, MachineSampler
-from ssgovern.capabilities.telemetry.sdk.messages import LoggedLine, Reading, encodable, kind_of
-from ssgovern.capabilities.telemetry.sdk.outbox import Outbox
+from ssgovern.capabilities.telemetry.sdk.messages import LoggedLine, Measurement, encodable, kind_of
+from ssgovern.capabilities.telemetry.sdk.outbox import ReportOutbox
 from ssgovern.capabilities.telemetry.sdk.rule_samples import RuleSampler
 from ssgovern.capabilities.telemetry.sdk.settings import ReportSettings
 from ssgovern.client.registry import Registry
@@ -74,7 +74,7 @@ class ReportSource:
         self._feed: SettingsFeed | None = None
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._spans = BoundedInbox[CallSpan](limits.REPORT_INBOX_MAX)
-        self._outboxes: dict[str, Outbox] = {}
+        self._outboxes: dict[str, ReportOutbox] = {}
         self._rule_samplers: dict[str, RuleSampler] = {}
         self._machine: MachineSampler | None = None
         self._machine_name = encodable(socket.gethostname())
@@ -164,7 +164,7 @@ class ReportSource:
         if count and self.service:
             self._outbox(self.service).lose(what, count)
 
-    def collect(self, now_s: float, wall_s: float, process: Iterable[Reading] | None) -> None:
+    def collect(self, now_s: float, wall_s: float, process: Iterable[Measurement] | None) -> None:
         """End an interval. Without the samples of the `process`, no samples are taken."""
         period_s, self._collected_s = max(now_s - self._collected_s, 1e-3), now_s
         # The middle, because an interval ends just after the collector's step does.
@@ -195,7 +195,7 @@ class ReportSource:
         if process is not None and own:
             self._outbox(own).add_readings(time_ms, self._read_machine(now_s))
 
-    def _read_machine(self, now_s: float) -> list[Reading]:
+    def _read_machine(self, now_s: float) -> list[Measurement]:
         # The collector tells clusters apart, whose processes may share a machine.
         cluster = min((each.id for each in self.finder.endpoints), default="")
         is_able = self.settings.samples and self._courier.is_accepted and cluster
@@ -210,9 +210,9 @@ class ReportSource:
         service = call.callee if call.side == CALLEE_SIDE else call.caller
         return self.service if service == OTHER else service
 
-    def _outbox(self, service: str) -> Outbox:
+    def _outbox(self, service: str) -> ReportOutbox:
         if service not in self._outboxes:
-            self._outboxes[service] = Outbox(os.urandom(16))
+            self._outboxes[service] = ReportOutbox(os.urandom(16))
         return self._outboxes[service]
 
     # --- sending ---------------------------------------------------------------------------

@@ -27,8 +27,8 @@ from ssgovern.capabilities.rules.sdk.counts import (
 from ssgovern.capabilities.telemetry.sdk.delivery import Courier
 from ssgovern.capabilities.telemetry.sdk.following import CollectorFinder
 from ssgovern.capabilities.telemetry.sdk.inbox import BoundedInbox
-from ssgovern.capabilities.telemetry.sdk.messages import CallKind, LoggedLine, Reading, kind_of
-from ssgovern.capabilities.telemetry.sdk.outbox import Outbox
+from ssgovern.capabilities.telemetry.sdk.messages import CallKind, LoggedLine, Measurement, kind_of
+from ssgovern.capabilities.telemetry.sdk.outbox import ReportOutbox
 from ssgovern.capabilities.telemetry.sdk.posting import CollectorEndpoint
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
@@ -54,7 +54,7 @@ def contents(*reports: pb.TelemetryReport) -> Counter[str]:
     return +found
 
 
-def emptied(outbox: Outbox) -> list[pb.TelemetryReport]:
+def emptied(outbox: ReportOutbox) -> list[pb.TelemetryReport]:
     reports = []
     while outbox.has_news:
         reports.append(outbox.report_for("last", 0.0))
@@ -64,7 +64,7 @@ def emptied(outbox: Outbox) -> list[pb.TelemetryReport]:
 
 def test_without_a_collector_spans_are_dropped_and_calls_merged() -> None:
     """After hours, every call is still held, in intervals of similar width."""
-    outbox, intervals = Outbox(bytes(16)), 1_000
+    outbox, intervals = ReportOutbox(bytes(16)), 1_000
     outbox.add_span(SPAN._replace(kept="sampled"))
     for step in range(intervals):
         outbox.add_calls(step, [(kind(), {-100: 2, step % 7: 1})])
@@ -83,7 +83,7 @@ def test_without_a_collector_spans_are_dropped_and_calls_merged() -> None:
 
 def test_the_largest_report_fits_a_collector() -> None:
     """With every bound reached, a report is within the limits of a request."""
-    outbox, long = Outbox(bytes(16)), "\U0001f600" * limits.ROUTE_CHARS_MAX
+    outbox, long = ReportOutbox(bytes(16)), "\U0001f600" * limits.ROUTE_CHARS_MAX
     cells = dict.fromkeys(range(8), 1)
     for step in range(2):
         outbox.add_calls(step, [(kind(f"{long[8:]}{step} {n}"), cells) for n in range(10_000)])
@@ -101,13 +101,13 @@ def test_the_largest_report_fits_a_collector() -> None:
 @given(st.lists(st.tuples(st.sampled_from("abcde"), st.sampled_from(["ok", "ok", "mute", "away"]))))
 def test_every_item_is_stored_once_or_counted(steps: list[tuple[str, str]]) -> None:
     """Whichever requests and answers get lost, only abandoned reports can be counted twice."""
-    outbox, stored, acknowledged = Outbox(bytes(16)), [], []
+    outbox, stored, acknowledged = ReportOutbox(bytes(16)), [], []
     newest = Counter[str]()
     for collector, outcome in steps:
         outbox.add_calls(0, [(kind(), {0: 1})])
         outbox.add_span(SPAN)
         outbox.add_line(LINE)
-        outbox.add_readings(0, [Reading("process.load", 1.0)])
+        outbox.add_readings(0, [Measurement("process.load", 1.0)])
         report = outbox.report_for(collector, 0.0)
         if outcome != "away" and report.sequence > newest[collector]:
             newest[collector] = report.sequence
@@ -185,7 +185,7 @@ def courier_to(*endpoints: CollectorEndpoint) -> Courier:
     return Courier(finder)
 
 
-def send(courier: Courier, outbox: Outbox, *, is_last: bool = False) -> bool:
+def send(courier: Courier, outbox: ReportOutbox, *, is_last: bool = False) -> bool:
     outbox.add_calls(0, [(kind(), {0: 1})])
     return courier.deliver(outbox, SENDER, is_last=is_last)
 
@@ -194,7 +194,7 @@ def test_processes_spread_and_avoid_a_closed_port(pair: list[FakeCollector]) -> 
     """A collector that cannot be reached leaves no report in doubt."""
     closed = CollectorEndpoint("c", "127.0.0.1", free_port(), None, "")
     for _ in range(40):
-        assert send(courier_to(closed, *(each.endpoint for each in pair)), Outbox(bytes(16)))
+        assert send(courier_to(closed, *(each.endpoint for each in pair)), ReportOutbox(bytes(16)))
     assert all(each.reports for each in pair)
     assert contents(*pair[0].reports, *pair[1].reports) == {"calls": 40}
 
@@ -202,7 +202,7 @@ def test_processes_spread_and_avoid_a_closed_port(pair: list[FakeCollector]) -> 
 @pytest.mark.parametrize("status", [0, 503])
 def test_a_report_in_doubt_stays_with_its_collector(pair: list[FakeCollector], status: int) -> None:
     """New calls move to another collector at once, and the doubtful report is repeated later."""
-    courier, outbox = courier_to(*(each.endpoint for each in pair)), Outbox(bytes(16))
+    courier, outbox = courier_to(*(each.endpoint for each in pair)), ReportOutbox(bytes(16))
     assert send(courier, outbox)
     first, second = sorted(pair, key=lambda each: -len(each.reports))
     first.status = status
@@ -219,7 +219,7 @@ def test_rejected_reports_are_counted_and_logged_once(
     pair: list[FakeCollector], caplog: pytest.LogCaptureFixture
 ) -> None:
     """The losses reach the collector once it accepts the sender."""
-    courier, outbox = courier_to(pair[0].endpoint), Outbox(bytes(16))
+    courier, outbox = courier_to(pair[0].endpoint), ReportOutbox(bytes(16))
     for pair[0].status in (403, 403, 200):
         assert send(courier, outbox)
     assert contents(pair[0].reports[-1]) == {"calls": 1, "lost calls": 2}

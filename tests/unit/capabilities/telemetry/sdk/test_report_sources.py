@@ -23,7 +23,7 @@ from ssgovern.capabilities.rules.sdk.spans import RELATED_CALLS_MAX
 from ssgovern.capabilities.rules.sdk.state import GovernorState, OpenBreaker
 from ssgovern.capabilities.telemetry.sdk.logs import LogTap
 from ssgovern.capabilities.telemetry.sdk.machine import MachineClaim, MachineSampler
-from ssgovern.capabilities.telemetry.sdk.messages import Reading
+from ssgovern.capabilities.telemetry.sdk.messages import Measurement
 from ssgovern.capabilities.telemetry.sdk.process import ProcessSampler
 from ssgovern.capabilities.telemetry.sdk.rule_samples import RuleSampler
 from ssgovern.capabilities.telemetry.sdk.settings import (
@@ -38,7 +38,7 @@ from ssgovern.node.config.load import _CLIENT_VARIABLES
 NAMES = [each.name for each in fields(ReportSettings)]
 
 
-def values_of(readings: list[Reading]) -> dict[str, float]:
+def values_of(readings: list[Measurement]) -> dict[str, float]:
     return {" ".join([e.name, *(value for _, value in e.labels)]): e.value for e in readings}
 
 
