@@ -144,7 +144,8 @@ class Console:
         if gate is not None:
             gate.stylesheet = self._assets.address("console.css")
             gate.listeners.append(self.streams.refresh)
-        self._site = Site(backend, gate and gate.access, self._summary, self._whole)
+        access = None if gate is None else gate.access
+        self._site = Site(backend, access, self._summary, self._whole)
         self._add_pages(self._site)
         self._add_handlers(self._site)
         for capability, each in extensions():

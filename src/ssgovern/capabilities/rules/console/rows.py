@@ -132,6 +132,6 @@ def follower_rows(
             [title for title, used in each.versions.items() if used < present.get(title, 0)],
             sorted(needed - {*each.client.features}) if each.client.features else [],
         )
-        for each in followers
+        for each in sorted(followers, key=lambda each: each.client.client_name)
     ]
     return sorted(rows, key=lambda e: (not (e.follower.problem or e.unknown), not e.behind))
