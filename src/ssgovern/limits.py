@@ -333,6 +333,8 @@ HTTP_SCAN_MAX = 5_000
 """Instances scanned per filtered page. At the limit, a partial page is returned."""
 HTTP_SCAN_PAGES_MAX = 20
 """Pages of services scanned to fill one filtered page. At the limit, a partial page is returned."""
+HTTP_TARGETS_BYTES_MAX = 64 << 20
+"""One answer to Prometheus's service discovery: about 200,000 instances."""
 HTTP_PAGE_CACHE_BYTES = 16 << 20
 """Size of the response cache. A cached response is valid until its service changes."""
 HTTP_WATCHES_MAX = 576
@@ -827,6 +829,11 @@ TELEMETRY_ROWS_MAX = 100_000
 TELEMETRY_TRACE_SPANS_MAX = 2_000
 TELEMETRY_ANSWER_BYTES_MAX = 32 << 20
 TELEMETRY_COLLECTORS_MAX = 64
+TELEMETRY_TOTALS_MAX = 5_000
+"""Applies separately to the histograms and to the losses that a collector keeps for Prometheus."""
+TELEMETRY_FORWARD_BYTES_MAX = 32 << 20
+"""Requests that wait to be forwarded. Further ones are dropped and counted."""
+TELEMETRY_SPAN_NAMES_MAX = 5_000
 TELEMETRY_SUBSCRIPTIONS_MAX = 10_000
 """Subscriptions, and instances, that a node reads for the topology's dotted edges."""
 TELEMETRY_PAGE_WAIT_MS = 2_000

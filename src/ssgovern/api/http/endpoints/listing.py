@@ -27,7 +27,7 @@ from ssgovern.errors import (
     ShardUnavailableError,
     SsGovernError,
 )
-from ssgovern.model import SHARDS, NodeId, ShardId, check_prefix
+from ssgovern.model import SHARDS, NodeId, ServiceKey, ShardId, check_prefix
 from ssgovern.service.placement import ALL_SHARDS, Placement, mask_of, mask_to_wire
 from ssgovern.wire.codec import reach_to_wire
 from ssgovern.wire.frames import MessageType
@@ -84,6 +84,33 @@ async def services(context: ApiContext, api_request: ApiRequest) -> Answer:
         complete = True
         found, token = await _filtered(_PrimaryPages(context), request, query)
     return Answer(_services_page(request, found, token, complete=complete))
+
+
+async def all_services(
+    context: ApiContext, api_request: ApiRequest, group: str, pattern: str
+) -> list[ServiceKey]:
+    """Return the services of the request's namespace that match and that the caller may read."""
+    request = native_pb2.ListServicesRequest(
+        namespace=api_request.path["namespace"],
+        group=group,
+        prefix=_head_of(pattern),
+        page_size=limits.HTTP_PAGE_MAX,
+        reach=reach_to_wire(api_request.reach),
+    )
+    found: list[ServiceKey] = []
+    while True:
+        is_local = held_shards(context.backend.registry.placement) == ALL_SHARDS
+        source = _LocalPages(context, api_request) if is_local else _PrimaryPages(context)
+        page = await source.page(request)
+        for each in page.services:
+            if not pattern or glob_matches(pattern, each.service.service):
+                found.append(
+                    ServiceKey(request.namespace, each.service.group, each.service.service)
+                )
+        if not page.next_page_token:
+            return found
+        request.page_token = page.next_page_token
+        await asyncio.sleep(0)
 
 
 async def _filtered(

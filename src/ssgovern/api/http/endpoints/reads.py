@@ -6,7 +6,7 @@ page: nothing here scans all of a node's state.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import islice
 from typing import NamedTuple, Protocol, get_args
 
@@ -94,6 +94,14 @@ async def instances(context: ApiContext, request: ApiRequest) -> Answer:
     found = await _read_from_primary(context.backend.gateway, key)
     position = LogPosition(found.epoch, found.service_revision)
     return page_of(InstanceList(key, position, found.instances), query)
+
+
+async def encoded_instances(context: ApiContext, key: ServiceKey) -> Sequence[bytes]:
+    """Return all instances of a service, in a list that later changes leave alone."""
+    if not is_here(context.backend, key):
+        return (await _read_from_primary(context.backend.gateway, key)).instances
+    service = context.backend.registry.state_of(key).services.get(key)
+    return [] if service is None else list(_Entries(service.instances))
 
 
 async def _read_from_primary(gateway: Gateway, key: ServiceKey) -> raw_pb2.RawGetResponse:
