@@ -14,16 +14,19 @@ import tempfile
 import time
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import ExitStack, suppress
 from functools import cache
 from pathlib import Path
 from typing import Any
 
 import httpx
+import psutil
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
-from processes import EXIT_S_MAX, free_port
+from processes import EXIT_S_MAX, NodeProcess, free_port
+from waiting import wait_until
 
 from ssgovern.capabilities.telemetry.answers import CollectorState
-from ssgovern.capabilities.telemetry.collector.federation import parse_question
+from ssgovern.capabilities.telemetry.collector.federation import encoded_answer, parse_question
 from ssgovern.capabilities.telemetry.collector.merging import merged
 from ssgovern.capabilities.telemetry.collector.parts import AnswerPart, read_part
 from ssgovern.capabilities.telemetry.collector.writer import Stored, TelemetryWriter
@@ -98,15 +101,23 @@ def spans_of(service: str, *spans: dict[str, Any], resource: Mapping[str, str] =
 class Stores:
     """A collector's writer and stores with a clock that the test sets. Use with `closing`."""
 
-    def __init__(self, directory: Path, now_ms: int = NOW_MS, **settings: Any) -> None:
+    def __init__(
+        self,
+        directory: Path,
+        now_ms: int = NOW_MS,
+        records: Any = None,
+        forwarder: Any = None,
+        **settings: Any,
+    ) -> None:
         directory.mkdir(exist_ok=True)
         self.now_ms = now_ms
         self.free_bytes = 1 << 40
         self.writer = TelemetryWriter(
             CountStore(directory, 128 << 20),
-            DuckRecords(directory / "records", 128 << 20),
+            records or DuckRecords(directory / "records", 128 << 20),
             TelemetrySettings.model_construct(**settings),
             lambda: self.free_bytes,
+            forwarder,
         )
         self.maintain()
 
@@ -135,7 +146,7 @@ class Stores:
             stored={},
             losses=[],
         )
-        part = read_part(self.writer.counts.database, self.writer.records, state, scope, query)
+        part = read_part(self.writer, state, scope, query)
         return AnswerPart.model_validate_json(part.model_dump_json())
 
     def ask(self, query: TelemetryQuery[Any], *others: Stores, visible: Any = None) -> Any:
@@ -147,7 +158,7 @@ class Stores:
         """Answer a node's question."""
         query, question = parse_question(encoded)
         answer = merged(query, [self.part(query, question)], [], self.now_ms)
-        return answer.model_dump_json().encode()
+        return encoded_answer(query, answer)
 
     def losses(self) -> dict[tuple[str, str], int]:
         """Return the counted losses by what and why."""
@@ -202,6 +213,42 @@ class CollectorProcess:
             return None
         process.send_signal(number)
         return process.wait(EXIT_S_MAX)
+
+
+class Watched:
+    """A node with an HTTP port, and the telemetry that it serves."""
+
+    def __init__(self, stack: ExitStack, place: Path, *arguments: str, **client: Any) -> None:
+        port = free_port()
+        self.node = NodeProcess(place / "data", "--http-port", str(port), *arguments)
+        self.url = f"http{'s' * ('verify' in client)}://127.0.0.1:{port}/api/v1/telemetry/"
+        self.http = stack.enter_context(httpx.Client(trust_env=False, timeout=60, **client))
+        self.headers: dict[str, str] = {}
+        self.node.start()
+        stack.callback(self.node.kill, signal.SIGTERM)
+
+    def get(self, path: str) -> Any:
+        return self.http.get(self.url + path, headers=self.headers).json()
+
+    def collectors(self, count: int) -> list[Any]:
+        """Wait until so many collectors answer."""
+        found: list[Any] = []
+
+        def answer() -> bool:
+            with suppress(httpx.TransportError):
+                found[:] = self.get("status").get("collectors", ())
+            return len(found) == count
+
+        wait_until(answer, self.node.said, seconds=120)
+        return found
+
+    def edges(self) -> dict[tuple[str, str], int]:
+        return {(e["caller"], e["callee"]): e["calls"] for e in self.get("topology")["edges"]}
+
+    def child(self) -> psutil.Process:
+        assert self.node._process is not None
+        [child] = psutil.Process(self.node._process.pid).children()
+        return child
 
 
 def post_report(http: httpx.Client, base_url: str, body: bytes, token: str = "") -> int:

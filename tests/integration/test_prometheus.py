@@ -10,7 +10,7 @@ import shutil
 import signal
 import subprocess
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
@@ -18,6 +18,9 @@ from urllib.parse import quote
 import pytest
 from clusters import Cluster, is_whole, until_status
 from processes import free_port
+from receivers import recording
+from telemetry import Watched as WatchedNode
+from telemetry import calls, now_ms, post_report, report
 from waiting import wait_until
 
 from ssgovern import EventKind, Instance, Registry
@@ -26,6 +29,7 @@ from ssgovern.model import ServiceKey
 ROOT = Path(__file__).parents[2]
 RULES = ROOT / "deploy/prometheus/ss-govern.rules.yml"
 EXAMPLE = ROOT / "deploy/prometheus/prometheus.example.yml"
+SERVICES = ROOT / "deploy/prometheus/services.example.yml"
 SECONDS_MAX = 60.0
 
 
@@ -72,6 +76,13 @@ def prometheus(root: Path, targets: list[str]) -> Iterator[Callable[[str], Any]]
     ):
         assert before in config, f"{EXAMPLE.name} is written otherwise than this knows: {before}"
         config = config.replace(before, after)
+    with configured_prometheus(root, config) as ask:
+        yield ask
+
+
+@contextmanager
+def configured_prometheus(root: Path, config: str) -> Iterator[Callable[[str], Any]]:
+    """Run Prometheus with any configuration; yield a query function."""
     (root / "prometheus.yml").write_text(config)
     check = ["promtool", "check", "config", str(root / "prometheus.yml")]
     done = subprocess.run(check, capture_output=True, text=True, check=False)
@@ -219,3 +230,42 @@ def test_a_killed_node_raises_its_alert(cluster: Watched, ask: Callable[[str], A
     assert states(ask)[target] == "down"
     wait_until(lambda: ("SsGovernShardsBelowCopies", "") in firing(ask), lambda: firing(ask))
     wait_until(lambda: value(ask, "count(ssgovern_shard_epoch)") == 256, lambda: states(ask))
+
+
+def test_prometheus_discovers_instances_and_scrapes_their_calls(tmp_path: Path) -> None:
+    """With the shipped configuration, instances become targets and reported calls become series."""
+    if not prometheus_is_here():
+        pytest.skip("Prometheus is not installed")
+    with ExitStack() as stack:
+        receiver = stack.enter_context(recording())
+        node = WatchedNode(
+            stack,
+            tmp_path,
+            *("--telemetry-start", "auto", "--telemetry-free-bytes", "0"),
+            *("--telemetry-http-port", "0", "--telemetry-grpc-port", "0"),
+            *("--telemetry-forward-url", receiver.url),
+        )
+        [collector] = node.collectors(1)
+        address = node.url.split("/")[2]
+        # The node's own port stands in for a service's, because it serves /metrics.
+        metadata = {"metrics": "true", "metrics_port": address.partition(":")[2]}
+        instance = {"host": "127.0.0.1", "port": free_port(), "version": "v2", "metadata": metadata}
+        url = f"http://{address}/api/v1/namespaces/default/services/default/orders/instances/a"
+        node.http.put(url, json={**instance, "ephemeral": False}).raise_for_status()
+        body = report(
+            "web",
+            calls=[calls("orders", [0.01] * 9 + [0.3], now_ms())],
+            logs=[{"time_us": now_ms() * 1000, "body": "onward"}],
+        )
+        assert post_report(node.http, f"http://{collector['http_address']}", body) == 200
+        config = SERVICES.read_text("utf-8").replace("127.0.0.1:7421", address)
+        config = f"global:\n  scrape_interval: 2s\n{config}"
+        ask = stack.enter_context(configured_prometheus(tmp_path, config))
+        for query, wanted in {
+            'up{service="orders",version="v2"}': 1,
+            'ssgovern_client_calls_total{service="web",callee="orders"}': 10,
+            "histogram_quantile(1, ssgovern_client_call_seconds_bucket)": 0.5,
+            "ssgovern_collector_healthy": 1,
+        }.items():
+            wait_until(lambda: value(ask, query) == wanted, lambda: (query, states(ask)))  # noqa: B023
+        wait_until(lambda: any(b"onward" in each.body for each in receiver.received))

@@ -18,7 +18,6 @@ from pathlib import Path
 from typing import Any
 
 import grpc
-import httpx
 import psutil
 import pytest
 from certificates import Papers
@@ -38,8 +37,8 @@ from opentelemetry.sdk.resources import Resource
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import BatchSpanProcessor
 from opentelemetry.trace import SpanKind
-from processes import NodeProcess, free_port
-from telemetry import CollectorProcess, calls, now_ms, post_report, report, span, spans_of
+from processes import free_port
+from telemetry import CollectorProcess, Watched, calls, now_ms, post_report, report, span, spans_of
 from waiting import wait_until
 
 import ssgovern
@@ -50,42 +49,6 @@ pytestmark = pytest.mark.slow
 
 CHILD = ("--telemetry-start", "auto", "--telemetry-free-bytes", "0")
 EXPORT = "/opentelemetry.proto.collector.trace.v1.TraceService/Export"
-
-
-class Watched:
-    """A node with an HTTP port, and the telemetry that it serves."""
-
-    def __init__(self, stack: ExitStack, place: Path, *arguments: str, **client: Any) -> None:
-        port = free_port()
-        self.node = NodeProcess(place / "data", "--http-port", str(port), *arguments)
-        self.url = f"http{'s' * ('verify' in client)}://127.0.0.1:{port}/api/v1/telemetry/"
-        self.http = stack.enter_context(httpx.Client(trust_env=False, timeout=60, **client))
-        self.headers: dict[str, str] = {}
-        self.node.start()
-        stack.callback(self.node.kill, signal.SIGTERM)
-
-    def get(self, path: str) -> Any:
-        return self.http.get(self.url + path, headers=self.headers).json()
-
-    def collectors(self, count: int) -> list[Any]:
-        """Wait until so many collectors answer."""
-        found: list[Any] = []
-
-        def answer() -> bool:
-            with suppress(httpx.TransportError):
-                found[:] = self.get("status").get("collectors", ())
-            return len(found) == count
-
-        wait_until(answer, self.node.said, seconds=120)
-        return found
-
-    def edges(self) -> dict[tuple[str, str], int]:
-        return {(e["caller"], e["callee"]): e["calls"] for e in self.get("topology")["edges"]}
-
-    def child(self) -> psutil.Process:
-        assert self.node._process is not None
-        [child] = psutil.Process(self.node._process.pid).children()
-        return child
 
 
 def run(*arguments: str) -> str:

@@ -63,6 +63,7 @@ HEADERS = {
         r'^(\*|"[1-9][0-9]{0,17}")$',
     ),
     "If-None-Match": Header("*: apply only if the resource does not exist", r"^\*$"),
+    "Ssg-Namespace": Header("the namespace, where the path and the query cannot name it"),
     "Last-Event-ID": Header("id of the last event received, to resume an interrupted stream"),
 }
 """Headers of requests, by their names."""

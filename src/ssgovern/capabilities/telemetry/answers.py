@@ -14,7 +14,7 @@ class TelemetryBody(BaseModel):
 
 
 class MissingCollector(TelemetryBody):
-    """A collector whose data is not in the answer."""
+    """A collector or a shared store whose data is not in the answer, or only in part."""
 
     id: str
     reason: str
@@ -148,6 +148,12 @@ class TraceList(TelemetryAnswer):
     traces: list[SpanSummary]
 
 
+class SpanNames(TelemetryAnswer):
+    """Names of services or of spans, sorted."""
+
+    names: list[str]
+
+
 class SpanEvent(TelemetryBody):
     """Something that happened during a span, such as an exception."""
 
@@ -264,6 +270,7 @@ class TelemetryLoss(TelemetryBody):
     what: str = Field(description="calls, spans, logs, samples, intervals or requests")
     why: str = Field(
         description="dropped: sender, storage, invalid, denied, cardinality, ignored; "
+        "stored but not forwarded: unforwarded; "
         "refused, so the sender may retry: overload, unstored; "
         "kept but altered: cut, clock, merged"
     )
@@ -291,3 +298,25 @@ class CollectorList(TelemetryAnswer):
     """The collectors that answered."""
 
     collectors: list[CollectorState]
+
+
+class CallTotal(TelemetryBody):
+    """The calls that one service has reported to one collector since that started."""
+
+    collector: str
+    service: str = Field(description="who measured")
+    callee: str = Field(description="empty if the service received the calls")
+    lane: str
+    version: str = Field(description="the callee's")
+    side: Literal["caller", "callee"]
+    from_spans: bool
+    errors: int
+    seconds: float = Field(description="the sum of the durations, within 2.2 %")
+    buckets: list[int] = Field(description="calls shorter than each of `bounds_s`, then all calls")
+
+
+class TelemetryTotals(CollectorList):
+    """Running totals. The collectors' losses, too, are those since they started."""
+
+    bounds_s: list[float]
+    calls: list[CallTotal]

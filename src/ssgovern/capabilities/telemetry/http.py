@@ -10,7 +10,7 @@ from ssgovern.api.http.backend import Backend
 from ssgovern.api.http.context import ApiContext
 from ssgovern.api.http.operation import FORWARDED, PREFIX, Operation
 from ssgovern.api.http.request import ApiRequest
-from ssgovern.capabilities.telemetry import queries
+from ssgovern.capabilities.telemetry import jaeger, queries
 from ssgovern.capabilities.telemetry.alarms import http as alarms
 from ssgovern.capabilities.telemetry.answers import TelemetryAnswer
 from ssgovern.capabilities.telemetry.service import TelemetryService
@@ -19,6 +19,7 @@ from ssgovern.service.access import Principal
 
 A = TypeVar("A", bound=TelemetryAnswer)
 
+_EXPOSITION = "text/plain; version=0.0.4; charset=utf-8"
 _TRACE_ID = re.compile("[0-9a-fA-F]{16}|[0-9a-fA-F]{32}")
 
 
@@ -38,8 +39,17 @@ async def _answer(context: ApiContext, request: ApiRequest) -> Answer:
         if not _TRACE_ID.fullmatch(trace_id):
             raise InvalidArgumentError("a trace id has 16 or 32 hexadecimal digits", field="trace")
         query = queries.TraceQuery(trace_id=trace_id, **query.model_dump())
+    media_type = ""
+    if isinstance(query, queries.TotalsQuery) and (query.raw or _is_scrape(request)):
+        query, media_type = query.model_copy(update={"raw": True}), _EXPOSITION
     service: TelemetryService = context.backend.services["telemetry"]
-    return Answer(await service.ask_json(context.backend.gateway, query, request.reach))
+    body = await service.ask_json(context.backend.gateway, query, request.reach)
+    return Answer(body, media_type=media_type)
+
+
+def _is_scrape(request: ApiRequest) -> bool:
+    accepted = request.headers.get("accept", "")
+    return "json" not in accepted and ("text/plain" in accepted or "openmetrics" in accepted)
 
 
 def _operation(
@@ -55,6 +65,7 @@ def _operation(
         (*FORWARDED, ErrorCode.NOT_FOUND) if path else FORWARDED,
         action=query.action,
         anywhere=True,
+        raw="raw" in query.model_fields,
     )
 
 
@@ -75,4 +86,6 @@ OPERATIONS = (
     _operation("getSampleSeries", queries.SampleSeriesQuery, "Samples over time"),
     _operation("listCollectors", queries.CollectorsQuery, "The collectors, and what was dropped"),
     *alarms.OPERATIONS,
+    _operation("getTotals", queries.TotalsQuery, "Running totals, for Prometheus to scrape"),
+    *jaeger.OPERATIONS,
 )

@@ -183,6 +183,17 @@ class TraceQuery(TraceRange):
     trace_id: TraceId = Field(min_length=16, description="16 or 32 hexadecimal digits")
 
 
+class SpanNamesQuery(TelemetryQuery[answers.SpanNames]):
+    """The names of a service's spans, or of the services that have spans."""
+
+    kind = "span-names"
+    action = "telemetry-read"
+    answer = answers.SpanNames
+
+    since: Time = Field(default="24h", description=_TIME)
+    service: Name = Field(default="", description="empty: list the services")
+
+
 class LogsQuery(RecordsQuery[answers.LogLineList]):
     """Log lines, newest first."""
 
@@ -241,11 +252,23 @@ class CollectorsQuery(TelemetryQuery[answers.CollectorList]):
     since: Time = Field(default="24h", description=_TIME)
 
 
+class TotalsQuery(TelemetryQuery[answers.TelemetryTotals]):
+    """Running totals since each collector started. The range of time is ignored."""
+
+    kind = "metrics"
+    answer = answers.TelemetryTotals
+
+    raw: bool = Field(
+        default=False, description="answer in Prometheus's format, as for `Accept: text/plain`"
+    )
+
+
 QUERIES: dict[str, type[TelemetryQuery[Any]]] = {
     each.kind: each
     for each in (
         *(ServiceCallsQuery, TopologyQuery, CallSeriesQuery, BreakdownQuery),
-        *(TracesQuery, TraceQuery, LogsQuery),
+        *(TracesQuery, TraceQuery, SpanNamesQuery, LogsQuery),
+        TotalsQuery,
         *(MachinesQuery, RuntimesQuery, SampleSeriesQuery, CollectorsQuery),
     )
 }

@@ -186,6 +186,7 @@ def _address_of(instance: Instance) -> pb.CollectorAddress:
         port=instance.port,
         is_available=instance.available,
         is_at_node="at_node" in instance.metadata,
+        store=instance.metadata.get("store", ""),
         node_id=int(node) if node.isascii() and node.isdigit() and len(node) < 10 else 0,
     )
 

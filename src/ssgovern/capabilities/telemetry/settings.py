@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from typing import Annotated, Literal
+from urllib.parse import urlsplit
 
 from pydantic import AfterValidator, Field
 
@@ -21,6 +22,32 @@ def _reachable_host(text: str) -> str:
     if "," in host or (host and is_any(host)):
         raise ValueError("name one address that others can connect to")
     return host
+
+
+def _base_url(text: str) -> str:
+    url = values.bare(text).rstrip("/")
+    if not url:
+        return ""
+    parts = urlsplit(url)
+    if "@" in parts.netloc:
+        raise ValueError("put credentials into the file of headers, as `Authorization: ...`")
+    is_plain = url.isascii() and url.isprintable() and not any(sign in url for sign in " ?#")
+    if not (is_plain and parts.scheme in ("http", "https") and parts.hostname and parts.port != 0):
+        raise ValueError
+    if parts.path.endswith(("/v1/traces", "/v1/logs", "/v1/metrics", "/insert/jsonline")):
+        raise ValueError("leave out the last two parts of the path, which the collector adds")
+    return parts.geturl()
+
+
+def _signals(text: str) -> str:
+    names = [each.strip() for each in values.bare(text).lower().split(",")]
+    if not set(names) <= {"traces", "logs", "metrics"}:
+        raise ValueError
+    return ",".join(names)
+
+
+BaseUrl = Annotated[str, AfterValidator(_base_url), Allowed("a URL such as http://10.0.0.5:4318")]
+HeadersFile = Annotated[str, AfterValidator(values.path_or_nothing), Allowed("the path of a file")]
 
 
 class TelemetrySettings(Section):
@@ -74,4 +101,22 @@ class TelemetrySettings(Section):
         AfterValidator(values.path_or_nothing),
         Allowed("the path of a file"),
         Field(description="TOML file that defines where the messages of alarms go"),
+    ] = ""
+    victorialogs_url: Annotated[
+        BaseUrl, Field(description="keep spans and logs in this VictoriaLogs; empty: in dir")
+    ] = ""
+    victorialogs_headers_file: Annotated[
+        HeadersFile, Field(description="file with HTTP headers for VictoriaLogs, one a line")
+    ] = ""
+    forward_url: Annotated[
+        BaseUrl, Field(description="also send what arrives to this OTLP/HTTP receiver")
+    ] = ""
+    forward_signals: Annotated[
+        str,
+        AfterValidator(_signals),
+        Allowed("traces, logs or metrics; several with commas", several=True),
+        Field(description="what is forwarded"),
+    ] = "traces,logs,metrics"
+    forward_headers_file: Annotated[
+        HeadersFile, Field(description="file with HTTP headers for the receiver, one a line")
     ] = ""

@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from ssgovern.wire.pb import model_pb2 as ssgovern_dot_v1_dot_model__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1bssgovern/v1/telemetry.proto\x12\x0bssgovern.v1\x1a\x17ssgovern/v1/model.proto\"\xf4\x02\n\x0fTelemetryReport\x12\x10\n\x08reporter\x18\x01 \x01(\x0c\x12\x10\n\x08sequence\x18\x02 \x01(\x04\x12\x0f\n\x07sent_ms\x18\x03 \x01(\x03\x12\x11\n\tnamespace\x18\x04 \x01(\t\x12\x0f\n\x07service\x18\x05 \x01(\t\x12\x10\n\x08instance\x18\x06 \x01(\t\x12\x0f\n\x07version\x18\x07 \x01(\t\x12\x0f\n\x07machine\x18\x08 \x01(\t\x12)\n\x05\x63\x61lls\x18\t \x03(\x0b\x32\x1a.ssgovern.v1.ReportedCalls\x12(\n\x05spans\x18\n \x03(\x0b\x32\x19.ssgovern.v1.ReportedSpan\x12&\n\x04logs\x18\x0b \x03(\x0b\x32\x18.ssgovern.v1.ReportedLog\x12,\n\x07samples\x18\x0c \x03(\x0b\x32\x1b.ssgovern.v1.ReportedSample\x12)\n\x06losses\x18\r \x03(\x0b\x32\x19.ssgovern.v1.ReportedLoss\"\xb6\x01\n\rReportedCalls\x12\x0f\n\x07time_ms\x18\x01 \x01(\x03\x12\x13\n\x0bis_incoming\x18\x02 \x01(\x08\x12\x0c\n\x04peer\x18\x03 \x01(\t\x12\r\n\x05route\x18\x04 \x01(\t\x12\x0e\n\x06method\x18\x05 \x01(\t\x12\x14\n\x0cstatus_class\x18\x06 \x01(\r\x12\x0c\n\x04lane\x18\x07 \x01(\t\x12\x0f\n\x07version\x18\x08 \x01(\t\x12\r\n\x05\x63\x65lls\x18\t \x03(\x11\x12\x0e\n\x06\x63ounts\x18\n \x03(\x04\"\xb4\x02\n\x0cReportedSpan\x12\x10\n\x08trace_id\x18\x01 \x01(\x0c\x12\x0f\n\x07span_id\x18\x02 \x01(\x0c\x12\x11\n\tparent_id\x18\x03 \x01(\x0c\x12\x0c\n\x04name\x18\x04 \x01(\t\x12\x0c\n\x04kind\x18\x05 \x01(\r\x12\x10\n\x08start_us\x18\x06 \x01(\x03\x12\x13\n\x0b\x64uration_us\x18\x07 \x01(\x03\x12\x0e\n\x06\x66\x61iled\x18\x08 \x01(\x08\x12\x0c\n\x04peer\x18\t \x01(\t\x12\r\n\x05route\x18\n \x01(\t\x12\x0c\n\x04lane\x18\x0b \x01(\t\x12=\n\nattributes\x18\x0c \x03(\x0b\x32).ssgovern.v1.ReportedSpan.AttributesEntry\x1a\x31\n\x0f\x41ttributesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\xe0\x01\n\x0bReportedLog\x12\x0f\n\x07time_us\x18\x01 \x01(\x03\x12\x10\n\x08severity\x18\x02 \x01(\r\x12\x0c\n\x04\x62ody\x18\x03 \x01(\t\x12\x10\n\x08trace_id\x18\x04 \x01(\x0c\x12\x0f\n\x07span_id\x18\x05 \x01(\x0c\x12\x0c\n\x04lane\x18\x06 \x01(\t\x12<\n\nattributes\x18\x07 \x03(\x0b\x32(.ssgovern.v1.ReportedLog.AttributesEntry\x1a\x31\n\x0f\x41ttributesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\xb8\x01\n\x0eReportedSample\x12\x0f\n\x07time_ms\x18\x01 \x01(\x03\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x37\n\x06labels\x18\x03 \x03(\x0b\x32\'.ssgovern.v1.ReportedSample.LabelsEntry\x12\r\n\x05value\x18\x04 \x01(\x01\x12\x10\n\x08is_total\x18\x05 \x01(\x08\x1a-\n\x0bLabelsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"+\n\x0cReportedLoss\x12\x0c\n\x04what\x18\x01 \x01(\t\x12\r\n\x05\x63ount\x18\x02 \x01(\x04\"6\n\x10TelemetryReceipt\x12\x11\n\tis_repeat\x18\x01 \x01(\x08\x12\x0f\n\x07\x64ropped\x18\x02 \x01(\x04\"\x13\n\x11\x43ollectorsRequest\"G\n\x12\x43ollectorsResponse\x12\x31\n\ncollectors\x18\x01 \x03(\x0b\x32\x1d.ssgovern.v1.CollectorAddress\"u\n\x10\x43ollectorAddress\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0c\n\x04host\x18\x02 \x01(\t\x12\x0c\n\x04port\x18\x03 \x01(\r\x12\x14\n\x0cis_available\x18\x04 \x01(\x08\x12\x12\n\nis_at_node\x18\x05 \x01(\x08\x12\x0f\n\x07node_id\x18\x06 \x01(\r\"?\n\x15\x41\x64mitCollectorRequest\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0c\n\x04host\x18\x02 \x01(\t\x12\x0c\n\x04port\x18\x03 \x01(\r\"Y\n\x16\x41\x64mitCollectorResponse\x12\x1c\n\x14is_access_controlled\x18\x01 \x01(\x08\x12\r\n\x05proof\x18\x02 \x01(\t\x12\x12\n\nquery_keys\x18\x03 \x03(\t\"$\n\x13SenderRightsRequest\x12\r\n\x05token\x18\x01 \x01(\t\"R\n\x14SenderRightsResponse\x12\x0f\n\x07refusal\x18\x01 \x01(\t\x12)\n\x08services\x18\x02 \x03(\x0b\x32\x17.ssgovern.v1.ServiceKey\"*\n\x15ServiceClientsRequest\x12\x11\n\tnamespace\x18\x01 \x01(\t\"E\n\x16ServiceClientsResponse\x12+\n\x07\x63lients\x18\x01 \x03(\x0b\x32\x1a.ssgovern.v1.ServiceClient\"\\\n\rServiceClient\x12\x12\n\nsession_id\x18\x01 \x01(\x0c\x12\x13\n\x0b\x63lient_name\x18\x02 \x01(\t\x12\x0f\n\x07\x66ollows\x18\x03 \x03(\t\x12\x11\n\tregisters\x18\x04 \x03(\t\"9\n\x15TelemetryQueryRequest\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12\x12\n\nquery_json\x18\x02 \x01(\x0c\"-\n\x16TelemetryQueryResponse\x12\x13\n\x0b\x61nswer_json\x18\x01 \x01(\x0c\";\n\x15\x41larmDocumentsRequest\x12\x12\n\npage_token\x18\x01 \x01(\t\x12\x0e\n\x06shards\x18\x02 \x01(\x0c\"`\n\x16\x41larmDocumentsResponse\x12-\n\tdocuments\x18\x01 \x03(\x0b\x32\x1a.ssgovern.v1.AlarmDocument\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\"H\n\rAlarmDocument\x12%\n\x04item\x18\x01 \x01(\x0b\x32\x17.ssgovern.v1.ServiceKey\x12\x10\n\x08revision\x18\x02 \x01(\x04\"3\n\rAlarmsRequest\x12\x14\n\x0crequest_json\x18\x01 \x01(\x0c\x12\x0c\n\x04name\x18\x02 \x01(\tb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1bssgovern/v1/telemetry.proto\x12\x0bssgovern.v1\x1a\x17ssgovern/v1/model.proto\"\xf4\x02\n\x0fTelemetryReport\x12\x10\n\x08reporter\x18\x01 \x01(\x0c\x12\x10\n\x08sequence\x18\x02 \x01(\x04\x12\x0f\n\x07sent_ms\x18\x03 \x01(\x03\x12\x11\n\tnamespace\x18\x04 \x01(\t\x12\x0f\n\x07service\x18\x05 \x01(\t\x12\x10\n\x08instance\x18\x06 \x01(\t\x12\x0f\n\x07version\x18\x07 \x01(\t\x12\x0f\n\x07machine\x18\x08 \x01(\t\x12)\n\x05\x63\x61lls\x18\t \x03(\x0b\x32\x1a.ssgovern.v1.ReportedCalls\x12(\n\x05spans\x18\n \x03(\x0b\x32\x19.ssgovern.v1.ReportedSpan\x12&\n\x04logs\x18\x0b \x03(\x0b\x32\x18.ssgovern.v1.ReportedLog\x12,\n\x07samples\x18\x0c \x03(\x0b\x32\x1b.ssgovern.v1.ReportedSample\x12)\n\x06losses\x18\r \x03(\x0b\x32\x19.ssgovern.v1.ReportedLoss\"\xb6\x01\n\rReportedCalls\x12\x0f\n\x07time_ms\x18\x01 \x01(\x03\x12\x13\n\x0bis_incoming\x18\x02 \x01(\x08\x12\x0c\n\x04peer\x18\x03 \x01(\t\x12\r\n\x05route\x18\x04 \x01(\t\x12\x0e\n\x06method\x18\x05 \x01(\t\x12\x14\n\x0cstatus_class\x18\x06 \x01(\r\x12\x0c\n\x04lane\x18\x07 \x01(\t\x12\x0f\n\x07version\x18\x08 \x01(\t\x12\r\n\x05\x63\x65lls\x18\t \x03(\x11\x12\x0e\n\x06\x63ounts\x18\n \x03(\x04\"\xb4\x02\n\x0cReportedSpan\x12\x10\n\x08trace_id\x18\x01 \x01(\x0c\x12\x0f\n\x07span_id\x18\x02 \x01(\x0c\x12\x11\n\tparent_id\x18\x03 \x01(\x0c\x12\x0c\n\x04name\x18\x04 \x01(\t\x12\x0c\n\x04kind\x18\x05 \x01(\r\x12\x10\n\x08start_us\x18\x06 \x01(\x03\x12\x13\n\x0b\x64uration_us\x18\x07 \x01(\x03\x12\x0e\n\x06\x66\x61iled\x18\x08 \x01(\x08\x12\x0c\n\x04peer\x18\t \x01(\t\x12\r\n\x05route\x18\n \x01(\t\x12\x0c\n\x04lane\x18\x0b \x01(\t\x12=\n\nattributes\x18\x0c \x03(\x0b\x32).ssgovern.v1.ReportedSpan.AttributesEntry\x1a\x31\n\x0f\x41ttributesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\xe0\x01\n\x0bReportedLog\x12\x0f\n\x07time_us\x18\x01 \x01(\x03\x12\x10\n\x08severity\x18\x02 \x01(\r\x12\x0c\n\x04\x62ody\x18\x03 \x01(\t\x12\x10\n\x08trace_id\x18\x04 \x01(\x0c\x12\x0f\n\x07span_id\x18\x05 \x01(\x0c\x12\x0c\n\x04lane\x18\x06 \x01(\t\x12<\n\nattributes\x18\x07 \x03(\x0b\x32(.ssgovern.v1.ReportedLog.AttributesEntry\x1a\x31\n\x0f\x41ttributesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\xb8\x01\n\x0eReportedSample\x12\x0f\n\x07time_ms\x18\x01 \x01(\x03\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x37\n\x06labels\x18\x03 \x03(\x0b\x32\'.ssgovern.v1.ReportedSample.LabelsEntry\x12\r\n\x05value\x18\x04 \x01(\x01\x12\x10\n\x08is_total\x18\x05 \x01(\x08\x1a-\n\x0bLabelsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"+\n\x0cReportedLoss\x12\x0c\n\x04what\x18\x01 \x01(\t\x12\r\n\x05\x63ount\x18\x02 \x01(\x04\"6\n\x10TelemetryReceipt\x12\x11\n\tis_repeat\x18\x01 \x01(\x08\x12\x0f\n\x07\x64ropped\x18\x02 \x01(\x04\"\x13\n\x11\x43ollectorsRequest\"G\n\x12\x43ollectorsResponse\x12\x31\n\ncollectors\x18\x01 \x03(\x0b\x32\x1d.ssgovern.v1.CollectorAddress\"\x84\x01\n\x10\x43ollectorAddress\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0c\n\x04host\x18\x02 \x01(\t\x12\x0c\n\x04port\x18\x03 \x01(\r\x12\x14\n\x0cis_available\x18\x04 \x01(\x08\x12\x12\n\nis_at_node\x18\x05 \x01(\x08\x12\x0f\n\x07node_id\x18\x06 \x01(\r\x12\r\n\x05store\x18\x07 \x01(\t\"?\n\x15\x41\x64mitCollectorRequest\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0c\n\x04host\x18\x02 \x01(\t\x12\x0c\n\x04port\x18\x03 \x01(\r\"Y\n\x16\x41\x64mitCollectorResponse\x12\x1c\n\x14is_access_controlled\x18\x01 \x01(\x08\x12\r\n\x05proof\x18\x02 \x01(\t\x12\x12\n\nquery_keys\x18\x03 \x03(\t\"$\n\x13SenderRightsRequest\x12\r\n\x05token\x18\x01 \x01(\t\"R\n\x14SenderRightsResponse\x12\x0f\n\x07refusal\x18\x01 \x01(\t\x12)\n\x08services\x18\x02 \x03(\x0b\x32\x17.ssgovern.v1.ServiceKey\"*\n\x15ServiceClientsRequest\x12\x11\n\tnamespace\x18\x01 \x01(\t\"E\n\x16ServiceClientsResponse\x12+\n\x07\x63lients\x18\x01 \x03(\x0b\x32\x1a.ssgovern.v1.ServiceClient\"\\\n\rServiceClient\x12\x12\n\nsession_id\x18\x01 \x01(\x0c\x12\x13\n\x0b\x63lient_name\x18\x02 \x01(\t\x12\x0f\n\x07\x66ollows\x18\x03 \x03(\t\x12\x11\n\tregisters\x18\x04 \x03(\t\"9\n\x15TelemetryQueryRequest\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12\x12\n\nquery_json\x18\x02 \x01(\x0c\"-\n\x16TelemetryQueryResponse\x12\x13\n\x0b\x61nswer_json\x18\x01 \x01(\x0c\";\n\x15\x41larmDocumentsRequest\x12\x12\n\npage_token\x18\x01 \x01(\t\x12\x0e\n\x06shards\x18\x02 \x01(\x0c\"`\n\x16\x41larmDocumentsResponse\x12-\n\tdocuments\x18\x01 \x03(\x0b\x32\x1a.ssgovern.v1.AlarmDocument\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\"H\n\rAlarmDocument\x12%\n\x04item\x18\x01 \x01(\x0b\x32\x17.ssgovern.v1.ServiceKey\x12\x10\n\x08revision\x18\x02 \x01(\x04\"3\n\rAlarmsRequest\x12\x14\n\x0crequest_json\x18\x01 \x01(\x0c\x12\x0c\n\x04name\x18\x02 \x01(\tb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -62,32 +62,32 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_COLLECTORSREQUEST']._serialized_end=1474
   _globals['_COLLECTORSRESPONSE']._serialized_start=1476
   _globals['_COLLECTORSRESPONSE']._serialized_end=1547
-  _globals['_COLLECTORADDRESS']._serialized_start=1549
-  _globals['_COLLECTORADDRESS']._serialized_end=1666
-  _globals['_ADMITCOLLECTORREQUEST']._serialized_start=1668
-  _globals['_ADMITCOLLECTORREQUEST']._serialized_end=1731
-  _globals['_ADMITCOLLECTORRESPONSE']._serialized_start=1733
-  _globals['_ADMITCOLLECTORRESPONSE']._serialized_end=1822
-  _globals['_SENDERRIGHTSREQUEST']._serialized_start=1824
-  _globals['_SENDERRIGHTSREQUEST']._serialized_end=1860
-  _globals['_SENDERRIGHTSRESPONSE']._serialized_start=1862
-  _globals['_SENDERRIGHTSRESPONSE']._serialized_end=1944
-  _globals['_SERVICECLIENTSREQUEST']._serialized_start=1946
-  _globals['_SERVICECLIENTSREQUEST']._serialized_end=1988
-  _globals['_SERVICECLIENTSRESPONSE']._serialized_start=1990
-  _globals['_SERVICECLIENTSRESPONSE']._serialized_end=2059
-  _globals['_SERVICECLIENT']._serialized_start=2061
-  _globals['_SERVICECLIENT']._serialized_end=2153
-  _globals['_TELEMETRYQUERYREQUEST']._serialized_start=2155
-  _globals['_TELEMETRYQUERYREQUEST']._serialized_end=2212
-  _globals['_TELEMETRYQUERYRESPONSE']._serialized_start=2214
-  _globals['_TELEMETRYQUERYRESPONSE']._serialized_end=2259
-  _globals['_ALARMDOCUMENTSREQUEST']._serialized_start=2261
-  _globals['_ALARMDOCUMENTSREQUEST']._serialized_end=2320
-  _globals['_ALARMDOCUMENTSRESPONSE']._serialized_start=2322
-  _globals['_ALARMDOCUMENTSRESPONSE']._serialized_end=2418
-  _globals['_ALARMDOCUMENT']._serialized_start=2420
-  _globals['_ALARMDOCUMENT']._serialized_end=2492
-  _globals['_ALARMSREQUEST']._serialized_start=2494
-  _globals['_ALARMSREQUEST']._serialized_end=2545
+  _globals['_COLLECTORADDRESS']._serialized_start=1550
+  _globals['_COLLECTORADDRESS']._serialized_end=1682
+  _globals['_ADMITCOLLECTORREQUEST']._serialized_start=1684
+  _globals['_ADMITCOLLECTORREQUEST']._serialized_end=1747
+  _globals['_ADMITCOLLECTORRESPONSE']._serialized_start=1749
+  _globals['_ADMITCOLLECTORRESPONSE']._serialized_end=1838
+  _globals['_SENDERRIGHTSREQUEST']._serialized_start=1840
+  _globals['_SENDERRIGHTSREQUEST']._serialized_end=1876
+  _globals['_SENDERRIGHTSRESPONSE']._serialized_start=1878
+  _globals['_SENDERRIGHTSRESPONSE']._serialized_end=1960
+  _globals['_SERVICECLIENTSREQUEST']._serialized_start=1962
+  _globals['_SERVICECLIENTSREQUEST']._serialized_end=2004
+  _globals['_SERVICECLIENTSRESPONSE']._serialized_start=2006
+  _globals['_SERVICECLIENTSRESPONSE']._serialized_end=2075
+  _globals['_SERVICECLIENT']._serialized_start=2077
+  _globals['_SERVICECLIENT']._serialized_end=2169
+  _globals['_TELEMETRYQUERYREQUEST']._serialized_start=2171
+  _globals['_TELEMETRYQUERYREQUEST']._serialized_end=2228
+  _globals['_TELEMETRYQUERYRESPONSE']._serialized_start=2230
+  _globals['_TELEMETRYQUERYRESPONSE']._serialized_end=2275
+  _globals['_ALARMDOCUMENTSREQUEST']._serialized_start=2277
+  _globals['_ALARMDOCUMENTSREQUEST']._serialized_end=2336
+  _globals['_ALARMDOCUMENTSRESPONSE']._serialized_start=2338
+  _globals['_ALARMDOCUMENTSRESPONSE']._serialized_end=2434
+  _globals['_ALARMDOCUMENT']._serialized_start=2436
+  _globals['_ALARMDOCUMENT']._serialized_end=2508
+  _globals['_ALARMSREQUEST']._serialized_start=2510
+  _globals['_ALARMSREQUEST']._serialized_end=2561
 # @@protoc_insertion_point(module_scope)

@@ -169,20 +169,22 @@ class CollectorsResponse(_message.Message):
     def __init__(self, collectors: _Optional[_Iterable[_Union[CollectorAddress, _Mapping]]] = ...) -> None: ...
 
 class CollectorAddress(_message.Message):
-    __slots__ = ("id", "host", "port", "is_available", "is_at_node", "node_id")
+    __slots__ = ("id", "host", "port", "is_available", "is_at_node", "node_id", "store")
     ID_FIELD_NUMBER: _ClassVar[int]
     HOST_FIELD_NUMBER: _ClassVar[int]
     PORT_FIELD_NUMBER: _ClassVar[int]
     IS_AVAILABLE_FIELD_NUMBER: _ClassVar[int]
     IS_AT_NODE_FIELD_NUMBER: _ClassVar[int]
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
+    STORE_FIELD_NUMBER: _ClassVar[int]
     id: str
     host: str
     port: int
     is_available: bool
     is_at_node: bool
     node_id: int
-    def __init__(self, id: _Optional[str] = ..., host: _Optional[str] = ..., port: _Optional[int] = ..., is_available: _Optional[bool] = ..., is_at_node: _Optional[bool] = ..., node_id: _Optional[int] = ...) -> None: ...
+    store: str
+    def __init__(self, id: _Optional[str] = ..., host: _Optional[str] = ..., port: _Optional[int] = ..., is_available: _Optional[bool] = ..., is_at_node: _Optional[bool] = ..., node_id: _Optional[int] = ..., store: _Optional[str] = ...) -> None: ...
 
 class AdmitCollectorRequest(_message.Message):
     __slots__ = ("id", "host", "port")

@@ -14,13 +14,15 @@ from ssgovern.capabilities.telemetry.answers import (
     CollectorState,
     MissingCollector,
     TelemetryAnswer,
+    TelemetryTotals,
 )
+from ssgovern.capabilities.telemetry.collector.exposition import exposition_of
 from ssgovern.capabilities.telemetry.collector.membership import CollectorMembership
 from ssgovern.capabilities.telemetry.collector.merging import merged
 from ssgovern.capabilities.telemetry.collector.parts import AnswerPart, read_part
 from ssgovern.capabilities.telemetry.collector.writer import TelemetryWriter
 from ssgovern.capabilities.telemetry.exchange import PART_PATH, post
-from ssgovern.capabilities.telemetry.queries import QUERIES, Question, TelemetryQuery
+from ssgovern.capabilities.telemetry.queries import QUERIES, Question, TelemetryQuery, TotalsQuery
 from ssgovern.capabilities.telemetry.store.database import QueryScope
 from ssgovern.errors import (
     InvalidArgumentError,
@@ -65,8 +67,8 @@ class Federation:
 
     async def answer_json(self, body: bytes) -> bytes:
         """Answer a node's question."""
-        answer = await self._answer(*parse_question(body))
-        return await self._in_thread(_json_of, answer)
+        query, question = parse_question(body)
+        return await self._in_thread(encoded_answer, query, await self._answer(query, question))
 
     async def part_json(self, body: bytes) -> bytes:
         """Answer another collector's question from the own stores."""
@@ -89,8 +91,11 @@ class Federation:
 
         async with TaskGroup() as tasks:
             tasks.create_task(fetch(None))
+            shared = self._membership.own.store if query.action == "telemetry-read" else ""
             for peer in await self._membership.peers():
-                tasks.create_task(fetch(peer))
+                # The own part already has all spans and logs of a store that they share.
+                if not shared or peer.store != shared:
+                    tasks.create_task(fetch(peer))
         parts = [each for each in outcomes.values() if isinstance(each, AnswerPart)]
         if not parts:
             own = outcomes[self._membership.own.id]
@@ -105,8 +110,7 @@ class Federation:
 
     async def _own_part(self, query: TelemetryQuery[Any], question: Question) -> AnswerPart:
         scope = QueryScope(query.namespace, question.since_ms, question.until_ms, question.visible)
-        stores = self._writer.counts.database, self._writer.records
-        return await self._in_thread(read_part, *stores, self._state(), scope, query)
+        return await self._in_thread(read_part, self._writer, self._state(), scope, query)
 
     async def _part_of(self, peer: CollectorAddress, question: Question) -> AnswerPart:
         if not peer.is_available:
@@ -144,8 +148,19 @@ def parse_question(body: bytes) -> tuple[TelemetryQuery[Any], Question]:
         ) from None
 
 
+def encoded_answer(query: TelemetryQuery[Any], answer: TelemetryAnswer) -> bytes:
+    """Return an answer as JSON, or as Prometheus's text if the query asks for that."""
+    if isinstance(query, TotalsQuery) and query.raw:
+        assert isinstance(answer, TelemetryTotals), "the query declares this type"
+        return _bounded(exposition_of(answer, query.namespace))
+    return _json_of(answer)
+
+
 def _json_of(answer: TelemetryAnswer | AnswerPart) -> bytes:
-    encoded = answer.model_dump_json().encode()
+    return _bounded(answer.model_dump_json().encode())
+
+
+def _bounded(encoded: bytes) -> bytes:
     if len(encoded) > (most := limits.TELEMETRY_ANSWER_BYTES_MAX):
         raise LimitExceededError(f"the answer exceeds {most} bytes: ask for less", limit=most)
     return encoded

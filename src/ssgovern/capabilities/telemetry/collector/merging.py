@@ -9,6 +9,7 @@ from ssgovern.capabilities.telemetry import answers, queries
 from ssgovern.capabilities.telemetry.collector import call_answers
 from ssgovern.capabilities.telemetry.collector.histograms import grouped
 from ssgovern.capabilities.telemetry.collector.parts import AnswerPart
+from ssgovern.capabilities.telemetry.collector.totals import BOUNDS_S
 from ssgovern.capabilities.telemetry.store.count_reads import SampleTally
 from ssgovern.errors import NotFoundError
 
@@ -24,6 +25,7 @@ def merged(
     """Return the answer of at least one part. Raises NotFoundError for an unknown trace."""
     since_ms, until_ms = min(p.since_ms for p in parts), max(p.until_ms for p in parts)
     step_s = max(part.step_s for part in parts)
+    missing = [*missing, *dict.fromkeys(part.gap for part in parts if part.gap)]
     if isinstance(query, queries.CallsQuery):
         tallies = [each for part in parts for each in part.calls]
         range_s = since_ms / 1000, min(until_ms, now_ms) / 1000
@@ -37,9 +39,13 @@ def merged(
     elif isinstance(query, queries.LogsQuery):
         logs = _logs(parts)[::-1]
         fields = {"logs": logs[: query.limit], "more": len(logs) > query.limit}
+    elif isinstance(query, queries.SpanNamesQuery):
+        fields = {"names": sorted({name for part in parts for name in part.names if name})}
     else:
         states = (each for part in parts for each in part.collectors)
         fields = {"collectors": sorted(states, key=lambda each: each.id)}
+        if isinstance(query, queries.TotalsQuery):
+            fields |= {"bounds_s": BOUNDS_S, "calls": [e for part in parts for e in part.totals]}
     fields["more"] = fields.get("more", False) or any(part.more for part in parts)
     answer = query.answer(since_ms=since_ms, until_ms=until_ms, missing=list(missing), **fields)
     return cast("A", answer)

@@ -8,7 +8,15 @@ from pydantic import BaseModel
 
 from ssgovern import limits
 from ssgovern.capabilities.telemetry import queries
-from ssgovern.capabilities.telemetry.answers import CollectorState, LogLine, SpanSummary, TraceSpan
+from ssgovern.capabilities.telemetry.answers import (
+    CallTotal,
+    CollectorState,
+    LogLine,
+    MissingCollector,
+    SpanSummary,
+    TraceSpan,
+)
+from ssgovern.capabilities.telemetry.collector.writer import TelemetryWriter
 from ssgovern.capabilities.telemetry.store import records
 from ssgovern.capabilities.telemetry.store.count_reads import (
     CallTally,
@@ -17,7 +25,7 @@ from ssgovern.capabilities.telemetry.store.count_reads import (
     read_losses,
     read_samples,
 )
-from ssgovern.capabilities.telemetry.store.database import Database, QueryScope
+from ssgovern.capabilities.telemetry.store.database import QueryScope
 from ssgovern.capabilities.telemetry.store.levels import ReadPlan
 
 _SPANS_PER_TRACE = 4
@@ -39,17 +47,35 @@ class AnswerPart(BaseModel):
     spans: list[TraceSpan] = []
     resources: dict[str, dict[str, str]] = {}
     logs: list[LogLine] = []
+    names: list[str] = []
     collectors: list[CollectorState] = []
+    totals: list[CallTotal] = []
+    gap: MissingCollector | None = None
+    """The shared store, if a part of it is down."""
 
 
 def read_part(
-    counts: Database,
-    store: records.RecordStore,
+    writer: TelemetryWriter,
     state: CollectorState,
     scope: QueryScope,
     query: queries.TelemetryQuery[Any],
 ) -> AnswerPart:
     """Read this collector's part. Blocks, and raises the stores' errors."""
+    try:
+        return _read(writer, state, scope, query)
+    except records.RecordsMissingError as error:
+        part = _read(writer, state, scope._replace(accepts_gaps=True), query)
+        part.gap = error.gap
+        return part
+
+
+def _read(
+    writer: TelemetryWriter,
+    state: CollectorState,
+    scope: QueryScope,
+    query: queries.TelemetryQuery[Any],
+) -> AnswerPart:
+    counts, store = writer.counts.database, writer.records
     part = AnswerPart(since_ms=scope.since_ms, until_ms=scope.until_ms)
     match query:
         case queries.CallsQuery():
@@ -66,6 +92,12 @@ def read_part(
             _add_logs(part, store.search_logs(scope, query, query.limit + 1))
         case queries.TraceQuery():
             _add_trace(part, store, scope, query.trace_id)
+        case queries.SpanNamesQuery():
+            part.names = store.span_names(scope, query.service, limits.TELEMETRY_SPAN_NAMES_MAX)
+            part.more = len(part.names) == limits.TELEMETRY_SPAN_NAMES_MAX
+        case queries.TotalsQuery():
+            part.totals, losses = writer.totals.read(scope, state.id)
+            part.collectors = [state.model_copy(update={"losses": losses})]
         case _:
             part.collectors = [state.model_copy(update={"losses": read_losses(counts, scope)})]
     return part

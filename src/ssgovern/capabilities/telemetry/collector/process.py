@@ -10,12 +10,14 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from pathlib import Path
+from urllib.parse import urlsplit
 
 from ssgovern import limits
 from ssgovern.api.http.port.server import Bounds, HttpServer
 from ssgovern.capabilities.telemetry.alarms.running import CollectorAlarms
 from ssgovern.capabilities.telemetry.answers import CollectorState
 from ssgovern.capabilities.telemetry.collector.federation import Federation
+from ssgovern.capabilities.telemetry.collector.forwarding import OtlpForwarder
 from ssgovern.capabilities.telemetry.collector.grpc_port import OtlpGrpcPort
 from ssgovern.capabilities.telemetry.collector.http_port import CollectorApp, body_bytes_max
 from ssgovern.capabilities.telemetry.collector.intake import Intake
@@ -25,7 +27,10 @@ from ssgovern.capabilities.telemetry.service import child_id
 from ssgovern.capabilities.telemetry.settings import TelemetrySettings
 from ssgovern.capabilities.telemetry.store.counts import FILE, CountStore
 from ssgovern.capabilities.telemetry.store.directory import CollectorDirectory
+from ssgovern.capabilities.telemetry.store.records import RecordStore
+from ssgovern.capabilities.telemetry.store.remote import RemoteSystem
 from ssgovern.capabilities.telemetry.store.segments import DuckRecords
+from ssgovern.capabilities.telemetry.store.victorialogs import VictoriaRecords, store_id
 from ssgovern.client.registry import Registry
 from ssgovern.errors import (
     ConfigError,
@@ -82,6 +87,8 @@ class Collector:
         self._hosts = plan.settings.host.split(",")
         self._started_ms = runtime.wall_ms()
         self._grpc_port = 0
+        self._shared: RemoteSystem | None = None
+        """The store of spans and logs, if other collectors may use it too."""
         self.membership = CollectorMembership(registry)
         self._alarms = CollectorAlarms(plan.settings.receivers_file, self.membership, runtime)
         self.writer: TelemetryWriter
@@ -115,8 +122,21 @@ class Collector:
         directory = await self._lock()
         stack.callback(directory.close)
         counts = CountStore(directory.path, settings.memory_bytes // 2)
-        records = DuckRecords(directory.path / "records", settings.memory_bytes // 2)
-        self.writer = TelemetryWriter(counts, records, settings, lambda: directory.free_bytes)
+        records: RecordStore
+        if settings.victorialogs_url:
+            self._shared = RemoteSystem(
+                settings.victorialogs_url, settings.victorialogs_headers_file
+            )
+            records = VictoriaRecords(self._shared, self._runtime.wall_ms)
+        else:
+            records = DuckRecords(directory.path / "records", settings.memory_bytes // 2)
+        forwarder = None
+        if settings.forward_url:
+            receiver = RemoteSystem(settings.forward_url, settings.forward_headers_file)
+            forwarder = OtlpForwarder(receiver, settings.forward_signals.split(","))
+        self.writer = TelemetryWriter(
+            counts, records, settings, lambda: directory.free_bytes, forwarder
+        )
         readers = ThreadPoolExecutor(_QUERY_THREADS, "query")
         stack.callback(readers.shutdown, cancel_futures=True)
         thread = stack.enter_context(ThreadPoolExecutor(1, "writer"))
@@ -164,8 +184,24 @@ class Collector:
             return await grpc.start(self._hosts, port, self._plan.tls)
 
         http_port = await self._listen("http", settings.http_port, start_http)
+        self._refuse_loop(http_port)
         self._grpc_port = await self._listen("grpc", settings.grpc_port, start_grpc)
         return http_port
+
+    def _refuse_loop(self, http_port: int) -> None:
+        """Raise ConfigError if the collector would forward to itself, and so without end."""
+        settings = self._plan.settings
+        url = urlsplit(settings.forward_url)
+        host = url.hostname or ""
+        is_here = host in (*self._hosts, settings.advertise) or (
+            host in ("localhost", "127.0.0.1", "::1")
+            and any(is_any(each) or each in ("localhost", "127.0.0.1") for each in self._hosts)
+        )
+        if url.port == http_port and is_here:
+            raise ConfigError(
+                f"telemetry.forward_url names this collector's own port {http_port}: give the "
+                "collector another telemetry.http_port"
+            )
 
     async def _listen(self, name: str, port: int, start: Callable[[int], Awaitable[int]]) -> int:
         try:
@@ -194,11 +230,14 @@ class Collector:
             host = (await membership.registry._session.connected(deadline)).local_host
         reached = next((each for each in self._hosts if not is_loopback(each)), "")
         id_ = child_id(plan.node_id) if plan.node_id else own_id
+        store = "" if self._shared is None else store_id(self._shared, host)
         await membership.admit(
-            CollectorAddress(id=id_, host=host, port=port),
+            CollectorAddress(id=id_, host=host, port=port, store=store),
             needs_access_control="" if plan.insecure else reached,
         )
         metadata = {"grpc_port": str(self._grpc_port)}
+        if store:
+            metadata["store"] = store
         if plan.node_id:
             metadata["node"] = str(plan.node_id)
         if is_loopback(host) and any(map(is_any, self._hosts)):

@@ -2,27 +2,15 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from google.protobuf.message import Message
-from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import ExportLogsServiceResponse
-from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import (
-    ExportMetricsServiceResponse,
-)
-from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceResponse
 
 from ssgovern.capabilities.telemetry.collector.writer import Stored
-from ssgovern.capabilities.telemetry.ingest.deliveries import Signal
+from ssgovern.capabilities.telemetry.ingest.deliveries import RESPONSES, Signal
 from ssgovern.errors import ErrorCode, SsGovernError
 from ssgovern.wire.pb.telemetry_pb2 import TelemetryReceipt
 
 NAMESPACE_HEADER = "ssg-namespace"
 
-_RESPONSES: dict[Signal, tuple[Any, str]] = {
-    "traces": (ExportTraceServiceResponse, "rejected_spans"),
-    "logs": (ExportLogsServiceResponse, "rejected_log_records"),
-    "metrics": (ExportMetricsServiceResponse, "rejected_data_points"),
-}
 _STATUSES = {
     ErrorCode.INVALID_ARGUMENT: (400, 3),
     ErrorCode.UNAUTHENTICATED: (401, 16),
@@ -39,7 +27,7 @@ def response_of(signal: Signal, stored: Stored) -> Message:
     dropped = sum(stored.dropped.values())
     if signal == "report":
         return TelemetryReceipt(is_repeat=stored.is_repeat, dropped=dropped)
-    kind, field = _RESPONSES[signal]
+    kind, field = RESPONSES[signal]
     why = ", ".join(f"{count} {reason}" for reason, count in sorted(stored.dropped.items()))
     partial = {field: dropped, "error_message": f"dropped: {why}"} if dropped else None
     response: Message = kind(partial_success=partial)

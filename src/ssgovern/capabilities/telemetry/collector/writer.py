@@ -13,6 +13,8 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
 from ssgovern import limits
+from ssgovern.capabilities.telemetry.collector.forwarding import ForwardedRequest, OtlpForwarder
+from ssgovern.capabilities.telemetry.collector.totals import RunningTotals
 from ssgovern.capabilities.telemetry.ingest.addresses import AddressBook
 from ssgovern.capabilities.telemetry.ingest.batch import LossName, TelemetryBatch
 from ssgovern.capabilities.telemetry.ingest.deliveries import (
@@ -51,32 +53,42 @@ class TelemetryWriter:
         records: RecordStore,
         settings: TelemetrySettings,
         free_bytes: Callable[[], int],
+        forwarder: OtlpForwarder | None = None,
     ) -> None:
         self.counts, self.records = counts, records
+        self.totals = RunningTotals()
+        self._forwarder = forwarder
         self._settings = settings
         self._free_bytes = free_bytes
         self._book = AddressBook()
         self._unwritten: Counter[LossName] = Counter()
-        """Refused requests that the store does not know of yet."""
+        """Refused requests and unforwarded items that the store does not know of yet."""
         self._problems = {"counts": "", "spans and logs": ""}
         self.stored = dict.fromkeys(("calls", "spans", "logs", "samples"), 0)
         self.disk_bytes = 0
+        self._maintained_s = 0
 
     @property
     def problem(self) -> str:
-        """Why not everything can be stored; empty if it can."""
-        return "; ".join(f"{what}: {why}" for what, why in self._problems.items() if why)
+        """Why not everything can be stored and forwarded; empty if it can."""
+        problems = {**self._problems, "forwarding": self._forwarder and self._forwarder.problem}
+        return "; ".join(f"{what}: {why}" for what, why in problems.items() if why)
 
     def note_refused(self, why: str, count: int = 1) -> None:
         """Count requests that were refused."""
         if count:
-            self._unwritten[LossName("", "", "requests", why)] += count
+            self._lose({LossName("", "", "requests", why): count})
+
+    def _lose(self, losses: Mapping[LossName, int]) -> None:
+        self._unwritten.update(losses)
+        self.totals.lose(losses)
 
     def write(
         self, deliveries: Sequence[TelemetryDelivery], now_ms: int
     ) -> list[Stored | SsGovernError]:
         """Store as many of the first requests as fit into one commit; return their outcomes."""
         decoded: list[TelemetryBatch | SsGovernError] = []
+        onward: dict[int, list[ForwardedRequest]] = {}
         size_bytes = rows = 0
         for delivery in deliveries:
             if size_bytes >= limits.TELEMETRY_BODY_BYTES_MAX or rows >= _GROUP_ROWS_MAX:
@@ -86,6 +98,8 @@ class TelemetryWriter:
                 size_bytes += len(body)
                 decoded.append(batch := batch_of(delivery, body, self._book, now_ms))
                 rows += len(batch)
+                if self._forwarder is not None:
+                    onward[id(batch)] = self._forwarder.requests_of(delivery, body, batch)
             except SsGovernError as error:
                 is_denied = isinstance(error, PermissionDeniedError)
                 self.note_refused("denied" if is_denied else "invalid")
@@ -98,6 +112,8 @@ class TelemetryWriter:
             self.note_refused("unstored", len(batches))
             refusal = UnavailableError(f"the collector cannot store now: {error.message}")
             return [each if isinstance(each, SsGovernError) else refusal for each in decoded]
+        if self._forwarder is not None:
+            self._forwarder.offer([request for each in new for request in onward[id(each)]])
         outcomes = {id(each): Stored(is_repeat=False, dropped=each.dropped) for each in new}
         return [
             each if isinstance(each, SsGovernError) else outcomes.get(id(each), _REPEAT)
@@ -120,6 +136,7 @@ class TelemetryWriter:
         self._check_space(self._settings.free_bytes // 2)
         self._write_records(new, now_s)
         self._write_counts(new, now_s)
+        self.totals.add(new, now_s)
         for batch in new:
             self.stored["calls"] += sum(sum(each.values()) for each in batch.calls.values())
             self.stored["spans"] += len(batch.spans)
@@ -163,6 +180,10 @@ class TelemetryWriter:
     def maintain(self, now_s: int) -> None:
         """Open what is closed, apply retention, roll up, and store the number of refusals."""
         settings = self._settings
+        self._maintained_s = now_s
+        self.totals.expire(now_s)
+        if self._forwarder is not None:
+            self._lose(self._forwarder.take_losses())
         counts_bytes = self.counts.disk_bytes
         records_bytes_max = settings.disk_bytes - min(counts_bytes, settings.disk_bytes // 2)
         try:
@@ -179,6 +200,10 @@ class TelemetryWriter:
         self.disk_bytes = counts_bytes + self.records.disk_bytes
 
     def close(self) -> None:
-        """Close both stores."""
+        """Stop forwarding, store the number of items that it leaves, and close both stores."""
+        if self._forwarder is not None:
+            self._forwarder.close()
+            if self._maintained_s:
+                self.maintain(self._maintained_s)
         self.counts.database.close()
         self.records.close()

@@ -44,7 +44,7 @@ async def _show(
     if answer["more"]:
         click.echo("there are more results: narrow the query or raise its limit", err=True)
     for each in answer["missing"]:
-        click.echo(visible(f"incomplete: collector {each['id']}: {each['reason']}"), err=True)
+        click.echo(visible(f"incomplete: {each['id']}: {each['reason']}"), err=True)
 
 
 def _table(heads: Sequence[str], rows: Sequence[Sequence[str]]) -> None:

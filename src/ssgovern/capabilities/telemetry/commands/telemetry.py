@@ -43,9 +43,20 @@ _KEYS = {
     "telemetry.free_bytes": "Free disk space to leave alone.  [default: 256 MiB]",
     "telemetry.memory_bytes": "Memory for its databases.  [default: 1 GiB]",
     "telemetry.receivers_file": "TOML file that defines where the messages of alarms go.",
+    "telemetry.victorialogs_url": "Keep spans and logs in this VictoriaLogs.",
+    "telemetry.victorialogs_headers_file": "File with HTTP headers for it, one a line.",
+    "telemetry.forward_url": "Also send what arrives to this OTLP/HTTP receiver.",
+    "telemetry.forward_signals": "What to forward.  [default: traces,logs,metrics]",
+    "telemetry.forward_headers_file": "File with HTTP headers for the receiver, one a line.",
     "tls.cert": "Its certificate; turns TLS on, for its ports and towards the nodes.",
     "tls.key": "The key of the certificate.",
     "tls.ca": "CA of the nodes and of other collectors.  [default: the system's]",
+}
+_METAVARS = {
+    **dict.fromkeys(("host", "advertise"), "HOST"),
+    **dict.fromkeys(("dir", "file"), "PATH"),
+    "url": "URL",
+    "signals": "LIST",
 }
 
 
@@ -56,8 +67,8 @@ def _variable(key: str) -> str:
 def _with_key_options(command: Callable[..., int]) -> Callable[..., int]:
     for key, text in reversed(_KEYS.items()):
         flag = "--" + _variable(key).replace("_", "-")
-        is_path = key.startswith("tls.") or key.endswith(("dir", "file"))
-        metavar = "PATH" if is_path else "N" if "_" in key else "HOST"
+        ending = key.replace(".", "_").rpartition("_")[2]
+        metavar = "PATH" if key.startswith("tls.") else _METAVARS.get(ending, "N")
         command = click.option(flag, metavar=metavar, help=text)(command)
     return command
 

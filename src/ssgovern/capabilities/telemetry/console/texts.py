@@ -22,8 +22,8 @@ _TEXTS: dict[str, tuple[str, str]] = {
     "now": ("Now", "现在"),
     "past": ("Not the present", "历史数据"),
     "missing": (
-        "Incomplete: the collector {id} did not answer.",
-        "数据不完整：采集器 {id} 未响应。",
+        "Incomplete: data of {id} is missing.",
+        "数据不完整：缺少 {id} 的数据。",
     ),
     "fault": ("No data can be shown", "暂时无法显示数据"),
     "fault_text": ("This page keeps trying.", "本页会自动重试。"),

@@ -120,7 +120,8 @@ class TelemetryBatch:
     losses: Counter[LossName] = field(default_factory=Counter)
     denied: str = ""
     """A service that the sender has no right to, if there was one."""
-    _items: int = 0
+    items: int = 0
+    """How many the request had, whether or not they are kept."""
 
     def __len__(self) -> int:
         return (
@@ -144,8 +145,8 @@ class TelemetryBatch:
 
         Raises LimitExceededError if the request has too many items.
         """
-        self._items += count
-        if self._items > (most := limits.TELEMETRY_ITEMS_MAX):
+        self.items += count
+        if self.items > (most := limits.TELEMETRY_ITEMS_MAX):
             raise LimitExceededError(f"more than {most} items: send smaller batches", limit=most)
         try:
             check_name("namespace", emitter.namespace)

@@ -168,6 +168,8 @@ class QueryScope(NamedTuple):
     until_ms: int
     visible: Sequence[str] | None = None
     """Patterns of the services that the caller may see; None means all."""
+    accepts_gaps: bool = False
+    """Whether a distributed store may leave out the rows of nodes that are down."""
 
 
 class Conditions:
@@ -202,10 +204,16 @@ class Conditions:
         if not scope.visible:
             self.add("false")
             return
-        regex = "(?s)" + "|".join(".*".join(map(_quoted, p.split("*"))) for p in scope.visible)
+        regex = regex_of(scope.visible)
         clauses = (f"regexp_full_match({column}, ?)" for column in services)
         self.add(" or ".join((shared, *clauses)), *[regex] * len(services))
 
 
-def _quoted(text: str) -> str:
+def re2_literal(text: str) -> str:
+    """Return the regular expression, for DuckDB and for Go, that matches only this text."""
     return "".join(each if each.isalnum() else f"\\x{{{ord(each):x}}}" for each in text)
+
+
+def regex_of(patterns: Sequence[str], literal: Callable[[str], str] = re2_literal) -> str:
+    """Return a regular expression for patterns in which `*` is any text."""
+    return "(?s)" + "|".join(".*".join(map(literal, each.split("*"))) for each in patterns)

@@ -9,7 +9,13 @@ from typing import Any, Literal, NamedTuple, Protocol
 from opentelemetry.proto.resource.v1.resource_pb2 import Resource
 from opentelemetry.proto.trace.v1.trace_pb2 import Span
 
-from ssgovern.capabilities.telemetry.answers import LogLine, SpanEvent, SpanSummary, TraceSpan
+from ssgovern.capabilities.telemetry.answers import (
+    LogLine,
+    MissingCollector,
+    SpanEvent,
+    SpanSummary,
+    TraceSpan,
+)
 from ssgovern.capabilities.telemetry.ingest.attributes import texts_of
 from ssgovern.capabilities.telemetry.ingest.batch import (
     SPAN_ID,
@@ -45,15 +51,23 @@ class StoredLog(NamedTuple):
     row: LogRow
 
 
+class RecordsMissingError(Exception):
+    """A part of a distributed store is down. A scope that accepts gaps can read the rest."""
+
+    def __init__(self, store: str, reason: str) -> None:
+        super().__init__(reason)
+        self.gap = MissingCollector(id=store, reason=reason)
+
+
 class RecordStore(Protocol):
     """Spans and logs. One thread writes and maintains; any thread may read.
 
     A batch may be written twice after a crash, so readers remove repeats. All methods block, and
-    raise SsGovernError.
+    raise SsGovernError. Reads may also raise RecordsMissingError.
     """
 
     def write(self, batches: Sequence[TelemetryBatch], now_s: int) -> None:
-        """Store the spans and logs of batches durably."""
+        """Store the spans and logs of batches, as durably as the engine acknowledges."""
 
     def maintain(self, now_s: int, kept_s: int, bytes_max: int) -> None:
         """Delete what is too old or exceeds the size. Called first, and then every few seconds."""
@@ -66,6 +80,9 @@ class RecordStore(Protocol):
 
     def search_logs(self, scope: QueryScope, query: LogsQuery, limit: int) -> list[StoredLog]:
         """Return the newest lines that match."""
+
+    def span_names(self, scope: QueryScope, service: str, limit: int) -> list[str]:
+        """Return names of a service's spans or, without a service, of the services with spans."""
 
     @property
     def disk_bytes(self) -> int:
@@ -142,10 +159,15 @@ def resources_of(spans: Sequence[StoredSpan]) -> dict[str, dict[str, str]]:
     return {key: texts_of(Resource.FromString(each).attributes) for key, each in encoded.items()}
 
 
+def level_of(severity: int) -> str:
+    """Return the name of an OpenTelemetry severity."""
+    return [name for name, least in SEVERITIES.items() if severity >= least][-1]
+
+
 def line_of(log: StoredLog) -> LogLine:
     """Return a log line."""
     time_us, hi, lo, span, id_, _, severity, lane, body, attributes = log.row
-    level: Any = [name for name, least in SEVERITIES.items() if severity >= least][-1]
+    level: Any = level_of(severity)
     return LogLine(
         id=_span_id(id_),
         time_us=time_us,

@@ -237,6 +237,24 @@ class DuckRecords:
         found = self._read("* from {file}.logs", scope, query, where, order, limit)
         return [StoredLog(*each) for each in found]
 
+    def span_names(self, scope: QueryScope, service: str, limit: int) -> list[str]:
+        since_us, until_us = scope.since_ms * 1000, scope.until_ms * 1000
+        own = Conditions()
+        own.within(scope, "service")
+        own.equal(service=service)
+        names: set[str] = set()
+        with self.database.reading() as reader:
+            for file in reversed(self._files):
+                if len(names) < limit and since_us <= file.last_us and file.first_us < until_us:
+                    sql = (
+                        f"select distinct {'name' if service else 'service'}"
+                        f" from {file.alias}.spans join {file.alias}.emitters on emitter = id"
+                        f" where time_us >= ? and time_us < ? and {own} limit {limit}"
+                    )
+                    rows = fetch(reader, sql, [since_us, until_us, *own.values])
+                    names.update(name for (name,) in rows)
+        return list(names)[:limit]
+
     def _read(
         self,
         source: str,

@@ -1,0 +1,138 @@
+"""Running totals of calls and losses since the collector started, for Prometheus to scrape.
+
+They are kept apart from the store, whose sums fall when retention deletes rows. The writer's thread
+adds, and any thread reads.
+"""
+
+from __future__ import annotations
+
+import re
+import threading
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from itertools import accumulate
+
+from ssgovern import limits
+from ssgovern.capabilities.telemetry.answers import CallTotal, TelemetryLoss
+from ssgovern.capabilities.telemetry.ingest.batch import (
+    CELL_MAX,
+    CELL_MIN,
+    CELLS_PER_DOUBLING,
+    OTHER,
+    CallView,
+    LossName,
+    TelemetryBatch,
+)
+from ssgovern.capabilities.telemetry.store.database import QueryScope, regex_of
+
+_LOWEST, _HIGHEST = -10, 6
+BOUNDS_S = tuple(2.0**power for power in range(_LOWEST, _HIGHEST + 1))
+"""Powers of two are edges of cells, so the buckets are exact."""
+_CELLS = {
+    cell: (
+        min(max(cell // CELLS_PER_DOUBLING + 1 - _LOWEST, 0), len(BOUNDS_S)),
+        2.0 ** ((cell + 0.5) / CELLS_PER_DOUBLING),
+    )
+    for cell in range(CELL_MIN, CELL_MAX + 1)
+}
+"""The bucket and the middle of each cell."""
+_IDLE_S = 3_600
+_CALLERS = frozenset(int(view) for view in CallView if view.is_callers)
+
+_SeriesName = tuple[str, str, str, str, str, int]
+"""Namespace, the service that measured, the callee if that is another, lane, version and view."""
+
+
+@dataclass(slots=True)
+class _Series:
+    used_s: int = 0
+    errors: int = 0
+    seconds: float = 0.0
+    buckets: list[int] = field(default_factory=lambda: [0] * (len(BOUNDS_S) + 1))
+
+
+class RunningTotals:
+    """Beyond `TELEMETRY_TOTALS_MAX` series, new ones are added to the service `(other)`."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._series: dict[_SeriesName, _Series] = {}
+        self._losses: Counter[LossName] = Counter()
+
+    def add(self, batches: Sequence[TelemetryBatch], now_s: int) -> None:
+        """Count the calls and losses of stored batches."""
+        with self._lock:
+            for batch in batches:
+                for name, histogram in batch.calls.items():
+                    namespace, caller, callee, _, _, status_class, lane, version, view = name
+                    own, peer = (caller, callee) if view in _CALLERS else (callee, "")
+                    key = namespace, own, peer, lane, version, view
+                    series = self._series.get(key) or self._begin(key)
+                    buckets, seconds = series.buckets, 0.0
+                    for (_, cell), count in histogram.items():
+                        bucket, middle_s = _CELLS[cell]
+                        buckets[bucket] += count
+                        seconds += middle_s * count
+                    series.used_s, series.seconds = now_s, series.seconds + seconds
+                    if status_class in (0, 5):
+                        series.errors += sum(histogram.values())
+        for batch in batches:
+            self.lose(batch.losses)
+
+    def _begin(self, key: _SeriesName) -> _Series:
+        if (count := len(self._series)) >= (most := limits.TELEMETRY_TOTALS_MAX):
+            # Senders choose the namespaces too, so even these series need a bound.
+            key = key[0] if count < 2 * most else OTHER, OTHER, "", "", "", key[-1]
+        return self._series.setdefault(key, _Series())
+
+    def lose(self, losses: Mapping[LossName, int]) -> None:
+        """Count losses."""
+        with self._lock:
+            for name, count in losses.items():
+                if name not in self._losses and len(self._losses) >= limits.TELEMETRY_TOTALS_MAX:
+                    name = name._replace(namespace="", service="")
+                self._losses[name] += count
+
+    def expire(self, now_s: int) -> None:
+        """Forget the series without calls for an hour. Prometheus copes if one starts anew."""
+        with self._lock:
+            self._series = {k: v for k, v in self._series.items() if now_s - v.used_s < _IDLE_S}
+
+    def read(
+        self, scope: QueryScope, collector: str
+    ) -> tuple[list[CallTotal], list[TelemetryLoss]]:
+        """Return the totals that a query may see."""
+        patterns = ["*"] if scope.visible is None else scope.visible
+        is_visible = re.compile(regex_of(patterns, re.escape) if patterns else "(?!)").fullmatch
+        with self._lock:
+            series = [
+                (key, each.errors, each.seconds, each.buckets[:])
+                for key, each in self._series.items()
+                if key[0] == scope.namespace
+            ]
+            losses = list(self._losses.items())
+        calls = [
+            CallTotal(
+                collector=collector,
+                service=service,
+                callee=callee,
+                lane=lane,
+                version=version,
+                side="caller" if view in _CALLERS else "callee",
+                from_spans=view >= CallView.CALLER_SPANS,
+                errors=errors,
+                seconds=seconds,
+                buckets=list(accumulate(buckets)),
+            )
+            for (_, service, callee, lane, version, view), errors, seconds, buckets in series
+            if is_visible(service) or (callee and is_visible(callee))
+        ]
+        lost: Counter[tuple[str, str, str]] = Counter()
+        for name, count in losses:
+            if name.namespace == "" or (name.namespace == scope.namespace and is_visible(name[1])):
+                lost[name[1:]] += count
+        return calls, [
+            TelemetryLoss(service=service, what=what, why=why, count=count)
+            for (service, what, why), count in sorted(lost.items())
+        ]

@@ -1,0 +1,204 @@
+"""What every `RecordStore` must do. A test class inherits `RecordStoreContract` for each store."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+from telemetry import CLIENT, Stores, now_ms, report, span, spans_of
+
+from ssgovern.capabilities.telemetry import queries as q
+from ssgovern.errors import NotFoundError
+
+ODD_TEXTS = (
+    *(
+        '" OR *',
+        "' or 1=1 --",
+        "` | drop _msg",
+        "a|b",
+        "*",
+        ".*",
+        "(?i)x",
+        "%_",
+        "[a-",
+        "\\",
+        '\\"',
+    ),
+    *("} {", "# c", "x\ny\tz", "\x00\x7f", "\u2028", "订单 🙂", "ÄÖü", "007", "1e3", " pad ", "-"),
+    *("10.0.0.1", "2026-01-02T03:04:05.000Z", "in(a)", "$x^"),
+)
+
+
+class StoreUnderTest:
+    """Stores at the real time, with a namespace that no other test uses."""
+
+    def __init__(self, stores: Stores) -> None:
+        self.stores = stores
+        stores.now_ms = now_ms()
+        self.at_ms = stores.now_ms - 1000
+        self.namespace = f"n{secrets.token_hex(4)}"
+
+    def span(self, *arguments: Any, **fields: Any) -> dict[str, Any]:
+        return span(*arguments, **{"at_ms": self.at_ms, **fields})
+
+    def send_spans(self, service: str, *spans: dict[str, Any], **resource: str) -> None:
+        body = spans_of(service, *spans, resource=resource)
+        assert not self.stores.send("traces", body, namespace=self.namespace).dropped
+
+    def send_logs(self, service: str, *logs: dict[str, Any], **fields: Any) -> None:
+        timed = [{"time_us": self.at_ms * 1000 + i, **each} for i, each in enumerate(logs)]
+        body = report(service, namespace=self.namespace, logs=timed, **fields)
+        assert not self.stores.send("report", body).dropped
+
+    def ask(self, kind: Any, visible: Any = None, **fields: Any) -> Any:
+        return self.stores.ask(kind(**{"namespace": self.namespace, **fields}), visible=visible)
+
+    def traces(self, **fields: Any) -> list[bytes]:
+        return [bytes.fromhex(each.trace_id) for each in self.ask(q.TracesQuery, **fields).traces]
+
+    def bodies(self, **fields: Any) -> list[str]:
+        return [each.body for each in self.ask(q.LogsQuery, **fields).logs]
+
+
+class RecordStoreContract:
+    def records(self, request: pytest.FixtureRequest) -> Any:
+        """Return the store, or None for the default."""
+
+    def settle(self) -> None:
+        """Return once everything that was written can be read."""
+
+    @pytest.fixture
+    def store(self, request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[StoreUnderTest]:
+        with closing(Stores(tmp_path, records=self.records(request))) as stores:
+            yield StoreUnderTest(stores)
+
+    def test_a_trace_comes_back_whole(self, store: StoreUnderTest) -> None:
+        """Ids, times, attributes, events, resources and logs are returned as they were sent."""
+        ids = {"trace_id": b"\xff" * 8 + b"\x00\x01" * 4, "span_id": b"\x80" + bytes(7)}
+        start_ns = store.at_ms * 10**6 + 123_000
+        root = store.span(2, {"http.route": "/o", "n": 7}, start_time_unix_nano=start_ns, **ids)
+        child = store.span(
+            CLIENT,
+            {"peer.service": "db", "ssg.lane": "gray"},
+            at_ms=store.at_ms + 1,
+            trace_id=ids["trace_id"],
+            parent_span_id=ids["span_id"],
+            name="",
+            status={"code": 2, "message": "no"},
+            events=[{"name": "exception", "time_unix_nano": start_ns}],
+        )
+        store.send_spans("web", root, **{"service.version": "1.0", "host.name": "box"})
+        store.send_spans("orders", child)
+        store.send_logs("web", {"body": "", "severity": 17, "attributes": {"k": '"v"'}, **ids})
+        self.settle()
+        trace = store.ask(q.TraceQuery, trace_id=ids["trace_id"].hex().upper())
+        first, second = trace.spans
+        assert (first.span_id, first.parent_id) == (ids["span_id"].hex(), "")
+        assert (first.start_us, first.duration_us) == (start_ns // 1000, 9_877)
+        assert (first.route, first.version, first.machine) == ("/o", "1.0", "box")
+        assert first.attributes == {"http.route": "/o", "n": "7"}
+        assert trace.resources[first.resource]["host.name"] == "box"
+        assert (second.parent_id, second.name, second.kind) == (first.span_id, "", "client")
+        assert (second.failed, second.message, second.peer) == (True, "no", "db")
+        assert (second.lane, second.events[0].name) == ("gray", "exception")
+        [line] = trace.logs
+        assert (line.body, line.level, line.attributes) == ("", "error", {"k": '"v"'})
+        assert (line.span_id, line.time_us) == (first.span_id, store.at_ms * 1000)
+        assert not trace.missing
+        with pytest.raises(NotFoundError):
+            store.ask(q.TraceQuery, trace_id="f" * 16)
+
+    def test_spans_are_found_by_each_condition(self, store: StoreUnderTest) -> None:
+        """Each condition selects exactly its spans, in the order that was asked for."""
+        slow = store.span(2, {"http.route": "/a"}, ms=1000, at_ms=store.at_ms - 60_000)
+        failed = store.span(ms=90, status={"code": 2}, at_ms=store.at_ms - 1)
+        call = store.span(CLIENT, {"peer.service": "db", "ssg.lane": "gray"}, ms=200, name="get")
+        store.send_spans("a", slow, failed)
+        store.send_spans("ab", call, **{"service.version": "2", "service.instance.id": "i"})
+        self.settle()
+        for fields, wanted in [
+            ({}, [call, failed, slow]),
+            ({"order": "slowest"}, [slow, call, failed]),
+            ({"limit": 1}, [call]),
+            ({"service": "a"}, [failed, slow]),
+            ({"failed": True}, [failed]),
+            ({"min_ms": 200}, [call, slow]),
+            ({"max_ms": 200}, [call, failed]),
+            ({"route": "GET /a"}, [slow]),
+            ({"since": str(store.at_ms)}, [call]),
+            ({"until": str(store.at_ms)}, [failed, slow]),
+            ({"since": "", "until": "9999999999999"}, [call, failed, slow]),
+            *(({k: v}, [call]) for k, v in {"name": "get", "peer": "db", "lane": "gray"}.items()),
+            *(({k: v}, [call]) for k, v in {"version": "2", "instance": "i"}.items()),
+        ]:
+            assert store.traces(**fields) == [each["trace_id"] for each in wanted], fields
+        assert store.ask(q.SpanNamesQuery).names == ["a", "ab"]
+        assert store.ask(q.SpanNamesQuery, service="ab").names == ["get"]
+
+    def test_logs_are_found_by_each_condition(self, store: StoreUnderTest) -> None:
+        """Text matches inside words and in any case, and the newest lines come first."""
+        store.send_logs(
+            "a", {"body": "Timeouts", "severity": 17}, {"body": "ok", "lane": "gray"}, {"body": ""}
+        )
+        self.settle()
+        assert store.bodies() == ["", "ok", "Timeouts"]
+        assert store.bodies(text="MEOUT") == store.bodies(level="warning") == ["Timeouts"]
+        assert store.bodies(lane="gray") == ["ok"]
+        assert store.bodies(text="-") == store.bodies(service="b") == []
+        assert store.ask(q.LogsQuery, limit=2).more
+
+    def test_text_stays_text(self, store: StoreUnderTest) -> None:
+        """Whatever characters a text has, it is returned unchanged and matches only itself."""
+        spans = {text: store.span(name=text) for text in ODD_TEXTS}
+        store.send_spans("a", *spans.values())
+        store.send_logs("a", *({"body": text} for text in ODD_TEXTS))
+        self.settle()
+        assert store.ask(q.SpanNamesQuery, service="a").names == sorted(ODD_TEXTS)
+        for text, sent in spans.items():
+            assert store.traces(name=text) == [sent["trace_id"]], text
+            holding = [each for each in reversed(ODD_TEXTS) if text.lower() in each.lower()]
+            assert store.bodies(text=text.upper()) == holding, text
+
+    def test_a_reader_sees_only_its_namespace_and_services(self, store: StoreUnderTest) -> None:
+        """Patterns of rights match whole names, and only their stars are special."""
+        sent = {name: store.span() for name in ("shop.web", "shopXweb", "myshop.web", "bank")}
+        for service, each in sent.items():
+            store.send_spans(service, each)
+            store.send_logs(service, {"body": service})
+        self.settle()
+        for visible, wanted in [
+            (["shop.*"], ["shop.web"]),
+            (["ban", "shop.web"], ["shop.web"]),
+            (["bank", "*Xweb"], ["bank", "shopXweb"]),
+            (["*"], sorted(sent)),
+            ([], []),
+        ]:
+            assert sorted(store.bodies(visible=visible)) == wanted
+            assert store.ask(q.SpanNamesQuery, visible).names == wanted
+            assert set(store.traces(visible=visible)) == {sent[each]["trace_id"] for each in wanted}
+        with pytest.raises(NotFoundError):
+            store.ask(q.TraceQuery, ["shop.*"], trace_id=sent["bank"]["trace_id"].hex())
+        assert not store.traces(namespace=store.namespace[:-1])
+
+    def test_the_largest_records_are_kept(self, store: StoreUnderTest) -> None:
+        """Records at the limits are stored, even if every character needs an escape."""
+        attributes = {f"k{number}": "\x01" * 8000 for number in range(5)}
+        large = store.span(2, attributes)
+        store.send_spans("a", large)
+        store.send_logs("a", {"body": "\x01" * 8192, "attributes": attributes})
+        self.settle()
+        assert store.traces() == [large["trace_id"]]
+        assert store.bodies() == ["\x01" * 8192]
+
+    def test_what_is_written_twice_is_shown_once(self, store: StoreUnderTest) -> None:
+        """A span that two requests carry appears once."""
+        repeated = store.span()
+        store.send_spans("a", repeated)
+        store.send_spans("a", repeated, store.span())
+        self.settle()
+        assert len(store.traces()) == 2
+        assert len(store.ask(q.TraceQuery, trace_id=repeated["trace_id"].hex()).spans) == 1
