@@ -1,0 +1,118 @@
+"""Spans and logs in a real VictoriaLogs cluster: two storage nodes and a front."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import httpx
+import pytest
+from install_telemetry import TOOLS, is_installed
+from processes import free_port
+from programs import Program, is_listening
+from record_stores import RecordStoreContract
+from telemetry import CollectorProcess, Watched, now_ms, post_report, report
+from waiting import wait_until
+
+from ssgovern.capabilities.telemetry.store.remote import RemoteSystem
+from ssgovern.capabilities.telemetry.store.victorialogs import VictoriaRecords
+
+pytestmark = pytest.mark.skipif(not is_installed("victorialogs"), reason="it is not installed")
+
+
+class VictoriaCluster:
+    def __init__(self, stack: ExitStack, place: Path) -> None:
+        self.ports = {name: free_port() for name in ("one", "two", "front")}
+        self.url = f"http://127.0.0.1:{self.ports['front']}"
+        self.programs: dict[str, Program] = {}
+        self._stack, self._place = stack, place
+        for name in self.ports:
+            self.start(name)
+
+    def start(self, name: str) -> None:
+        storage = ",".join(f"127.0.0.1:{self.ports[each]}" for each in ("one", "two"))
+        role = f"-storageNode={storage}" if name == "front" else f"-storageDataPath={name}"
+        listen = f"-httpListenAddr=127.0.0.1:{self.ports[name]}"
+        command = f"exec '{TOOLS}/victorialogs/victoria-logs' {listen} {role}"
+        log = self._place / f"{name}.log"
+        self.programs[name] = Program(command, self._place, {"PATH": os.environ["PATH"]}, log)
+        self._stack.callback(self.programs[name].kill)
+        wait_until(partial(is_listening, self.ports[name]), log.read_text)
+
+    def flush(self) -> None:
+        """Make everything that the front has accepted searchable."""
+        for name in ("front", "one", "two"):
+            url = f"http://127.0.0.1:{self.ports[name]}/internal/force_flush"
+            httpx.post(url, trust_env=False, timeout=60).raise_for_status()
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[VictoriaCluster]:
+    with ExitStack() as stack:
+        yield VictoriaCluster(stack, tmp_path_factory.mktemp("victorialogs"))
+
+
+class TestVictoriaRecords(RecordStoreContract):
+    def records(self, request: pytest.FixtureRequest) -> VictoriaRecords:
+        self._cluster: VictoriaCluster = request.getfixturevalue("cluster")
+        return VictoriaRecords(RemoteSystem(self._cluster.url), now_ms)
+
+    def settle(self) -> None:
+        self._cluster.flush()
+
+
+def test_collectors_share_a_cluster_and_say_what_is_missing(tmp_path: Path) -> None:
+    """Each record is shown once, also without its collector; a dead storage node is named."""
+    with ExitStack() as stack:
+        cluster, node = VictoriaCluster(stack, tmp_path), Watched(stack, tmp_path)
+        shared = node.node.address, "--victorialogs-url", cluster.url
+        collectors = [CollectorProcess(tmp_path / n, *shared, log=tmp_path / "c.log") for n in "ab"]
+        for each in collectors:
+            each.start()
+            stack.callback(each.kill)
+        node.collectors(2)
+        trace_id, at_us = b"\x07" * 16, now_ms() * 1000
+
+        def send(number: int) -> None:
+            ids = {"trace_id": trace_id, "span_id": number.to_bytes(8)}
+            spans = [{**ids, "start_us": at_us}]
+            # The front spreads streams, so many services reach both storage nodes.
+            body = report(f"s{number}", spans=spans, logs=[{**ids, "time_us": at_us}])
+            url = f"http://127.0.0.1:{collectors[number % 2].port}"
+            assert post_report(node.http, url, body) == 200
+
+        def seen() -> Any:
+            trace, logs = node.get(f"traces/{trace_id.hex()}"), node.get("logs")
+            missing = [each["id"] for answer in (trace, logs) for each in answer["missing"]]
+            return len(trace["spans"]), len(logs["logs"]), missing
+
+        for number in range(1, 41):
+            send(number)
+        cluster.flush()
+        assert seen() == (40, 40, [])
+
+        collectors[1].kill()
+        assert seen() == (40, 40, [])
+        assert node.get("topology")["missing"]
+
+        cluster.programs["two"].kill()
+        spans, logs, missing = seen()
+        assert 0 < spans < 40
+        assert 0 < logs < 40
+        assert missing == ["victorialogs"] * 2
+        assert node.get(f"traces/{'1' * 32}")["missing"], "it may be on the dead node"
+        send(42)
+        wait_until(lambda: seen()[0] == spans + 1, seen)
+
+        cluster.programs["front"].kill()
+        assert "does not answer" in node.get("logs")["detail"]
+        send(44)
+        [state] = node.collectors(1)
+        assert "VictoriaLogs" in state["problem"]
+        assert {(each["why"], each["count"]) for each in state["losses"]} == {("storage", 1)}
+        cluster.start("front")
+        wait_until(lambda: send(46) or not node.collectors(1)[0]["problem"])  # type: ignore[func-returns-value]
