@@ -111,6 +111,20 @@ def test_an_address_becomes_the_service_that_answers_there(
     assert edges_in(stores.ask(q.TopologyQuery())) == {("web", "pay"): 2}
 
 
+def test_envoys_clusters_become_edges(stores: Stores) -> None:
+    """With or without a client span, a proxied call counts once, for the service that answered."""
+    to_pool = {"upstream_cluster": "pool"}
+    alone, inbound = span(SERVER, to_pool), span(SERVER, {"upstream_cluster": "inbound|80||"})
+    spawned = span(CLIENT, to_pool)
+    stores.send("traces", spans_of("one", alone, span(SERVER, to_pool), inbound))
+    stores.send("traces", spans_of("two", span(SERVER, to_pool), spawned))
+    stores.send("traces", spans_of("three", span(SERVER, to_pool)))
+    stores.send("traces", spans_of("a", span(parent_span_id=alone["span_id"])))
+    stores.send("traces", spans_of("b", span(parent_span_id=spawned["span_id"])))
+    edges = {pair: n for pair, n in edges_in(stores.ask(q.TopologyQuery())).items() if pair[0]}
+    assert edges == {("one", "a"): 2, ("two", "b"): 1, ("three", "pool"): 1}
+
+
 def test_addresses_are_resolved_in_large_requests(stores: Stores) -> None:
     """Although only some spans of a large request are joined, every call is counted by name."""
     clients = [span(CLIENT, {"server.address": "10.1.1.1"}) for _ in range(200)]

@@ -1,7 +1,8 @@
 """Learns which service is behind an address.
 
 OpenTelemetry's client spans usually name only an address. The server span of the same call names
-the service, and has the client span as its parent. Either may arrive first.
+the service, and has the client span as its parent. Either may arrive first. Envoy names an upstream
+cluster instead, which is like an address that is valid for one caller only.
 """
 
 from __future__ import annotations
@@ -12,6 +13,8 @@ from ssgovern import limits
 
 K = TypeVar("K")
 V = TypeVar("V")
+AddressPlace = tuple[str, str, str]
+"""A namespace, an address, and the caller that uses it, or "" for all callers."""
 
 _FRESH_MS = 60_000
 """How long an address is not checked again. Another service may take it over."""
@@ -42,15 +45,17 @@ class AddressBook:
 
     def __init__(self) -> None:
         most = limits.TELEMETRY_JOINED_SPANS_MAX
-        self._services: RecentTable[tuple[str, str], tuple[str, int]] = RecentTable(most)
-        self._clients: RecentTable[int, tuple[str, str]] = RecentTable(most)
+        self._services: RecentTable[AddressPlace, tuple[str, int]] = RecentTable(most)
+        self._clients: RecentTable[int, AddressPlace] = RecentTable(most)
         self._servers: RecentTable[int, tuple[str, str]] = RecentTable(most)
-        self.learned: dict[tuple[str, str], str] = {}
-        """Services by namespace and address, until the store has renamed the earlier calls."""
+        self.spawning: RecentTable[AddressPlace, int] = RecentTable(most)
+        """When an Envoy last sent a client span of its own for a cluster."""
+        self.learned: dict[AddressPlace, str] = {}
+        """Services by their place, until the store has renamed the earlier calls."""
 
-    def on_client_span(self, span: int, namespace: str, address: str, now_ms: int) -> str:
+    def on_client_span(self, span: int, place: AddressPlace, now_ms: int) -> str:
         """Return the service at an address, or the address while the service is unknown."""
-        place = namespace, address
+        namespace, address, _ = place
         known = self._services.get(place)
         if known is not None and now_ms < known[1]:
             return known[0]
@@ -69,7 +74,7 @@ class AddressBook:
         elif place[0] == server[0]:
             self._learn(place, server[1], now_ms)
 
-    def _learn(self, place: tuple[str, str], service: str, now_ms: int) -> None:
+    def _learn(self, place: AddressPlace, service: str, now_ms: int) -> None:
         is_new = self._services.get(place) is None
         if is_new and len(self.learned) < limits.TELEMETRY_JOINED_SPANS_MAX:
             self.learned[place] = service

@@ -16,7 +16,8 @@ from ssgovern.model import instance_id
 
 SERVER, CLIENT, PRODUCER, CONSUMER = 2, 3, 4, 5
 
-_PEER = ("service.peer.name", "peer.service", "upstream_cluster.name", "upstream_cluster")
+_PEER = ("service.peer.name", "peer.service")
+_CLUSTER = ("upstream_cluster.name", "upstream_cluster")
 _SYSTEM = ("db.system.name", "db.system", "messaging.system")
 _HOST = ("server.address", "net.peer.name", "network.peer.address", "net.peer.ip")
 _PORT = ("server.port", "net.peer.port", "network.peer.port")
@@ -25,7 +26,10 @@ _ROUTE = ("http.route", "url.template", "messaging.destination.name", "messaging
 _STATUS = ("http.response.status_code", "http.status_code")
 _RPC_STATUS = ("rpc.grpc.status_code", "rpc.response.status_code")
 _URL = ("url.full", "http.url")
-_ALWAYS = (*_METHOD, *_ROUTE, *_STATUS, *_RPC_STATUS, "rpc.service", "rpc.method", "ssg.lane")
+_ALWAYS = (
+    *(*_METHOD, *_ROUTE, *_STATUS, *_RPC_STATUS, *_CLUSTER),
+    *("rpc.service", "rpc.method", "ssg.lane"),
+)
 
 
 def _has_key(*keys: str) -> Callable[[bytes], object]:
@@ -57,6 +61,8 @@ class SpanCall(NamedTuple):
     status_class: int
     """0 if the attributes name no status."""
     lane: str
+    cluster: str
+    """The upstream cluster to which Envoy passed the call."""
 
 
 def call_of(attributes: tuple[bytes, ...]) -> SpanCall:
@@ -72,6 +78,7 @@ def _call_of(attributes: tuple[bytes, ...]) -> SpanCall:
         return short(next((texts[key] for key in keys if texts.get(key)), ""))
 
     host, port, system = first(_HOST), first(_PORT), first(_SYSTEM)
+    cluster = first(_CLUSTER)
     address = _address(host, int(port) if port.isdecimal() else None)
     peer = first(_PEER) or (system and "@".join(filter(None, (system, address))))
     rpc = "/".join(filter(None, (first(("rpc.service",)), first(("rpc.method",)))))
@@ -82,6 +89,8 @@ def _call_of(attributes: tuple[bytes, ...]) -> SpanCall:
         "" if rpc else first(_METHOD),
         _status_class(first(_STATUS), first(_RPC_STATUS)),
         first(("ssg.lane",)),
+        # Istio's sidecar passes inbound calls to its own service, which is no further hop.
+        "" if cluster.startswith("inbound|") else service_name(cluster),
     )
 
 

@@ -41,8 +41,10 @@ from ssgovern.capabilities.telemetry.ingest.conventions import (
 from ssgovern.wire.codec import decode
 from ssgovern.wire.pb.otlp_views_pb2 import EncodedSpansView, SpanFieldsView
 
-_KnownCall = tuple[str, str, str, str, CallKey, CallHistogram | None]
-"""Peer, address, route, lane, name and histogram. The last is None if the span names no peer."""
+_KnownCall = tuple[str, str, str, str, str, CallKey, CallHistogram | None]
+"""Peer, address, cluster, route, lane, name and histogram, which is None without a peer."""
+_ProxiedCall = tuple[int, str, CallKey, tuple[int, int]]
+"""The id of Envoy's server span, its cluster, the name of its call, and its slot."""
 
 _ERROR = b"\x18\x02"
 """How an encoded `Status` with the code ERROR ends."""
@@ -50,6 +52,7 @@ _INTERVAL_US = INTERVAL_S * 1_000_000
 _ALL_JOINED_MAX, _UNJOINED_BITS = 100, 0b111
 """In a larger request, only the first span of each kind of call and one in eight of the others go
 to the address book. They are chosen by the client span's id, so both ends choose the same calls."""
+_SPAWNING_MS = 60_000
 _NO_PARENT = bytes(8)
 _unpack_ids = struct.Struct(">qqqq").unpack_from
 _CALLER, _CALLEE = int(CallView.CALLER_SPANS), int(CallView.CALLEE_SPANS)
@@ -88,6 +91,7 @@ def _add_spans(
     own, now_ms, add_row = (emitter.namespace, emitter.service), batch.now_ms, batch.spans.append
     earliest_us, latest_us = batch.plausible_us.start, batch.plausible_us.stop
     known: dict[tuple[object, ...], _KnownCall] = {}
+    proxied: list[_ProxiedCall] = []
     for span, encoded in spans:
         trace_id, span_id, parent_id = span.trace_id, span.span_id, span.parent_id
         if len(trace_id) != 16 or len(span_id) != 8:
@@ -115,28 +119,45 @@ def _add_spans(
             is_new = call is None
             if call is None:
                 call = known[key] = _known_call(key, emitter, default_lane, batch)
-            peer, address, route, lane, name, histogram = call
+            peer, address, cluster, route, lane, name, histogram = call
             if kind == SERVER:
                 if parent and (is_new or not parent & unjoined):
                     book.on_server_span(parent, own, now_ms)
             elif histogram is None or (address and not id_ & unjoined):
                 found = address or address_in_url(attributes)
                 if found:
-                    peer = book.on_client_span(id_, own[0], found, now_ms)
+                    place = own[0], found, own[1] if cluster else ""
+                    if cluster:
+                        book.spawning.put(place, now_ms)
+                    peer = book.on_client_span(id_, place, now_ms)
                     histogram = batch.histogram((*own, peer, *name[3:]))
                     if address:
-                        known[key] = peer, address, route, lane, name, histogram
+                        known[key] = peer, address, cluster, route, lane, name, histogram
             if histogram is not None:
                 slot = (
                     (start_us + duration_us) // _INTERVAL_US * INTERVAL_S,
                     floor(CELLS_PER_DOUBLING * log2((duration_us or 1) / 1e6)),
                 )
                 histogram[slot] = histogram.get(slot, 0) + 1
+                if cluster and kind == SERVER:
+                    proxied.append((id_, cluster, name, slot))
         title = span.name[: limits.TELEMETRY_NAME_CHARS_MAX]
         add_row((
             start_us, hi, lo, id_, parent, emitter_id, title, kind, duration_us, failed,
             peer, route, lane, encoded,
         ))  # fmt: skip
+    _count_proxied(proxied, batch, book)
+
+
+def _count_proxied(calls: Iterable[_ProxiedCall], batch: TelemetryBatch, book: AddressBook) -> None:
+    """Count the calls that Envoy passed on. By default it has only a server span for them."""
+    for span_id, cluster, (namespace, _, proxy, route, method, status, lane, _, _), slot in calls:
+        place = namespace, cluster, proxy
+        if batch.now_ms - (book.spawning.get(place) or 0) >= _SPAWNING_MS:
+            callee = book.on_client_span(span_id, place, batch.now_ms)
+            name = namespace, proxy, callee, route, method, status, lane, "", _CALLER
+            histogram = batch.histogram(name)
+            histogram[slot] = histogram.get(slot, 0) + 1
 
 
 def _known_call(
@@ -144,7 +165,7 @@ def _known_call(
 ) -> _KnownCall:
     """Describe the calls of spans with one kind, outcome and set of naming attributes."""
     kind, failed = key[:2]
-    peer, address, route, method, status_class, lane = call_of(key[2:])
+    peer, address, route, method, status_class, lane, cluster = call_of(key[2:])
     lane, is_outgoing = lane or default_lane, kind in (CLIENT, PRODUCER)
     status_class = status_class or (2 if not failed else 0 if is_outgoing else 5)
     name: CallKey
@@ -174,5 +195,5 @@ def _known_call(
             _CALLEE,
         )
     if peer or not is_outgoing:
-        return peer, "", route, lane, name, batch.histogram(name)
-    return "", address, route, lane, name, None
+        return peer, "", cluster, route, lane, name, batch.histogram(name)
+    return "", cluster or address, cluster, route, lane, name, None

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Iterator, Mapping
 from typing import Any
 
@@ -16,7 +17,9 @@ from ssgovern.capabilities.telemetry.ingest.batch import Emitter, SampleName, Te
 from ssgovern.wire.codec import decode
 
 _OF_MACHINES = ("system.", "container.")
-_OF_RUNTIMES = ("process.", "runtime.", "jvm.", "go.", "nodejs.", "v8js.", "dotnet.", "cpython.")
+_OF_RUNTIMES = ("process.", "jvm.", "go.", "nodejs.", "v8js.", "dotnet.", "cpython.")
+_OF_OLD_RUNTIMES = re.compile(r"runtime\.\w+\.")
+"""Such as `runtime.go.goroutines`. Envoy's `runtime.num_keys` is about its feature flags."""
 _VALUE_MAX = 1e100
 """Far above any measurement, and low enough that sums stay finite."""
 
@@ -59,7 +62,7 @@ def read_metrics(body: bytes, namespace: str, batch: TelemetryBatch) -> None:
         if not batch.admits(emitter, "samples", count):
             continue
         for name, kind, points in metrics:
-            if not name.startswith(_OF_MACHINES + _OF_RUNTIMES):
+            if not (name.startswith(_OF_MACHINES + _OF_RUNTIMES) or _OF_OLD_RUNTIMES.match(name)):
                 batch.lose(emitter, "samples", "ignored", len(points.data_points))
                 continue
             for point in points.data_points:

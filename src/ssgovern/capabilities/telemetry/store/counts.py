@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from ssgovern import limits
-from ssgovern.capabilities.telemetry.ingest.addresses import RecentTable
+from ssgovern.capabilities.telemetry.ingest.addresses import AddressPlace, RecentTable
 from ssgovern.capabilities.telemetry.ingest.batch import (
     CallHistogram,
     CallName,
@@ -121,12 +121,12 @@ class CountStore:
         self,
         batches: Sequence[TelemetryBatch],
         losses: Mapping[LossName, int],
-        renames: Mapping[tuple[str, str], str],
+        renames: Mapping[AddressPlace, str],
         now_s: int,
     ) -> None:
         """Store the counts of batches and further losses in one durable transaction.
 
-        `renames` maps a namespace and an address to the service that was found to be there.
+        `renames` maps a place to the service that was found to be there.
         """
         with self.database.writing() as connection:
             if abs(now_s - self._names.since_s) >= DAY_S:
@@ -190,14 +190,15 @@ class CountStore:
             rows.append((self._serial, time_ms // 1000, id_, 1, value, value))
         return rows
 
-    def _rename(self, connection: Connection, renames: Mapping[tuple[str, str], str]) -> None:
+    def _rename(self, connection: Connection, renames: Mapping[AddressPlace, str]) -> None:
         if renames:
-            namespaces, addresses = map(list, zip(*renames, strict=True))
+            places = map(list, zip(*renames, strict=True))
             connection.execute(
                 "update call_names n set callee = r.service from (select unnest(?) as namespace,"
-                " unnest(?) as address, unnest(?) as service) r"
-                " where n.namespace = r.namespace and n.callee = r.address and n.view = ?",
-                [namespaces, addresses, list(renames.values()), int(CallView.CALLER_SPANS)],
+                " unnest(?) as address, unnest(?) as caller, unnest(?) as service) r"
+                " where n.namespace = r.namespace and n.callee = r.address and n.view = ?"
+                " and r.caller in ('', n.caller)",
+                [*places, list(renames.values()), int(CallView.CALLER_SPANS)],
             )
 
     # --- upkeep ----------------------------------------------------------------------------

@@ -1,0 +1,139 @@
+"""Unmodified senders: Envoy calls a Node.js service, which calls a Java service."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
+from string import Template
+from typing import Any
+
+import pytest
+from install_telemetry import SENDERS, TOOLS, is_installed
+from processes import free_port
+from programs import START_S_MAX, Program, is_listening
+from telemetry import Watched
+from waiting import wait_until
+
+pytestmark = pytest.mark.skipif(
+    not all(map(is_installed, ("envoy", "node", "java"))), reason="a sender is not installed"
+)
+
+TRACE_ID = "0af7651916cd43dd8448eb211c80319c"
+CALLS = 10
+_OPENTELEMETRY = {
+    "OTEL_BSP_SCHEDULE_DELAY": "200",
+    "OTEL_BLRP_SCHEDULE_DELAY": "200",
+    "OTEL_METRIC_EXPORT_INTERVAL": "1000",
+    "OTEL_METRIC_EXPORT_TIMEOUT": "1000",
+    "OTEL_LOGS_EXPORTER": "otlp",
+    "OTEL_METRICS_EXPORTER": "otlp",
+    # Detectors that ask a name server or a cloud's metadata service stay off.
+    "OTEL_NODE_RESOURCE_DETECTORS": "env,host,process",
+    "OTEL_JAVA_DISABLED_RESOURCE_PROVIDERS": (
+        "io.opentelemetry.instrumentation.resources.HostResourceProvider"
+    ),
+}
+
+
+@pytest.fixture(
+    scope="module",
+    params=[("http/json", "grpc", "false"), ("grpc", "http/protobuf", "true")],
+    ids="-".join,
+)
+def watched(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[Watched]:
+    """Make the calls, with the protocols of Node.js and Java and with one or two spans in Envoy."""
+    by_node, by_java, spawn = request.param
+    place: Path = tmp_path_factory.mktemp("senders")
+    ports = {name: free_port() for name in ("gateway", "web", "orders", "collector", "http")}
+    with ExitStack() as stack:
+        node = Watched(
+            stack,
+            place,
+            *("--telemetry-start", "auto", "--telemetry-free-bytes", "0"),
+            *("--telemetry-http-port", str(ports["http"])),
+            *("--telemetry-grpc-port", str(ports["collector"])),
+        )
+        node.collectors(1)
+
+        def start(name: str, protocol: str, command: str) -> None:
+            port = ports["collector" if protocol == "grpc" else "http"]
+            env = {
+                "PATH": os.environ["PATH"],
+                "NODE_PATH": str(TOOLS / "node/node_modules"),
+                "OTEL_SERVICE_NAME": name,
+                "OTEL_EXPORTER_OTLP_PROTOCOL": protocol,
+                "OTEL_EXPORTER_OTLP_ENDPOINT": f"http://127.0.0.1:{port}",
+                **_OPENTELEMETRY,
+            }
+            program = Program(command, place, env, place / f"{name}.log")
+            stack.callback(program.kill)
+            wait_until(partial(is_listening, ports[name]), program.log.read_text, START_S_MAX)
+
+        template = Template((SENDERS / "envoy.yaml").read_text())
+        (place / "envoy.yaml").write_text(template.substitute(ports, spawn=spawn))
+        java = f"java -XX:TieredStopAtLevel=1 '-javaagent:{TOOLS}/java/opentelemetry-javaagent.jar'"
+        compile_ = f"javac -d . '{SENDERS}/Orders.java'"
+        start("orders", by_java, f"{compile_} && {java} Orders {ports['orders']}")
+        start("web", by_node, f"node '{SENDERS}/web.js' {ports['web']} {ports['orders']}")
+        envoy = f"'{TOOLS}/envoy/bin/envoy' -c envoy.yaml --concurrency 1 --disable-hot-restart"
+        start("gateway", "grpc", envoy)
+        url = f"http://127.0.0.1:{ports['gateway']}/orders"
+        for number in range(CALLS - 1):
+            assert node.http.get(f"{url}/{number}").status_code == 200
+        parent = {"traceparent": f"00-{TRACE_ID}-b7ad6b7169203331-01"}
+        assert node.http.get(f"{url}/bad", headers=parent).status_code == 500
+        yield node
+
+
+def test_services_and_edges_appear(watched: Watched) -> None:
+    """Each hop is one edge between services' names, with every call and the one error."""
+    hops = [("", "gateway"), ("gateway", "web"), ("web", "orders")]
+    wait_until(lambda: watched.edges() == dict.fromkeys(hops, CALLS), watched.edges, 20)
+    wait_until(lambda: all(e["calls"] == CALLS for e in watched.get("services")["services"]))
+    graph = watched.get("topology")
+    assert [each["errors"] for each in graph["edges"]] == [1, 1, 1]
+    served = {each["service"]: (each["calls"], each["errors"]) for each in graph["services"]}
+    assert served == dict.fromkeys(("gateway", "web", "orders"), (CALLS, 1))
+    [route] = watched.get("breakdown?service=orders")["groups"]
+    assert route["name"] == "GET /orders"
+
+
+def test_a_trace_crosses_all_three_with_their_logs(watched: Watched) -> None:
+    """The failed call is one chain of failed spans, with a log line of each program."""
+
+    def trace() -> Any:
+        return watched.get(f"traces/{TRACE_ID}")
+
+    def has(part: str) -> bool:
+        return len({each["service"] for each in trace().get(part, ())}) == 3
+
+    wait_until(lambda: has("spans") and has("logs"), trace, 20)
+    children = {each["parent_id"]: each for each in trace()["spans"]}
+    chain = [children.pop("b7ad6b7169203331")]
+    while children:
+        chain.append(children.pop(chain[-1]["span_id"]))
+    servers = [each["service"] for each in chain if each["kind"] == "server"]
+    assert servers == ["gateway", "web", "orders"]
+    assert all(each["failed"] for each in chain)
+    assert {(each["service"], each["level"], each["body"]) for each in trace()["logs"]} == {
+        ("gateway", "info", "/orders/bad 500"),
+        ("web", "info", "got /orders/bad"),
+        ("orders", "error", "no such order"),
+    }
+
+
+def test_the_jvm_is_sampled_and_nothing_is_lost(watched: Watched) -> None:
+    """The agent's samples are kept, and only metrics of other kinds are left out."""
+
+    def runtimes() -> Any:
+        return watched.get("runtimes")["runtimes"]
+
+    wait_until(lambda: "jvm.memory.used" in str(runtimes()), runtimes, 20)
+    assert [each["service"] for each in runtimes()] == ["orders"]
+    [collector] = watched.collectors(1)
+    assert {(each["what"], each["why"]) for each in collector["losses"]} == {("samples", "ignored")}
