@@ -270,7 +270,7 @@ class TelemetryLoss(TelemetryBody):
     what: str = Field(description="calls, spans, logs, samples, intervals or requests")
     why: str = Field(
         description="dropped: sender, storage, invalid, denied, cardinality, ignored; "
-        "stored but not forwarded: unforwarded; "
+        "accepted but not forwarded: unforwarded; "
         "refused, so the sender may retry: overload, unstored; "
         "kept but altered: cut, clock, merged"
     )
