@@ -234,6 +234,16 @@ def test_old_data_is_not_shown_as_new(stores: Stores) -> None:
     assert "OTEL_SERVICE_NAME" in visitor.page("?ns=empty")
 
 
+def test_a_new_service_has_its_true_rate(stores: Stores) -> None:
+    """By default, the time before a service's first call does not lower its rate."""
+    visitor = Visitor(stores)
+    rates = [
+        float(re.findall(r'class="value ">([\d.]+)/s', visitor.page(path))[0])
+        for path in ("/services/default/orders", "/services/default/orders?range=15m")
+    ]
+    assert rates[0] > 6 > 2 > rates[1]
+
+
 def test_paging_shows_every_line_once(stores: Stores) -> None:
     """Lines of one millisecond are neither lost nor repeated between pages."""
     visitor, seen = Visitor(stores), list[int]()

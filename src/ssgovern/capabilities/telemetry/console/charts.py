@@ -15,7 +15,7 @@ from ssgovern.capabilities.telemetry.console.addresses import TimeWindow
 LINES_MAX = 6
 """The number of colours."""
 _TICKS_MAX = 5
-_TICKS_S = (10, 60, 300, 900, 1_800, 7_200, 21_600, 43_200, 172_800, 604_800)
+_TICKS_S = (60, 300, 900, 1_800, 7_200, 21_600, 43_200, 172_800, 604_800)
 
 Points = Sequence[tuple[int, float]]
 

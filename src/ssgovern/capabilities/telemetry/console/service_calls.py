@@ -50,10 +50,9 @@ def links(call: ConsoleCall) -> dict[str, object]:
 async def fill(visit: PageVisit) -> None:
     """Render the sections."""
     at, key = visit.address, key_of(visit.call)
-    window = visit.window(settled=True)
+    window, whole = await _series(visit, key.service)
     scope = visit.scope(window)
     calls = {**scope, "service": key.service, "caller": at.text("caller")}
-    whole = await visit.ask(CallSeriesQuery(**calls, route=at.text("route")))
     near = await visit.ask(TopologyQuery(**scope, around=key.service, top=_NEIGHBOURS_MAX))
     callers = [each for each in near.edges if each.callee == key.service]
     callees = [each for each in near.edges if each.caller == key.service]
@@ -87,6 +86,22 @@ async def fill(visit: PageVisit) -> None:
     visit.show("charts", "service_charts", charts, SPLITS, by, found, fault, rules)
     routes = await visit.ask(BreakdownQuery(**calls, by="route", top=size))
     visit.show("routes", "routes", key.service, routes.groups, routes.more)
+
+
+async def _series(visit: PageVisit, service: str) -> tuple[TimeWindow, CallSeriesList]:
+    """Return the range and its calls.
+
+    The default range begins at the first call, so that a new service's rate is not understated.
+    """
+    at, window = visit.address, visit.window(settled=True)
+    wanted = {"service": service, "caller": at.text("caller"), "route": at.text("route")}
+    found = await visit.ask(CallSeriesQuery(**visit.scope(window) | wanted))
+    if found.series and not (at.text("range") or at.text("until")):
+        first_ms = found.series[0].points[0].time_ms
+        if first_ms - window.since_ms >= _QUIET_MS:
+            window = visit.shown = visit.covered = window._replace(since_ms=first_ms)
+            found = await visit.ask(CallSeriesQuery(**visit.scope(window) | wanted))
+    return window, found
 
 
 def _worst_version(versions: Sequence[NamedCalls]) -> str:
