@@ -219,7 +219,7 @@ def test_every_page_names_what_is_missing(stores: Stores) -> None:
     partial.telemetry.absent = (MissingCollector(id="rack-7", reason="timed out"),)
     none.telemetry.fails = UnavailableError(NO_COLLECTOR)
     for path in (*COUNTED, *RECORDED):
-        assert "the collector rack-7 did not answer" in partial.page(path)
+        assert "data of rack-7 is missing" in partial.page(path)
         assert "ss-govern[telemetry]" in none.page(path)
 
 

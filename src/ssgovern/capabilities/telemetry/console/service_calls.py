@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from typing import Any
 
 from ssgovern import limits
 from ssgovern.api.http.console.calls import ConsoleCall
@@ -94,7 +95,11 @@ async def _series(visit: PageVisit, service: str) -> tuple[TimeWindow, CallSerie
     The default range begins at the first call, so that a new service's rate is not understated.
     """
     at, window = visit.address, visit.window(settled=True)
-    wanted = {"service": service, "caller": at.text("caller"), "route": at.text("route")}
+    wanted: dict[str, Any] = {
+        "service": service,
+        "caller": at.text("caller"),
+        "route": at.text("route"),
+    }
     found = await visit.ask(CallSeriesQuery(**visit.scope(window) | wanted))
     if found.series and not (at.text("range") or at.text("until")):
         first_ms = found.series[0].points[0].time_ms
