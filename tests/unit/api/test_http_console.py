@@ -24,6 +24,7 @@ from ssgovern.api.http.console.rendering import View, count, dom_id, size, span
 from ssgovern.api.http.console.texts import LANGUAGES, OWN_TEXTS, TEXTS, language_of
 from ssgovern.api.http.port.app import HttpApp
 from ssgovern.client.registry import Registry
+from ssgovern.controller.access import BUILT_IN
 from ssgovern.errors import UnavailableError
 from ssgovern.model import NodeId, Reach, ServiceKey, ShardId
 from ssgovern.service.access import Access, Principal
@@ -238,6 +239,11 @@ def test_words_are_there_in_both_languages() -> None:
         assert len(texts) == len(LANGUAGES), name
         assert all(texts), name
         assert gaps(texts[0]) == gaps(texts[1]), name
+
+
+def test_every_built_in_role_is_described() -> None:
+    """The access page has a text for each built-in role, including those of capabilities."""
+    assert {f"role_is_{name.replace('-', '_')}" for name in BUILT_IN} <= TEXTS.keys()
 
 
 def test_only_changed_parts_are_sent() -> None:
