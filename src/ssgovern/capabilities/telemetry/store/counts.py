@@ -56,6 +56,8 @@ _ROLL_DELAY_S = 30
 _DIGEST_KEPT_S = 600
 _REPORTER_KEPT_S = 7 * DAY_S
 _WAL_BYTES = 16 << 20
+_FIRST_NUMBER = 1 << 32
+"""DuckDB appends a number to a `bigint` column four times as fast if it needs more than 32 bits."""
 
 
 def marks_of(connection: Connection) -> dict[str, int]:
@@ -96,8 +98,10 @@ class CountStore:
 
         self._marks = marks_of(connection)
         rolled = (self._marks.get(f"rolled {each.name}", 0) for each in ROLLED)
-        self._serial = max(highest("serial", "calls_10s", "samples_10s"), *rolled)
-        self._names = NameNumbers(highest("id", "call_names", "sample_names"), 0)
+        self._serial = max(highest("serial", "calls_10s", "samples_10s"), *rolled, _FIRST_NUMBER)
+        self._names = NameNumbers(
+            max(highest("id", "call_names", "sample_names"), _FIRST_NUMBER), 0
+        )
         self._reporters = RecentTable(2 * limits.TELEMETRY_RECEIPTS_MAX)
         self._digests = RecentTable(limits.TELEMETRY_RECEIPTS_MAX)
         for sender, sequence in connection.execute(

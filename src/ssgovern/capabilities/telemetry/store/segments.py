@@ -49,6 +49,8 @@ _EMITTER = 5
 _FILES_BY_TIME, _FILES_BY_SIZE = 48, 8
 _EMITTERS_MAX = 100_000
 _WAL_BYTES = 32 << 20
+_GROUP_ROWS = 16_384
+"""A checkpoint compresses the last row group again, so a small one saves time and memory."""
 
 
 @dataclass(slots=True)
@@ -122,7 +124,8 @@ class DuckRecords:
 
     def _attach(self, connection: Connection, file: RecordFile) -> None:
         quoted = str(file.path).replace("'", "''")
-        connection.execute(f"attach '{quoted}' as {file.alias}; use {file.alias}; {_SCHEMA}")
+        connection.execute(f"attach '{quoted}' as {file.alias} (row_group_size {_GROUP_ROWS})")
+        connection.execute(f"use {file.alias}; {_SCHEMA}")
         for table in ("spans", "logs"):
             sql = f"select min(time_us), max(time_us) from {table}"
             [(first_us, last_us)] = connection.execute(sql).fetchall()
