@@ -19,6 +19,8 @@ from ssgovern.capabilities.telemetry.alarms.ledger import (
 )
 from ssgovern.model import DEFAULT_NAMESPACE
 
+COMMENT_CHARS_MAX = 200
+
 
 class AlarmsQuery(Query):
     """Selects alarms."""
@@ -44,7 +46,7 @@ class SilenceAsk(Ask):
     service: Name = Field(min_length=1, description="`*`: all")
     name: Name = Field(default=EVERY, min_length=1, description="the alarm's name; `*`: all")
     duration_ms: int = Field(ge=1_000, le=limits.ALARMS_SILENCE_MS_MAX)
-    comment: str = Field(default="", max_length=200)
+    comment: str = Field(default="", max_length=COMMENT_CHARS_MAX)
 
 
 class ShownAlarm(AlarmFacts):

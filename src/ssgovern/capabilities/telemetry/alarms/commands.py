@@ -14,7 +14,6 @@ from ssgovern.capabilities.rules.language.values import RuleSyntaxError, duratio
 from ssgovern.cli.connection import connected
 from ssgovern.cli.options import Target, client_command, print_done
 from ssgovern.cli.output import Cell, counted, print_json, print_table, visible
-from ssgovern.errors import UnavailableError
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
 _HELP = """\b
@@ -169,8 +168,8 @@ async def send_test(target: Target, /, receiver: str) -> int:
     answer = await _ask(target, "test_receiver", name=receiver)
     if answer["status"] != "sent":
         outcome = "may not have arrived" if answer["status"] == "unknown" else "failed"
-        raise UnavailableError(
-            f"the message from {answer['collector']} {outcome}: {answer['error']}"
+        raise click.ClickException(
+            visible(f"the message from {answer['collector']} {outcome}: {answer['error']}")
         )
     note = answer["error"] and f"; {answer['error']}"
     return print_done(target, f"{receiver} accepted the message from {answer['collector']}{note}")

@@ -37,7 +37,7 @@ class AlarmFacts(AlarmRecord):
     service: str = Field(description="`*` for a machine that a rule for all services watches")
     name: str = Field(description="the rule's name")
     subject: str = Field(default="", description="the instance or machine; empty for a service")
-    level: str = "warning"
+    level: Literal["info", "warning", "critical"] = "warning"
     metric: str = ""
     condition: str = Field(default="", description="such as `above 5%`")
     value: float | None = Field(default=None, description="seconds, a share of 1, or a number")

@@ -1,6 +1,6 @@
 """Builds the request for each type of receiver, and judges its answer. Pure.
 
-Chat messages are plain text, so that names and hints cannot become links or mentions.
+Chat messages are plain text, so that names and hints cannot become markup or mentions.
 """
 
 from __future__ import annotations

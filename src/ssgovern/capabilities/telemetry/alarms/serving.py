@@ -37,7 +37,7 @@ from ssgovern.model import DEFAULT_GROUP, Reach, ServiceKey, check_name
 SILENCING = "write"
 """The right that silences need."""
 _PHASES = ("firing", "clearing", "pending", "no-data")
-_LEVELS = {"critical": 0, "warning": 1}
+_LEVELS = ("critical", "warning", "info")
 _WRITE_TRIES = 5
 _FAILURES_MS = 3_600_000
 _NOBODY = "no collector evaluates the alarms now, so they may be out of date: start a collector"
@@ -71,7 +71,7 @@ class AlarmOperations:
             for each in ledger.alarms
             if is_shown(each.namespace, each.service) and each.progress.phase != "ok"
         ]
-        alarms.sort(key=lambda e: (not e.is_open, _PHASES.index(e.phase), _LEVELS.get(e.level, 2)))
+        alarms.sort(key=lambda e: (not e.is_open, _PHASES.index(e.phase), _LEVELS.index(e.level)))
         evaluator = await self._evaluator(ledger)
         problems = [_NOBODY] if ledger.evaluator and not evaluator else [*ledger.problems]
         problems += [

@@ -1,0 +1,384 @@
+"""Evaluators under a simulated clock, with faults, and planted bugs that the checks must find."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import random
+import re
+import textwrap
+from collections.abc import Callable, Sequence
+from typing import Any
+
+import pytest
+
+from ssgovern.capabilities.rules.checking.documents import check_text
+from ssgovern.capabilities.telemetry.alarms import machine, outbox
+from ssgovern.capabilities.telemetry.alarms.evaluator import AlarmEvaluator, Measurements
+from ssgovern.capabilities.telemetry.alarms.ledger import (
+    AlarmEvent,
+    AlarmLedger,
+    AlarmSilence,
+    SwitchHold,
+    decode,
+)
+from ssgovern.capabilities.telemetry.alarms.outbox import SendResult
+from ssgovern.capabilities.telemetry.alarms.readings import IntervalData
+from ssgovern.capabilities.telemetry.alarms.receivers import AlarmReceiver, ReceiverList
+from ssgovern.capabilities.telemetry.alarms.watching import AlarmRules, PlacedSwitch
+from ssgovern.capabilities.telemetry.answers import CallPoint
+from ssgovern.errors import OutcomeUnknownError, RevisionConflictError, SsGovernError
+
+START_MS = 1_800_000_000_000
+RULE = (
+    "{name: errors, when: {metric: error-ratio, above: 5%}, for: 30s, "
+    "clear-after: 20s, tell: [ops]}"
+)
+SWITCH = "{name: shed, auto: {alarm: errors, off-after: 30s}}"
+
+
+def rule_of(kind: str, text: str) -> Any:
+    return check_text(f"kind: {kind}\nservice: orders\nrules: [{text}]").document.rules[0]
+
+
+class KilledError(Exception):
+    """Ends a collector at once."""
+
+
+class AlarmWorld:
+    """The nodes, the data and the receiver. In a story, `x` is a bad interval, `.` a good one, and
+    a space one without data.
+    """
+
+    def __init__(self, type_: str = "webhook", *, repeats: bool = False) -> None:
+        self.now_ms, self.story = START_MS + 15_000, ""
+        self.version, self.content = 0, b""
+        self.alarm_rules = {("prod", "*", "errors"): rule_of("alarm", RULE)}
+        self.switches: list[PlacedSwitch] = []
+        self.silenced: list[AlarmSilence] = []
+        self.receiver = AlarmReceiver(type=type_, url="", repeat_if_unsure=repeats)
+        self.results: list[SendResult] = []
+        self.received: list[AlarmEvent] = []
+        self.switched: list[bool] = []
+        self.absent: set[str] = set()
+        self.fault: Callable[[str], Any] = lambda _point: asyncio.sleep(0)
+        self.starts = 0
+        self.collectors = {name: self.start(name) for name in "ab"}
+
+    def start(self, name: str) -> AlarmEvaluator:
+        self.starts += 1
+        return AlarmEvaluator(name, str(self.starts), self, self)
+
+    async def tick(self, letter: str) -> None:
+        """Let an interval pass, and give each collector that is present a round."""
+        self.story += letter
+        self.now_ms += 10_000
+        for name in self.collectors:
+            if name not in self.absent:
+                try:
+                    await self.collectors[name].run_round()
+                except* KilledError:
+                    self.collectors[name] = self.start(name)
+                except* SsGovernError:
+                    pass
+
+    def play(self, story: str) -> list[str]:
+        """Return the changes that the receiver has got by the end of a story."""
+
+        async def playing() -> None:
+            for letter in story:
+                await self.tick(letter)
+
+        asyncio.run(playing())
+        return [each.change for each in self.received]
+
+    def kill_at(self, point: str) -> None:
+        """Kill the evaluator for good when it next reaches a point."""
+
+        async def fault(reached: str) -> None:
+            if reached == point and not self.absent:
+                self.absent.add(self.ledger.evaluator)
+                raise KilledError
+
+        self.fault = fault
+
+    @property
+    def ledger(self) -> AlarmLedger:
+        return decode(AlarmLedger, self.content)
+
+    def phases(self) -> list[str]:
+        return [each.progress.phase for each in self.ledger.alarms]
+
+    def statuses(self) -> list[str]:
+        return [message.status for each in self.ledger.events for message in each.messages]
+
+    # --- the evaluator's ports
+
+    def wall_ms(self) -> int:
+        return self.now_ms
+
+    async def read_ledger(self) -> tuple[int, bytes]:
+        return self.version, self.content
+
+    async def write_ledger(self, content: bytes, if_version: int) -> int:
+        await self.fault("before write")
+        if content != self.content:
+            if if_version != self.version:
+                raise RevisionConflictError("another version")
+            self.version, self.content = self.version + 1, content
+        version = self.version
+        await self.fault("after write")
+        return version
+
+    async def is_running(self, collector: str) -> bool:
+        return collector not in self.absent
+
+    async def rules(self) -> AlarmRules:
+        return AlarmRules(self.alarm_rules, self.switches)
+
+    async def silences(self) -> Sequence[AlarmSilence]:
+        return self.silenced
+
+    async def measure(self, rules: AlarmRules, starts_ms: Sequence[int]) -> Measurements:
+        found = {each: {"prod": IntervalData()} for each in starts_ms}
+        for start_ms, data in found.items():
+            if (letter := self.story[(start_ms - START_MS) // 10_000]) != " ":
+                fields: Any = {"calls": 100, "errors": 50 * (letter == "x")}
+                data["prod"].at_callee["orders"] = CallPoint.model_construct(**fields)
+        return Measurements(found)
+
+    async def set_switch(self, hold: SwitchHold, *, on: bool) -> str:
+        self.switched.append(on)
+        return "done"
+
+    def receivers(self) -> ReceiverList:
+        return ReceiverList({"ops": self.receiver}, [])
+
+    async def send(self, name: str, events: Sequence[AlarmEvent]) -> SendResult:
+        await self.fault("before send")
+        result = self.results.pop(0) if self.results else SendResult("sent")
+        if result.verdict in ("sent", "unknown"):
+            self.received += [each.model_copy() for each in events]
+        await self.fault("after send")
+        return result
+
+
+def check_spikes() -> None:
+    assert AlarmWorld().play("..x..xx.xx.x") == []
+    assert AlarmWorld().play(".x" + " " * 20 + "x.") == []
+    assert AlarmWorld().play(".xxx") == ["firing"]
+    assert AlarmWorld().play(".xxx.x.x.x") == ["firing"]
+    assert AlarmWorld().play(".xxx..xxx") == ["firing", "resolved", "firing"]
+
+
+def check_no_data() -> None:
+    world = AlarmWorld()
+    assert (world.play("." + " " * 13), world.phases()) == ([], ["no-data"])
+    assert (world.play("xxx" + " " * 20), world.phases()) == (["firing", "no-data"], ["no-data"])
+    assert (world.play("xxxx"), world.phases()) == (["firing", "no-data"], ["firing"])
+    assert world.play(" " * 12 + "..") == ["firing", "no-data", "resolved"]
+    assert AlarmWorld().play("x     x") == ["firing"], "samples that come once a minute"
+
+
+def check_faults(seeds: range = range(25)) -> None:
+    for seed in seeds:
+        world = asyncio.run(walk(random.Random(seed)))
+        stored = {each.id: each for each in world.ledger.events}
+        got = [each.id for each in world.received]
+        assert len(got) == len(set(got)), f"seed {seed}: an event was sent twice"
+        for each in world.received:
+            assert each.id in stored, f"seed {seed}: an event was sent and forgotten"
+            assert (each.change, each.time_ms) == (stored[each.id].change, stored[each.id].time_ms)
+        for id_, event in stored.items():
+            status = event.messages[0].status
+            assert status == "unknown" or (status == "sent") == (id_ in got), f"seed {seed}"
+            assert status in ("sent", "unknown"), f"seed {seed}: a message was left behind"
+        changes = "".join(each.change[0] for each in stored.values())
+        assert re.fullmatch("(fn?r)+", changes), f"seed {seed}: {changes}"
+
+
+async def walk(rng: random.Random) -> AlarmWorld:
+    """Kill and pause collectors at every point, and lose the answers to writes; then heal."""
+    world = AlarmWorld()
+
+    async def fault(point: str) -> None:
+        chance = rng.random()
+        if chance < 0.04:
+            raise KilledError
+        if chance < 0.08 and point.endswith("write"):
+            raise OutcomeUnknownError("no answer")
+        if 0.08 <= chance < 0.16 and not world.absent and world.version:
+            world.absent.add(running[-1])
+            for _ in range(rng.randrange(1, 5)):
+                await world.tick(world.story[-1])
+            world.absent.clear()
+
+    running: list[str] = []
+    start = world.start
+
+    def watched(name: str) -> AlarmEvaluator:
+        evaluator = start(name)
+        run_round = evaluator.run_round
+
+        async def noted() -> None:
+            running.append(name)
+            try:
+                await run_round()
+            finally:
+                running.pop()
+
+        evaluator.run_round = noted  # type: ignore[method-assign]
+        return evaluator
+
+    world.start, world.collectors = watched, {each: watched(each) for each in "ab"}  # type: ignore[method-assign]
+    calm, world.fault = world.fault, fault
+    for letter in "".join(rng.choice(["xxxx", "xxxx", "...", "...", " " * 10]) for _ in range(10)):
+        world.results = [SendResult(rng.choice(["sent", "sent", "sent", "retry", "unknown"]))]
+        await world.tick(letter)
+    world.fault, world.results = calm, []
+    for letter in "xxxx" + "." * 40:
+        await world.tick(letter)
+    return world
+
+
+@pytest.mark.parametrize("check", [check_spikes, check_no_data, check_faults])
+def test_the_promises_hold(check: Callable[[], None]) -> None:
+    """One spike does not fire, no data is a state of its own, and nothing is sent twice."""
+    check()
+
+
+BUGS = [
+    (check_spikes, machine, "advance", "= 0 if is_met ==", "= alarm.streak_s if is_met =="),
+    (check_spikes, machine, "advance", "clear_after_s if alarm.is_open", "0 if alarm.is_open"),
+    (check_spikes, machine, "_without_reading", '"no-data", 0', '"no-data", alarm.streak_s'),
+    (check_no_data, machine, "advance", "return _without_reading(alarm)", "is_met = False"),
+    (check_no_data, machine, "_without_reading", " or alarm.has_lost_data", ""),
+    (check_faults, outbox, "settle", " and message.receiver in repeatable", ""),
+    (check_faults, AlarmEvaluator, "run_round", "await self._claim(ledger, batches)", "pass"),
+    (check_faults, AlarmEvaluator, "_take_turn", " if ledger.writer == claimed_by else {}", ""),
+    (
+        check_faults,
+        AlarmEvaluator,
+        "_write",
+        "(content, self._version)",
+        "(content, (await self._cluster.read_ledger())[0])",
+    ),
+]
+
+
+@pytest.mark.parametrize(("check", "owner", "name", "right", "wrong"), BUGS)
+def test_a_planted_bug_is_found(
+    monkeypatch: pytest.MonkeyPatch,
+    check: Callable[[], None],
+    owner: object,
+    name: str,
+    right: str,
+    wrong: str,
+) -> None:
+    """Each check fails if the line that it guards is broken."""
+    function = getattr(owner, name)
+    source = textwrap.dedent(inspect.getsource(function))
+    assert source.count(right) == 1
+    planted: dict[str, Any] = {}
+    exec(source.replace(right, wrong), function.__globals__, planted)
+    monkeypatch.setattr(owner, name, planted[name])
+    with pytest.raises(AssertionError):
+        check()
+
+
+@pytest.mark.parametrize(
+    ("point", "repeats", "count", "status"),
+    [
+        ("before write", False, 1, "sent"),
+        ("after write", False, 0, "unknown"),
+        ("after send", False, 1, "unknown"),
+        ("after write", True, 1, "sent"),
+        ("after send", True, 2, "sent"),
+    ],
+)
+def test_death_between_deciding_and_sending(
+    point: str, repeats: bool, count: int, status: str
+) -> None:
+    """A claimed message is sent at most once, or at least once if its receiver asks for that."""
+    world = AlarmWorld(repeats=repeats)
+    world.play("...xx")
+    world.kill_at(point)
+    assert world.play("x" * 8) == ["firing"] * count
+    assert (world.ledger.evaluator, world.statuses()) == ("b", [status])
+
+
+def test_a_long_streak_survives_its_evaluator() -> None:
+    """The successor continues `for` from the last checkpoint."""
+    world = AlarmWorld()
+    world.alarm_rules["prod", "*", "errors"] = rule_of("alarm", RULE.replace("30s", "5m"))
+    world.play("x" * 25)
+    world.absent.add("a")
+    assert world.play("x" * 4) == []
+    assert world.play("x" * 4) == ["firing"]
+
+
+def test_a_calm_cluster_writes_nothing() -> None:
+    """Without rules there is no ledger, and while all is well it does not change."""
+    world = AlarmWorld()
+    rules, world.alarm_rules = world.alarm_rules, {}
+    world.play("..")
+    assert world.version == 0
+    world.alarm_rules = rules
+    world.play(".....")
+    version = world.version
+    world.play("." * 30)
+    assert world.version == version
+
+
+def test_retries_are_bounded_and_keep_the_order() -> None:
+    """A message fails for good after eight attempts, and no later one overtakes it."""
+    world = AlarmWorld()
+    world.results = [SendResult("retry", "status 503")] * 8
+    assert world.play("xxx" + "." * 100) == []
+    assert world.play("." * 100) == ["resolved"]
+    [message] = world.ledger.events[0].messages
+    assert (message.status, message.attempts, message.error) == ("failed", 8, "status 503")
+
+
+def test_a_silence_delays_an_alarm_or_hides_it_whole() -> None:
+    """An episode within a silence is never sent; one that outlasts it is sent at its end."""
+    world = AlarmWorld()
+    until_ms = world.now_ms + 150_000
+    world.silenced = [
+        AlarmSilence(id="1", namespace="prod", service="*", name="*", until_ms=until_ms)
+    ]
+    assert world.play("xxx..xxxxxxx") == []
+    assert world.play("xxxx") == ["firing"]
+    world.silenced[0].until_ms += 900_000
+    assert world.play("...") == ["firing", "resolved"]
+    assert world.statuses() == ["silenced", "silenced", "sent", "sent"]
+
+
+def test_an_open_alarm_ends_with_its_rule_or_its_service() -> None:
+    """An own rule that is off replaces the one for `*`, and a vanished service is forgotten."""
+    world = AlarmWorld()
+    world.play("xxx")
+    off = rule_of("alarm", RULE.replace("for:", "on: false, for:"))
+    world.alarm_rules["prod", "orders", "errors"] = off
+    assert (world.play("xxxx"), world.phases()) == (["firing", "ended"], [])
+    world = AlarmWorld()
+    assert (world.play("xxx" + " " * 362), world.phases()) == (["firing", "no-data", "ended"], [])
+
+
+@pytest.mark.parametrize(("calm", "later"), [("....", "."), (" " * 11, " ")])
+def test_a_switch_follows_its_alarm(calm: str, later: str) -> None:
+    """It is thrown once, and released `off-after` after the alarm is resolved or has no data."""
+    world = AlarmWorld()
+    world.switches = [PlacedSwitch("prod", "default", "orders", rule_of("switch", SWITCH))]
+    world.play("xxxxx")
+    world.absent.add("a")
+    world.play("xx" + calm)
+    assert world.switched == [True]
+    world.play(later)
+    assert (world.switched, world.ledger.holds) == ([True, False], [])
+
+
+def test_alertmanager_is_reminded_of_open_alarms() -> None:
+    """It gets an open alarm again every minute, and no more after its end."""
+    world = AlarmWorld("alertmanager", repeats=True)
+    assert world.play("x" * 14 + "." * 20) == ["firing"] * 3 + ["resolved"]

@@ -1,0 +1,221 @@
+"""The file of receivers, and each type of receiver against a mock on loopback."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import email
+import email.policy
+import hmac
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Any
+from urllib.parse import parse_qs, urlsplit
+
+import pytest
+from alarm_receivers import MailHandler, receiving
+from certificates import Papers
+from hypothesis import given, settings
+from hypothesis import strategies as st
+from processes import free_port
+
+from ssgovern.capabilities.telemetry.alarms import messages
+from ssgovern.capabilities.telemetry.alarms.ledger import AlarmEvent, AlarmLedger, decode
+from ssgovern.capabilities.telemetry.alarms.outbox import SendResult
+from ssgovern.capabilities.telemetry.alarms.receivers import AlarmReceiver, parse_receivers
+from ssgovern.capabilities.telemetry.alarms.sending import AlarmSender
+from ssgovern.errors import InvalidArgumentError
+
+NOW_MS = 1_800_000_000_000
+EVENT = AlarmEvent(
+    id=7,
+    time_ms=NOW_MS,
+    fired_ms=NOW_MS,
+    change="firing",
+    namespace="prod",
+    service="订单",
+    name="busy",
+    metric="cpu",
+    condition="above 75%",
+    value=0.9,
+    scale_out=2,
+    hint="ask <@all>\r\nBcc: x",
+)
+LINE = (
+    "[ss-govern] FIRING warning: busy, prod/订单: cpu is 90% (fires above 75%); scale out by 2. ask"
+)
+MAIL = {"type": "email", "from": "a@example.com", "to": "b@example.com, c@example.com"}
+
+
+def send(place: Path, keys: dict[str, str], events: Any = (EVENT,)) -> SendResult:
+    file = place / "receivers.toml"
+    file.write_text("[ops]\n" + "".join(f'{key} = "{value}"\n' for key, value in keys.items()))
+    with closing(AlarmSender(str(file), lambda: NOW_MS, timeout_s=30)) as sender:
+        assert sender.receivers().problems == []
+        try:
+            return asyncio.run(sender.send("ops", events))
+        finally:
+            sender._threads.shutdown()
+
+
+def signed(key: str, text: str) -> str:
+    return base64.b64encode(hmac.digest(key.encode(), text.encode(), "sha256")).decode()
+
+
+def test_each_type_has_its_format_and_signature(tmp_path: Path) -> None:
+    """Requests are as each service documents them, and users' text mentions nobody."""
+    with receiving() as mock:
+        url = f"http://{mock.address}/hook"
+        for keys in (
+            {"type": "webhook", "url": url, "secret": "s", "token": "t"},
+            {"type": "DingTalk", "url": f"{url}?access_token=a", "secret": "SEC1"},
+            {"type": "wecom", "url": f"{url}?key=k"},
+            {"type": "lark", "url": url, "secret": "f"},
+            {"type": "alertmanager", "url": f"{url}/", "user": "u", "password": "p"},
+        ):
+            assert send(tmp_path, keys) == SendResult("sent")
+    hook, dingtalk, wecom, feishu, alerts = mock.posts
+    digest = hmac.digest(b"s", b"1800000000." + hook.body, "sha256").hex()
+    assert hook.headers["ssg-signature"] == f"sha256={digest}"
+    assert hook.headers["authorization"] == "Bearer t"
+    assert (hook.document["events"][0]["id"], hook.document["text"][: len(LINE)]) == (7, LINE)
+    assert parse_qs(urlsplit(dingtalk.path).query) == {
+        "access_token": ["a"],
+        "timestamp": [str(NOW_MS)],
+        "sign": [signed("SEC1", f"{NOW_MS}\nSEC1")],
+    }
+    text = f"{LINE} \uff1c@all>  Bcc: x"
+    assert dingtalk.document == wecom.document == {"msgtype": "text", "text": {"content": text}}
+    assert feishu.document == {
+        "msg_type": "text",
+        "content": {"text": text},
+        "timestamp": "1800000000",
+        "sign": signed("1800000000\nf", ""),
+    }
+    assert (alerts.path, alerts.headers["authorization"]) == ("/hook/api/v2/alerts", "Basic dTpw")
+    [alert] = alerts.document
+    assert (alert["labels"]["alertname"], alert["endsAt"]) == ("busy", "2027-01-15T08:05:00+00:00")
+
+
+@pytest.mark.parametrize(
+    ("type_", "status", "body", "verdict"),
+    [
+        ("dingtalk", 200, '{"errcode": 310000, "errmsg": "sign not match"}', "failed"),
+        ("dingtalk", 200, '{"errcode": 410100}', "retry"),
+        ("wecom", 200, '{"errcode": 45009}', "retry"),
+        ("wecom", 200, "<html>a proxy: /very-secret-key</html>", "failed"),
+        ("feishu", 400, '{"code": 11232}', "retry"),
+        ("feishu", 200, '{"code": 19021}', "failed"),
+        ("webhook", 302, "", "failed"),
+        ("webhook", 404, "no /very-secret-key here", "failed"),
+        ("webhook", 503, "", "retry"),
+        ("webhook", 504, "", "unknown"),
+        ("webhook", 0, "", "unknown"),
+    ],
+)
+def test_answers_are_judged(
+    tmp_path: Path, type_: str, status: int, body: str, verdict: str
+) -> None:
+    """Only a message that cannot have arrived is retried, and no error shows the URL's key."""
+    with receiving() as mock:
+        mock.answers = [(status, body)]
+        result = send(tmp_path, {"type": type_, "url": f"http://{mock.address}/very-secret-key"})
+    assert (result.verdict, len(mock.posts)) == (verdict, 1)
+    assert result.error
+    assert "very-secret" not in result.error
+
+
+def test_a_receiver_that_is_down_is_retried(tmp_path: Path) -> None:
+    """A refused connection cannot have delivered anything."""
+    address = f"127.0.0.1:{free_port()}"
+    assert send(tmp_path, {"type": "wecom", "url": f"https://{address}"}).verdict == "retry"
+    assert send(tmp_path, {**MAIL, "url": f"smtp://{address}"}).verdict == "retry"
+
+
+def test_a_storm_fits_into_one_chat_message() -> None:
+    """WeCom accepts 2,048 bytes, so further events are only counted."""
+    request = messages.request_for(AlarmReceiver(type="wecom", url=""), [EVENT] * 100, NOW_MS)
+    assert len(request.body) < 2_048
+    shown = request.body.count(b"[ss-govern]")
+    assert f"and {100 - shown} more".encode() in request.body
+
+
+def test_mail_is_encrypted_verified_and_judged(tmp_path: Path) -> None:
+    """The password goes only to a verified server, and SMTP's codes decide about retries."""
+    papers = Papers(tmp_path / "tls")
+    with receiving(MailHandler, papers.listening()) as mock:
+        keys = {**MAIL, "url": f"smtp+starttls://{mock.address}", "user": "u", "password": "p w"}
+        assert "certificate" in send(tmp_path, keys).error
+        mock.answers = [(250, "ok"), (451, "later"), (554, "spam"), (0, "")]
+        verdicts = [send(tmp_path, {**keys, "ca_file": str(papers.ca)}).verdict for _ in range(4)]
+    assert verdicts == ["sent", "retry", "failed", "unknown"]
+    assert mock.logins == [(b"\0u\0p w", True)] * 4
+    mail: Any = email.message_from_bytes(mock.mails[0], policy=email.policy.default)
+    assert (mail["to"], mail["bcc"]) == (MAIL["to"], None)
+    assert LINE.startswith(mail["subject"])
+    assert mail.get_content().startswith(LINE)
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_the_file_is_read_as_editors_save_it(encoding: str) -> None:
+    """Byte order marks, CRLF, letter case and hyphens make no difference."""
+    text = (
+        '["运维"]\r\nType = "We-Com"\r\nURL = " http://127.0.0.1/k "\r\nrepeat-if-unsure = true\r\n'
+    )
+    wanted = AlarmReceiver(type="wecom", url="http://127.0.0.1/k", repeat_if_unsure=True)
+    assert parse_receivers(text.encode(encoding)) == ({"运维": wanted}, [])
+
+
+@pytest.mark.parametrize(
+    ("table", "cause"),
+    [
+        ('type = "pager"', "type must be one of"),
+        ('type = "wecom"\nurl = "ftp://127.0.0.1/hush"', "url must start with"),
+        ('type = "wecom"\nurl = "http://127.0.0.1:hush"', "url must start with"),
+        ('type = "wecom"\nurl = "http://u:hush@127.0.0.1"', "user and password"),
+        ('type = "wecom"\nsecret = "hush"', "has no key 'secret'"),
+        ('type = "email"\nurl = "smtp://127.0.0.1"\nfrom = "a@b"', "plain addresses"),
+        (
+            'type="email"\nurl="smtp://m.test"\nfrom="a@b"\nto="a@b"\npassword="hush"',
+            "would expose",
+        ),
+    ],
+)
+def test_a_wrong_receiver_is_named_without_its_secrets(table: str, cause: str) -> None:
+    """The other receivers of the file stay usable."""
+    found = parse_receivers(f'[a]\ntype="wecom"\nurl="http://127.0.0.1"\n[b]\n{table}'.encode())
+    assert list(found.receivers) == ["a"]
+    assert cause in found.problems[0]
+    assert "hush" not in found.problems[0]
+
+
+def test_a_broken_file_keeps_its_last_receivers(tmp_path: Path) -> None:
+    """A bad edit is reported, and does not stop the messages."""
+    file = tmp_path / "receivers.toml"
+    file.write_text('[a]\ntype="wecom"\nurl="http://127.0.0.1"')
+    with closing(AlarmSender(str(file), lambda: 0)) as sender:
+        sender.receivers()
+        file.write_bytes('["运维"]'.encode("gbk"))
+        receivers, [problem] = sender.receivers()
+    assert list(receivers) == ["a"]
+    assert "save it as UTF-8" in problem
+
+
+KEYS = st.sampled_from(["type", "url", "from", "to", "token", "password", "repeat_if_unsure"])
+VALUES = st.sampled_from(['"email"', '"webhook"', '"http://["', '"smtp://h"', "1", "[1]", "{a=1}"])
+
+
+@settings(max_examples=60, deadline=None)
+@given(st.dictionaries(KEYS, VALUES), st.binary(max_size=40), st.text(max_size=40))
+def test_no_input_breaks_a_parser_or_a_mail(table: dict[str, str], raw: bytes, text: str) -> None:
+    """Files, answers and ledgers fail only as documented, and names add no header."""
+    found = parse_receivers(("[a]\n" + "".join(f"{k}={v}\n" for k, v in table.items())).encode())
+    assert len(found.receivers) + len(found.problems) == 1
+    with suppress(ValueError):
+        parse_receivers(raw)
+    with pytest.raises(InvalidArgumentError):
+        decode(AlarmLedger, raw)
+    receiver = AlarmReceiver(type="feishu", url="", sender="a@b", to=("c@d",))
+    assert messages.result_of(receiver, 200, raw).verdict == "failed"
+    event = EVENT.model_copy(update={"name": f"=?utf-8?q?=0ABcc:_x?={text}"})
+    assert email.message_from_bytes(messages.mail_for(receiver, [event], NOW_MS))["bcc"] is None

@@ -1,0 +1,152 @@
+"""Every metric, from reports through the real stores and queries to the state of an alarm."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+from telemetry import NOW_MS, Stores, calls, report
+from web import Site
+
+from ssgovern import limits
+from ssgovern.capabilities.rules.checking.documents import check_text
+from ssgovern.capabilities.rules.language import parsing
+from ssgovern.capabilities.telemetry.alarms import watching
+from ssgovern.capabilities.telemetry.alarms.ledger import AlarmLedger
+from ssgovern.capabilities.telemetry.alarms.measuring import measure
+from ssgovern.capabilities.telemetry.alarms.native import documents_page
+from ssgovern.client.values import ServiceSummary
+from ssgovern.errors import InvalidArgumentError, UnavailableError
+from ssgovern.model import ServiceKey
+from ssgovern.wire.pb import telemetry_pb2 as pb
+
+AT_MS = NOW_MS - 30_000
+
+
+def sample(name: str, value: float, **labels: str) -> pb.ReportedSample:
+    return pb.ReportedSample(time_ms=AT_MS, name=name, value=value, labels=labels)
+
+
+@pytest.fixture(scope="module")
+def stores(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stores]:
+    found = Stores(tmp_path_factory.mktemp("readings"))
+    served = calls("web", [0.01] * 50 + [0.1] * 8 + [2.0] * 2, AT_MS, is_incoming=True)
+    sent = [
+        calls("orders", [0.01] * 60, AT_MS),
+        calls("orders", [0.01] * 20, AT_MS, status_class=0),
+    ]
+    of_web = [
+        sample("process.calls.refused", 2, service="orders", at="caller"),
+        sample("process.breakers.open", 1, service="orders"),
+        sample("process.instances.ejected", 2, service="orders"),
+    ]
+    first = [
+        *(sample("process.cpu.utilization", 1.0), sample("process.load", 0.5)),
+        *(sample("cpython.eventloop.lag", 0.3), sample("cpython.gc.pause.max", 0.2)),
+        *(sample("system.cpu.utilization", 0.1), sample("container.cpu.utilization", 0.95)),
+        sample("system.memory.utilization", 0.4),
+        sample("system.filesystem.utilization", 0.2, mountpoint="/"),
+        sample("system.filesystem.utilization", 0.9, mountpoint="/data"),
+    ]
+    of_opentelemetry = [
+        *(sample("process.cpu.utilization", 0.4, type=each) for each in ("user", "system")),
+        sample("system.cpu.utilization", 0.7, state="idle", cpu="0"),
+        sample("system.cpu.utilization", 0.3, state="user", cpu="0"),
+        sample("system.memory.utilization", 0.9, state="free"),
+        sample("system.memory.utilization", 0.1, state="used"),
+    ]
+    for body in (
+        report("web", instance="w#1", machine="m3", calls=sent, samples=of_web),
+        report("orders", instance="a#1", machine="m1", calls=[served], samples=first),
+        report("orders", instance="b", machine="m2", samples=of_opentelemetry),
+    ):
+        found.send("report", body)
+    yield found
+    found.close()
+
+
+def fired(stores: Stores | None, service: str, when: str) -> dict[str, Any]:
+    """Return the value and `scale_out` of each alarm that fires, by service and subject."""
+    text = f"kind: alarm\nservice: '{service}'\nrules: [{{name: a, for: 0s, when: {{{when}}}}}]"
+    rule: Any = check_text(text).document.rules[0]
+    rules = watching.AlarmRules({("default", service, "a"): rule})
+
+    async def ask(query: Any) -> Any:
+        if stores is None:
+            raise UnavailableError("down")
+        return stores.ask(query)
+
+    async def services(namespace: str) -> list[ServiceSummary]:
+        return [ServiceSummary(ServiceKey(namespace, "default", "orders"), 3, 2, 1)]
+
+    found = asyncio.run(measure(ask, services, rules, [AT_MS]))
+    assert bool(found.problems) == (stores is None)
+    ledger = AlarmLedger()
+    watching.evaluate(ledger, rules, found.intervals[AT_MS], AT_MS + 10_000)
+    return {
+        f"{e.service} {e.subject}".strip(): (pytest.approx(e.value, rel=0.025), e.scale_out)
+        for e in ledger.events
+    }
+
+
+CASES = [
+    ("*", "rate, above: 1", {"orders": (8, 0)}),
+    ("gone", "rate, below: 1", {"gone": (0, 0)}),
+    ("*", "error-ratio, above: 5%", {"orders": (0.25, 0)}),
+    ("*", "error-ratio, above: 5%, of-at-least: 81", {}),
+    ("*", "refused-ratio, above: 5%", {"orders": (0.25, 0)}),
+    ("*", "open-breakers, above: 0", {"orders": (3, 0)}),
+    ("*", "p50, above: 1ms", {"orders": (0.01, 0)}),
+    ("*", "p95, above: 1ms", {"orders": (0.1, 0)}),
+    ("*", "p99, above: 1s", {"orders": (2, 0)}),
+    ("*", "instances, below: 3", {"orders": (2, 0)}),
+    ("gone", "instances, below: 1", {"gone": (0, 0)}),
+    ("*", "cpu, above: 75%", {"orders": (0.9, 1)}),
+    ("*", "cpu, above: 90%, on: instance", {"orders a": (1, 0)}),
+    ("*", "cpu, above: 20%, on: machine", {"* m1": (0.95, 0), "* m2": (0.3, 0)}),
+    ("orders", "load, above: 25%", {"orders": (0.5, 2)}),
+    ("*", "loop-lag, above: 100ms", {"orders": (0.3, 0)}),
+    ("*", "gc-pause, above: 100ms, on: instance", {"orders a": (0.2, 0)}),
+    ("*", "memory, above: 5%", {"orders": (0.4, 0)}),
+    ("orders", "disk, above: 85%, on: machine", {"orders m1": (0.9, 0)}),
+    ("web", "disk, above: 85%, on: machine", {}),
+]
+
+
+@pytest.mark.parametrize(("service", "when", "wanted"), CASES)
+def test_a_metric_has_its_value(stores: Stores, service: str, when: str, wanted: Any) -> None:
+    """Each metric is computed as documented, from the SDK's samples and from OpenTelemetry's."""
+    assert fired(stores, service, f"metric: {when}") == wanted
+
+
+def test_every_metric_of_the_language_is_covered() -> None:
+    """A new metric needs a reading, and a condition that could never be read is rejected."""
+    assert {when.partition(",")[0] for _, when, _ in CASES} == set(parsing._METRICS)
+    with pytest.raises(InvalidArgumentError, match="has only the metrics"):
+        fired(None, "*", "metric: p99, above: 1s, on: machine")
+
+
+def test_a_failed_query_is_not_a_rate_of_zero() -> None:
+    """An outage of telemetry does not look like an outage of the service."""
+    assert fired(None, "orders", "metric: rate, below: 1") == {}
+
+
+def test_documents_are_found_among_other_items(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Pages of any size list the alarms and switches of all namespaces and groups, each once."""
+    site = Site()
+    wanted = []
+    for namespace, group in (("a", "default"), ("a", "g"), ("b", "default")):
+        for name in ("1", "2", "@s/plain", "y", "z", "\U0001f600"):
+            site.publish("x", ServiceKey(namespace, group, name))
+        for kind in ("alarm", "switch"):
+            wanted.append(ServiceKey(namespace, group, f"@s/ssg-rules.{kind}.yaml"))
+            site.publish(f"kind: {kind}\nservice: s\nrules: []", wanted[-1], "yaml")
+    for most in (1, 2, 1_000):
+        monkeypatch.setattr(limits, "LIST_SCAN_MAX", most)
+        pages = [documents_page(site.registry, pb.AlarmDocumentsRequest())]
+        while token := pages[-1].next_page_token:
+            pages.append(documents_page(site.registry, pb.AlarmDocumentsRequest(page_token=token)))
+        items = [each.item for page in pages for each in page.documents]
+        assert [(each.namespace, each.group, each.service) for each in items] == wanted
