@@ -37,6 +37,7 @@ TABS = (
     ("traces", "/traces"),
     ("logs", "/logs"),
     ("machines", "/machines"),
+    ("alarms", "/alarms"),
     ("collectors", "/collectors"),
 )
 """Each tab's name, whose text is `telemetry_NAME`, and its path below `/telemetry`."""

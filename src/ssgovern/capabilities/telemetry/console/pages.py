@@ -8,7 +8,13 @@ from ssgovern import limits
 from ssgovern.api.http.console.calls import ConsoleCall
 from ssgovern.api.http.console.rendering import part
 from ssgovern.api.http.console.site import Site
-from ssgovern.capabilities.telemetry.console import machines, records, service_calls, topology
+from ssgovern.capabilities.telemetry.console import (
+    alarms,
+    machines,
+    records,
+    service_calls,
+    topology,
+)
 from ssgovern.capabilities.telemetry.console.addresses import (
     HOME,
     LONG_RANGES,
@@ -64,6 +70,7 @@ def add(site: Site) -> None:
     for path, page in pages.items():
         site.page(f"{HOME}{path}", page.at(site))
     site.on("GET", f"{HOME}/open-trace", _open_trace)
+    alarms.add(site)
 
 
 async def _fill_collectors(visit: PageVisit) -> None:

@@ -1,0 +1,111 @@
+"""The page of alarms: their states, silences, rules and history, and its actions."""
+
+from __future__ import annotations
+
+from starlette.responses import Response
+
+from ssgovern import limits
+from ssgovern.api.http.console.calls import ConsoleCall, form_of
+from ssgovern.api.http.console.site import Site, action_response
+from ssgovern.api.http.request import give_time, note_changed
+from ssgovern.capabilities.telemetry.alarms import bodies
+from ssgovern.capabilities.telemetry.alarms.ledger import EVERY, AlarmFacts
+from ssgovern.capabilities.telemetry.alarms.serving import SILENCING, AlarmOperations
+from ssgovern.capabilities.telemetry.alarms.wording import amount_text
+from ssgovern.capabilities.telemetry.console.addresses import HOME
+from ssgovern.capabilities.telemetry.console.frame import PageVisit, TelemetryPage
+from ssgovern.errors import InvalidArgumentError, PermissionDeniedError
+from ssgovern.model import Reach, check_name
+
+_SECTIONS = ("problems", "alarms", "silences", "history", "rules")
+_DURATIONS_MS = {"1h": 3_600_000, "6h": 21_600_000, "24h": 86_400_000, "7d": 604_800_000}
+_EVENTS_SHOWN = 50
+
+
+def add(site: Site) -> None:
+    """Add the page and its actions to a console."""
+    page = TelemetryPage("alarms", "alarms", _SECTIONS, _fill)
+    actions = _AlarmActions(site)
+    site.page(f"{HOME}/alarms", page.at(site))
+    site.on("POST", f"/do{HOME}/silences/{{namespace}}", actions.silence)
+    site.on("POST", f"/do{HOME}/silence/{{silence}}/end", actions.end_silence)
+    site.on("POST", f"/do{HOME}/receivers/{{receiver}}/test", actions.test)
+
+
+def _operations(site: Site, reach: Reach | None) -> AlarmOperations:
+    return AlarmOperations(site.backend.services["telemetry"], site.backend.gateway, reach)
+
+
+def _value(alarm: AlarmFacts) -> str:
+    return "" if alarm.value is None else amount_text(alarm.metric, alarm.value)
+
+
+async def _fill(visit: PageVisit) -> None:
+    operations, namespace = _operations(visit.site, visit.reach()), visit.address.namespace
+    found = await operations.overview(bodies.AlarmsQuery(namespace=namespace))
+    history = await operations.history(
+        bodies.AlarmHistoryQuery(namespace=namespace, limit=_EVENTS_SHOWN)
+    )
+    may_silence, may_test = (_may(visit, action) for action in (SILENCING, "admin"))
+    most = limits.CONSOLE_ROWS_MAX
+    alarms = await visit.rendered("alarm_rows", found.alarms[:most], _value, may_silence)
+    visit.show("problems", "alarm_problems", found, most)
+    visit.show("alarms", "alarm_table", found, alarms, max(0, len(found.alarms) - most))
+    visit.show("silences", "alarm_silences", found.silences, may_silence)
+    visit.show("history", "alarm_history", history, _value)
+    visit.show("rules", "alarm_rules", found, most, may_test)
+
+
+def _may(visit: PageVisit, action: str) -> bool:
+    try:
+        visit.reach(action)
+    except PermissionDeniedError:
+        return False
+    return True
+
+
+class _AlarmActions:
+    def __init__(self, site: Site) -> None:
+        self._site = site
+
+    def _silencing(self, call: ConsoleCall) -> AlarmOperations:
+        access = self._site.access
+        return _operations(
+            self._site, None if access is None else access.reach(call.who, SILENCING)
+        )
+
+    async def silence(self, call: ConsoleCall) -> Response:
+        """Add a silence, from the form or from the button of an alarm."""
+        operations = self._silencing(call)
+        given = call.query | {name: each[0].strip() for name, each in (await form_of(call)).items()}
+        if (duration_ms := _DURATIONS_MS.get(given.get("for", ""))) is None:
+            raise InvalidArgumentError(
+                f"for must be one of {', '.join(_DURATIONS_MS)}", field="for"
+            )
+        namespace, service = call.names["namespace"], given.get("service") or EVERY
+        check_name("namespace", namespace)
+        wanted = bodies.SilenceAsk(
+            namespace=namespace,
+            service=service[: limits.NAME_CHARS_MAX],
+            name=given.get("name", "")[: limits.NAME_CHARS_MAX] or EVERY,
+            duration_ms=duration_ms,
+            comment=given.get("comment", "")[: bodies.COMMENT_CHARS_MAX],
+        )
+        added = await operations.silence(wanted, "" if call.who is None else call.who.name)
+        note_changed(call.scope, [(f"{added.service} {added.name}", "", given["for"])])
+        return action_response(call.renderer.say("telemetry_alarm_did_silence"))
+
+    async def end_silence(self, call: ConsoleCall) -> Response:
+        """End a silence."""
+        await self._silencing(call).end_silence(call.names["silence"])
+        return action_response(call.renderer.say("telemetry_alarm_did_end"))
+
+    async def test(self, call: ConsoleCall) -> Response:
+        """Send a test message."""
+        if self._site.access is not None:
+            self._site.access.check_everywhere(call.who, "admin")
+        give_time(call.scope, 4_000 * limits.ALARMS_SEND_S)
+        result = await _operations(self._site, None).test(call.names["receiver"])
+        outcome = call.renderer.say(f"telemetry_alarm_is_{result.status}")
+        sentence = ": ".join(filter(None, (call.names["receiver"], outcome, result.error)))
+        return action_response(sentence, failed=result.status != "sent")

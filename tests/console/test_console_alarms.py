@@ -1,0 +1,95 @@
+"""The page of alarms in a real browser, with a real node and its collector."""
+
+from __future__ import annotations
+
+import signal
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+
+import pytest
+from alarm_receivers import MockReceiver, receiving
+from playwright.sync_api import Browser, Page, expect
+from test_console_log_in import ADMIN, READER, Guarded, enter
+from waiting import wait_until
+
+RULES = """kind: alarm
+service: orders
+rules:
+- name: too few
+  when: {metric: instances, below: 2}
+  for: 0s
+  level: critical
+  tell: [ops, nobody]
+  hint: <img src=x onerror=alert(1)> start another
+- {name: slow, when: {metric: p99, above: 1s}}
+"""
+WAIT_MS = 60_000
+
+
+@pytest.fixture(scope="module")
+def alarmed(
+    browser: Browser, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[tuple[Guarded, MockReceiver]]:
+    root = tmp_path_factory.mktemp("alarms")
+    with receiving() as ops:
+        (root / "receivers").write_text(f'[ops]\ntype = "webhook"\nurl = "http://{ops.address}"')
+        one = Guarded(root)
+        one.node.arguments += (
+            *("--telemetry-start", "auto", "--telemetry-receivers-file", str(root / "receivers")),
+            *("--telemetry-http-port", "0", "--telemetry-grpc-port", "0"),
+        )
+        try:
+            one.start()
+            one.registry.configuration.publish("@orders/ssg-rules.alarm.yaml", RULES)
+            yield one, ops
+        finally:
+            one.registry.close()
+            one.node.kill(signal.SIGTERM)
+
+
+def test_an_alarm_is_shown_silenced_and_its_receiver_tested(
+    browser: Browser, alarmed: tuple[Guarded, MockReceiver], shot: Callable[[Page, str], None]
+) -> None:
+    """An admin acts on the live page; a reader sees it in Chinese, and may change nothing."""
+    guarded, ops = alarmed
+    with ExitStack() as stack:
+
+        def opened(user: str, password: str, query: str = "") -> Page:
+            url = f"http://127.0.0.1:{guarded.http_port}"
+            page = stack.enter_context(browser.new_context(base_url=url, locale="en-US")).new_page()
+            enter(page, user, password)
+            page.goto(f"/telemetry/alarms{query}")
+            return page
+
+        def shows(section: str, text: str) -> None:
+            expect(page.locator(f"#tm-{section}")).to_contain_text(text, timeout=WAIT_MS)
+
+        def press(name: str) -> None:
+            page.get_by_role("button", name=name, exact=True).first.click()
+            page.locator("#ask").get_by_role("button", name=name, exact=True).click()
+
+        page = opened("admin", ADMIN)
+        shows("history", "ops: sent")
+        for text in ("Firing", "instances 1 fires below 2", "<img src=x", "No data"):
+            shows("alarms", text)
+        shows("problems", "no such receiver")
+        press("Silence for 1 h")
+        shows("alarms", "silenced")
+        shot(page, "alarms")
+        press("End")
+        expect(page.locator("#tm-silences table")).to_have_count(0, timeout=WAIT_MS)
+        page.get_by_label("Reason").fill("moving house")
+        page.get_by_role("button", name="Silence", exact=True).click()
+        shows("silences", "moving house")
+        press("Test")
+        wait_until(lambda: len(ops.posts) == 2)
+        assert ops.events() == [("too few", "firing"), ("test", "firing")]
+
+        page = opened("rita", READER, "?lang=zh")
+        shows("alarms", "触发中")
+        shot(page, "alarms.zh-CN")
+        expect(page.locator("main button")).to_have_count(0)
+        post = """path => fetch(path, {method: "POST", headers: {"hx-request": "true"}})
+            .then(answer => answer.status)"""
+        for path in ("silences/default?for=1h", "receivers/ops/test"):
+            assert page.evaluate(post, f"/do/telemetry/{path}") == 403
