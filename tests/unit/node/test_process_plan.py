@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from ssgovern import limits
 from ssgovern.cli.processes.child import values_of
 from ssgovern.errors import ConfigError
 from ssgovern.node.config.keys import ServerConfig, with_all_sections
@@ -34,11 +35,20 @@ def test_the_first_process_is_the_configured_node() -> None:
         exclude={"node", "processes"}
     )
     assert [each.node.id for each in (first, second, third)] == [2, 10_002, 20_002]
-    assert {each.node.machine for each in (first, second, third)} == {"b"}
+    assert {each.node.machine for each in (first, second, third)} == {"b/2"}
     assert (third.node.name, third.advertised(0), third.http.port) == ("b-p2", "b:7424", 7425)
     assert third.data_dir == "ss-govern-data/process-2"
     assert (third.is_candidate, third.protocols) == (False, {})
     assert [str(seed) for seed in third.seeds] == ["b:7420", "a:7420", "c:7420"]
+
+
+def test_machines_with_one_host_name_stay_apart() -> None:
+    """If cloned machines counted as one, the controller would drop all but one copy of a shard."""
+    name = "n" * limits.CLIENT_NAME_BYTES_MAX
+    clones = [configured(2, {**MEMBER, "node.name": name, "node.id": id_}) for id_ in "123"]
+    nodes = [node for clone in clones for node in plan(clone, FRESH).values()]
+    received = [with_all_sections().model_validate(values_of(node)) for node in nodes]
+    assert len({each.node.machine for each in received}) == 3
 
 
 def test_a_single_machine_founds_a_cluster_with_one_copy() -> None:

@@ -57,7 +57,7 @@ def plan(config: ServerConfig, found: ProcessDirectories) -> dict[int, ServerCon
     """Return each process's configuration by its number. Raises ConfigError."""
     numbers = list(islice((n for n in count() if n not in found.left), config.processes))
     _check(config, numbers, found)
-    machine = _changed(config.node, machine=config.node.machine or config.node.name)
+    machine = _changed(config.node, machine=config.node.machine or _machine_name(config))
     first = _changed(config, node=machine, processes=1)
     if not config.is_clustered:
         alone = _changed(
@@ -95,6 +95,12 @@ def _further(first: ServerConfig, number: int) -> ServerConfig:
         # Clients of other registries know one port, and any node serves all of their requests.
         **{name: _changed(section, port=0) for name, section in first.protocols.items()},
     )
+
+
+def _machine_name(config: ServerConfig) -> str:
+    """Return a name that no other machine has. Host names repeat, as on cloned machines."""
+    suffix = f"/{config.node.id}"
+    return config.node.name[: limits.CLIENT_NAME_BYTES_MAX - len(suffix)] + suffix
 
 
 def _node_id(config: ServerConfig, number: int) -> int:
