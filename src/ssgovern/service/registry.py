@@ -139,8 +139,8 @@ class RegistryService:
         self._hosts.warn_of_stored(states)
         self._ending: dict[tuple[SessionId, ShardId], _Ending] = {}
         """Session ends that are proposed but not yet applied, so the instances still exist."""
-        self._ending_instances = 0
-        """The instances of the large ones among them; see `limits.ENDING_INSTANCES_MAX`."""
+        self._ending_instances: dict[ShardId, int] = {}
+        """By shard, the instances that large ends are removing: `limits.ENDING_INSTANCES_MAX`."""
         self.placement = placement
         self.followers: Followers | None = None
         self.check_runner: CheckRunner | None = None
@@ -402,6 +402,8 @@ class RegistryService:
         the shards, so that none is starved.
         """
         shards = self._pending_ends.shards()
+        if shards:
+            self._forget_stuck_ends()
         count = 0
         for shard in shards:
             try:
@@ -491,7 +493,8 @@ class RegistryService:
         self, session_id: SessionId, shard: ShardId, reason: log_pb2.SessionEnd
     ) -> bool:
         """Whether the ends in progress leave room for this one. If not, queue it."""
-        if self._ending_instances >= limits.ENDING_INSTANCES_MAX and self._weigh(session_id, shard):
+        is_large = self._weigh(session_id, shard) > 0
+        if is_large and sum(self._ending_instances.values()) >= limits.ENDING_INSTANCES_MAX:
             self._pending_ends.add(session_id, shard, reason)
             return False
         return True
@@ -501,8 +504,21 @@ class RegistryService:
         count = len(self._states[shard].owned.get(session_id, ()))
         return count if count > limits.SMALL_END_INSTANCES_MAX else 0
 
-    def _on_large_end(self, instances: int, applied: bool) -> None:
-        self._ending_instances -= instances
+    def _forget_stuck_ends(self) -> None:
+        """Stop counting the ends in unavailable shards, which may wait for replicas for hours."""
+        for shard in list(self._ending_instances):
+            try:
+                self.placement.check_write(shard)
+            except (ShardMovedError, ShardUnavailableError):
+                del self._ending_instances[shard]
+            except OverloadedError:
+                continue
+
+    def _on_large_end(self, shard: ShardId, instances: int, applied: bool) -> None:
+        # The count is lower than `instances` if this end was stuck.
+        left = self._ending_instances.pop(shard, 0) - instances
+        if left > 0:
+            self._ending_instances[shard] = left
         if applied and not self._ending_instances:
             self.retry_ends()
 
@@ -512,9 +528,10 @@ class RegistryService:
         record = log_pb2.Record(time_ms=self._wall_ms(), rules=self.placement.rules)
         record.session_ended.session_id = session_id
         record.session_ended.reason = reason
-        instances = self._weigh(session_id, shard)
-        self._ending_instances += instances
-        on_done = partial(self._on_large_end, instances) if instances else None
+        on_done = None
+        if instances := self._weigh(session_id, shard):
+            self._ending_instances[shard] = self._ending_instances.get(shard, 0) + instances
+            on_done = partial(self._on_large_end, shard, instances)
         ending = _Ending(self._ending, (session_id, shard), waiter, on_done)
         self._proposer.propose(shard, record, ending)
 

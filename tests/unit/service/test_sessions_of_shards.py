@@ -312,3 +312,23 @@ def test_large_ends_are_applied_a_few_at_a_time(rig: Rig, monkeypatch: pytest.Mo
         left.append(len(rig.ids(ORDERS)))
     assert left == [80, 40, 0]
     assert rig.registry.ends_due == 0
+
+
+def test_a_large_end_that_cannot_commit_delays_no_other_shard(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A shard that has lost its replicas keeps no dead instances listed in the other shards."""
+    monkeypatch.setattr(limits, "ENDING_INSTANCES_MAX", 20)
+    stuck, other = (rig.hello(name, Wire(name))[0] for name in "ab")
+    register(rig, stuck, *(f"a{number}" for number in range(20)))
+    register(rig, other, *(f"b{number}" for number in range(20)), key=BILLING)
+    for session in (stuck, other):
+        rig.registry.end_session(session, log_pb2.SESSION_END_GOODBYE, Answer())
+    uncommitted = rig.queue.pop()
+    rig.places.set(SHARD, "idle")
+    rig.registry.retry_ends()
+    rig.commit()
+    assert (len(rig.ids(ORDERS)), rig.ids(BILLING)) == (20, [])
+    rig.queue.append(uncommitted)
+    rig.commit()
+    assert rig.ids(ORDERS) == []
