@@ -80,3 +80,19 @@ def test_the_line_stops_for_a_backlog_but_not_for_ever() -> None:
         assert len(handled) == 8
 
     run_world(0, main)
+
+
+def test_a_stopped_line_expires_no_session() -> None:
+    """The line may stop for as long as the shortest TTL, so sessions are extended meanwhile."""
+
+    async def main(_runtime: object) -> None:
+        queue, clients = ReadQueue(lambda: True), [Client([]) for _ in range(3)]
+        for client in clients:
+            queue.offer(client, bytes(HALF))
+        for _ in range(3):
+            before = clients[-1].kept_alive
+            await asyncio.sleep(0.3)
+            assert clients[-1].kept_alive > before
+        assert clients[-1].is_paused
+
+    run_world(0, main)

@@ -23,6 +23,8 @@ from typing import Protocol
 from ssgovern import limits
 
 _POLL_S = 0.002
+_KEEP_ALIVE_S = 0.25
+"""How often waiting sessions are extended while the line stops. Well below the shortest TTL."""
 
 
 class QueuedReader(Protocol):
@@ -45,6 +47,7 @@ class ReadQueue:
         self._loop = asyncio.get_running_loop()
         self._is_backlogged = is_backlogged
         self._left_bytes = limits.CLIENT_READ_BUDGET_BYTES
+        self._keep_alive_at_s = 0.0
         self._refills = False
         """Whether a refill is scheduled. It always is while connections wait."""
         self.waiting: OrderedDict[QueuedReader, bytes] = OrderedDict()
@@ -63,6 +66,7 @@ class ReadQueue:
         elif reader.transport is not None:
             self.waiting[reader] = received
             reader.transport.pause_reading()
+            reader.keep_alive()
 
     def _spend(self, reader: QueuedReader, received: bytes) -> None:
         self._left_bytes -= len(received)
@@ -76,6 +80,8 @@ class ReadQueue:
         if self._is_backlogged() and self._loop.time() < latest:
             self._left_bytes = 0
             self._loop.call_later(_POLL_S, self._maybe_refill, latest)
+            if self._loop.time() >= self._keep_alive_at_s:
+                self._keep_waiting_alive()
             return
         self._refills = False
         self._left_bytes = limits.CLIENT_READ_BUDGET_BYTES
@@ -86,5 +92,9 @@ class ReadQueue:
             if transport is not None and not transport.is_closing():
                 transport.resume_reading()
                 self._spend(reader, received)
-        for reader in waiting:
+        self._keep_waiting_alive()
+
+    def _keep_waiting_alive(self) -> None:
+        self._keep_alive_at_s = self._loop.time() + _KEEP_ALIVE_S
+        for reader in self.waiting:
             reader.keep_alive()
