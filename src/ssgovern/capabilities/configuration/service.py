@@ -160,6 +160,8 @@ class ConfigService:
         entry = pb.ConfigEntry()
         published = entry.published
         published.item.CopyFrom(name)
+        # No size limit applies to unknown fields, and every copy caches the encoded name.
+        published.item.DiscardUnknownFields()
         version = published.version
         copy_checked(sent, version)
         version.author = author
