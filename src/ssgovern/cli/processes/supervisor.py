@@ -55,11 +55,22 @@ class NodeProcessHandle:
         return f"node {self.config.node.id} (process {self.number})"
 
     def start(self, failpoints: str) -> None:
-        """Start the process in a session of its own, so that Ctrl-C reaches only the supervisor."""
+        """Start the process, or plan another attempt if the system cannot start one now."""
+        self.ending, self.start_at_s, self._started_s = None, None, time.monotonic()
+        try:
+            self._spawn(failpoints)
+        except OSError as error:
+            self.kill()
+            self._close()
+            delay_s = self.schedule_restart()
+            log.error("cannot start %s: %s; trying again in %g s", self, error, delay_s)
+
+    def _spawn(self, failpoints: str) -> None:
         self._socket, theirs = socket.socketpair()
         program = f"import {child.__name__} as node; node.run_with_descriptor()"
         with theirs:
-            # -P keeps modules in the working directory from shadowing ours.
+            # -P keeps modules in the working directory from shadowing ours. With a session of its
+            # own, the process does not receive the supervisor's Ctrl-C.
             self._process = subprocess.Popen(
                 [sys.executable, "-P", "-c", program, str(theirs.fileno()), str(self)],
                 stdin=subprocess.DEVNULL,
@@ -68,7 +79,6 @@ class NodeProcessHandle:
             )
         self.channel = Connection(self._socket.dup().detach())
         self.channel.send((child.values_of(self.config), failpoints))
-        self.ending, self.start_at_s, self._started_s = None, None, time.monotonic()
         log.info("started %s", self, extra={"pid": self._process.pid})
 
     def stop(self) -> None:
@@ -88,11 +98,14 @@ class NodeProcessHandle:
     def reap(self) -> int:
         """Wait for the process, which has closed its channel; return its exit code."""
         assert self._process is not None, f"{self} was started"
+        self._close()
+        return self._process.wait()
+
+    def _close(self) -> None:
         for end in (self.channel, self._socket):
             if end is not None:
                 end.close()
         self.channel = self._socket = None
-        return self._process.wait()
 
     def schedule_restart(self) -> float:
         """Plan the next start; return the delay in seconds."""
