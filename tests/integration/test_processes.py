@@ -77,6 +77,12 @@ def test_a_machine_grows_survives_kills_and_shrinks_without_losing_a_write(
         await until(lambda: machine.said().count("acknowledged is on disk") == stopped + 2, 60)
         await until(lambda: not is_listening(machine, 0) and not is_listening(machine, 1))
 
+        # A process that was down when it was removed learns of that at its next start.
+        (machine.data_dir / "process-2.left").rename(machine.data_dir / "process-2")
+        machine.start()
+        await until((machine.data_dir / "process-2.left").exists, 60)
+        assert machine.kill(signal.SIGTERM) == 0
+
         machine.arguments = ("--processes", "2")
         machine.start()
         async with ssgovern.connect(machine.address, timeout=60) as registry:
@@ -92,7 +98,7 @@ def test_a_machine_grows_survives_kills_and_shrinks_without_losing_a_write(
         text=True,
         check=True,
     )
-    assert f"{len(SERVICES)} instances" in done.stdout
+    assert re.search(rf"^instances +{len(SERVICES)}$", done.stdout, re.MULTILINE)
 
 
 def test_a_port_in_use_ends_the_start(machine: NodeProcess) -> None:

@@ -177,6 +177,7 @@ class Node:
         open_http: OpenHttp | None = None,
         serve_protocols: ServeProtocols | None = None,
         has_companions: bool = False,
+        is_supervised: bool = False,
     ) -> None:
         """Create a node without starting it.
 
@@ -185,11 +186,13 @@ class Node:
         unknown. Pass `node.http.open_http` as `open_http` if the configuration has an HTTP port,
         and `node.protocols.serving` as `serve_protocols` if it has ports for other protocols.
         `has_companions` runs each `Capability.companion`, which only a real process may do.
+        `is_supervised` means that this is one of a machine's `processes`.
         """
         assert open_http or not config.http.port, "an HTTP port needs `open_http`"
         self._open_http = open_http if config.http.port else None
         self._serve_protocols = serve_protocols
         self._has_companions = has_companions
+        self._is_supervised = is_supervised
         self.protocol_responses: dict[str, Mapping[str, int]] = {}
         """For each protocol of another registry, the number of responses by outcome."""
         self._clock = clock or asyncio.get_running_loop().time
@@ -401,6 +404,7 @@ class Node:
             tls=self.tls,
             open_disk=self._open_disk,
             stop=self._stop,
+            is_supervised=self._is_supervised,
         )
         await self.cluster.open()
         return self.cluster

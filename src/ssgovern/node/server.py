@@ -76,6 +76,7 @@ async def _run_node(
         open_http=open_http,
         serve_protocols=serve_protocols,
         has_companions=True,
+        is_supervised=lifeline is not None,
     )
     loop = asyncio.get_running_loop()
     signals = 0

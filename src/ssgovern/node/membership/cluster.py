@@ -76,6 +76,7 @@ class ClusterMembership:
         tls: NodeTls | None,
         open_disk: Callable[[str], Disk],
         stop: asyncio.Event,
+        is_supervised: bool = False,
     ) -> None:
         """`brought` holds the users, tokens and roles from when this node ran as a single node."""
         self.identity = identity
@@ -90,6 +91,7 @@ class ClusterMembership:
         self._secrets = secrets
         self._open_disk = open_disk
         self._stop = stop
+        self._is_supervised = is_supervised
         self._root = open_disk(config.data_dir)
         self._data_loss = DataLoss(self._root)
         self._tasks: list[asyncio.Task[None]] = []
@@ -154,6 +156,7 @@ class ClusterMembership:
             on_session=self._on_session,
             on_lease=lambda until_ms: self._host.on_lease(until_ms),
             on_left=self._on_left,
+            is_supervised=self._is_supervised,
             is_able=lambda: not self._log_driver.is_stuck,
             is_full=lambda: bool(self._log_driver.writes_refused),
             candidates=self._me.candidates,

@@ -84,6 +84,7 @@ class MemberDriver:
         on_session: Callable[[int], None],
         on_lease: Callable[[float], None],
         on_left: Callable[[], None] = lambda: None,
+        is_supervised: bool = False,
         is_able: Callable[[], bool] = lambda: True,
         is_full: Callable[[], bool] = lambda: False,
         candidates: Sequence[tuple[NodeId, str]] = (),
@@ -115,7 +116,8 @@ class MemberDriver:
         self._on_left = on_left
         self._is_able = is_able
         self._is_full = is_full
-        self._had_session = False
+        self._reports_leaving = is_supervised
+        """Whether `on_left` is due if the controller says that this node's id is retired."""
         self._candidates = tuple(candidates)
         self._seeds = tuple(seeds)
         self._leader = leader
@@ -237,19 +239,20 @@ class MemberDriver:
         self.refusal = why
 
     def _maybe_left(self, error: SsGovernError) -> None:
-        """Call `on_left` if this node was removed from the cluster while it was running.
+        """Call `on_left` if this node was removed from the cluster.
 
-        A process that starts with a retired id is rejected too, but `on_left` is not called.
+        A node that starts with a retired id keeps running and shows the rejection, unless it has a
+        supervisor, which must learn that the node is gone.
         """
-        if self._had_session and "left" in error.fields and not self._leaving:
-            self._had_session = False
+        if self._reports_leaving and "left" in error.fields and not self._leaving:
+            self._reports_leaving = False
             self._on_left()
 
     def _begin_session(self, granted: peer_pb2.NodeRegisterResponse) -> None:
         self._note_refusal("")
         self._reported = {}
         self.session = granted.session
-        self._had_session = True
+        self._reports_leaving = True
         log.info("session %d in cluster %s", self.session, granted.cluster_id.hex())
         self._note_index(granted.index, patience=False)
         self._on_session(self.session)
