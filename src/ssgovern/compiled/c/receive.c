@@ -1,9 +1,8 @@
 // Handles the frames that a client has sent: the twin of `NativeConnection._handle_frames`.
 //
 // Consecutive usual registrations form a streak. Python decides once per streak whether the
-// connection may write (`_begin_streak`), and once per service of the streak whether it may write
-// there
-// (`_admit_to_streak`). Every other frame ends the streak and goes to `on_frame`, as does a
+// connection may write, in `_begin_streak`, and at each change of service whether it may write
+// there, in `_admit_to_streak`. Every other frame ends the streak and goes to `on_frame`. So does a
 // registration that any check rejects, so that Python reports the error.
 #include "twins.h"
 
