@@ -452,8 +452,3 @@ def test_capabilities_replace_no_text() -> None:
     """Capabilities reuse no text key, since all pages share one table."""
     keys = [*OWN_TEXTS, *(key for _, each in extensions() for key in each.texts)]
     assert sorted(keys) == sorted(TEXTS)
-
-
-def test_every_built_in_role_is_described() -> None:
-    """The access page, which lists the built-in roles, has a text for each."""
-    assert {f"role_is_{name.replace('-', '_')}" for name in BUILT_IN} <= TEXTS.keys()

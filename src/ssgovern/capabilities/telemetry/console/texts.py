@@ -282,13 +282,7 @@ _TEXTS: dict[str, tuple[str, str]] = {
     ),
 }
 
-_ROLES = {
-    "role_is_telemetry_reader": ("also reads traces and logs", "还可读取链路和日志"),
-    "role_is_telemetry_writer": ("sends telemetry", "发送遥测数据"),
-    "role_is_telemetry_collector": ("runs a collector", "运行采集器"),
-}
-
-TEXTS = _ROLES | {
+TEXTS = {
     "telemetry": ("Telemetry", "可观测"),
     "role_is_telemetry_reader": ("reads services, traces and logs", "读取服务、链路和日志"),
     "role_is_telemetry_writer": ("sends telemetry", "发送遥测数据"),
