@@ -59,7 +59,7 @@ class RemoteSystem:
                         raise LimitExceededError(
                             f"the answer of {self.url} exceeds {bytes_max} bytes", limit=bytes_max
                         )
-        except httpx.HTTPError as error:
+        except (httpx.HTTPError, httpx.InvalidURL, UnicodeError) as error:
             why = str(error) or type(error).__name__
             raise UnavailableError(f"{self.url} does not answer: {why}") from None
         wait = response.headers.get("retry-after", "")

@@ -8,6 +8,7 @@ than miss a storage node, unless its scope accepts gaps.
 from __future__ import annotations
 
 import json
+import struct
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterator, Sequence
 from datetime import UTC, datetime, timedelta
@@ -194,7 +195,7 @@ class VictoriaRecords:
             raise UnavailableError(f"VictoriaLogs at {reply.why}")
         try:
             return [read(json.loads(line)) for line in reply.body.split(b"\n") if line]
-        except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
+        except (ValueError, KeyError, TypeError, AttributeError, RecursionError, struct.error):
             raise UnavailableError(
                 f"the answer of {self._remote.url} is not understood: is it VictoriaLogs?"
             ) from None
