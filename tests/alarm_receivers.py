@@ -30,6 +30,8 @@ class MockReceiver(socketserver.ThreadingTCPServer):
         super().__init__(("127.0.0.1", 0), handler)
         self.address = f"127.0.0.1:{self.server_address[1]}"
         self.tls = tls
+        if tls is not None and handler is HookHandler:
+            self.socket = tls.wrap_socket(self.socket, server_side=True)
         self.answers: list[tuple[int, str]] = []
         self.posts: list[ReceivedPost] = []
         self.mails: list[bytes] = []
@@ -106,7 +108,7 @@ class MailHandler(socketserver.BaseRequestHandler):
 def receiving(
     handler: Any = HookHandler, tls: ssl.SSLContext | None = None
 ) -> Iterator[MockReceiver]:
-    """Run a receiver during the block. `tls` is for STARTTLS."""
+    """Run a receiver during the block. `tls` is for HTTPS or STARTTLS."""
     with MockReceiver(handler, tls) as server:
         thread = threading.Thread(target=server.serve_forever, args=(0.01,))
         thread.start()

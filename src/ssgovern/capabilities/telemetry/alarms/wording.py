@@ -13,7 +13,7 @@ def amount_text(metric: str, value: float) -> str:
     if metric in _SHARES:
         return f"{round(value * 100, 2):g}%"
     if metric in _DURATIONS:
-        return f"{round(value, 2):g}s" if value >= 1 else f"{round(value * 1000, 1):g}ms"
+        return f"{round(value, 2):g}s" if value >= 1 else f"{value * 1000:.4g}ms"
     return f"{round(value, 2):g}{'/s' if metric == 'rate' else ''}"
 
 

@@ -132,6 +132,16 @@ def test_a_receiver_that_is_down_is_retried(tmp_path: Path) -> None:
     assert send(tmp_path, {**MAIL, "url": f"smtp://{address}"}).verdict == "retry"
 
 
+def test_https_is_verified(tmp_path: Path) -> None:
+    """Nothing is sent to a server whose certificate is not trusted."""
+    papers = Papers(tmp_path / "tls")
+    with receiving(tls=papers.listening()) as mock:
+        keys = {"type": "webhook", "url": f"https://{mock.address}"}
+        assert "certificate" in send(tmp_path, keys).error
+        assert send(tmp_path, {**keys, "ca_file": str(papers.ca)}) == SendResult("sent")
+    assert len(mock.posts) == 1
+
+
 def test_a_storm_fits_into_one_chat_message() -> None:
     """WeCom accepts 2,048 bytes, so further events are only counted."""
     request = messages.request_for(AlarmReceiver(type="wecom", url=""), [EVENT] * 100, NOW_MS)
