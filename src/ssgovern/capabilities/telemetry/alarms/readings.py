@@ -37,7 +37,7 @@ Subject = tuple[str, str]
 """A service or `*`, and its instance or machine, if any."""
 
 
-class Reading(NamedTuple):
+class AlarmReading(NamedTuple):
     """The value of a metric in one interval. `instances` counts those whose mean it is."""
 
     value: float
@@ -96,12 +96,14 @@ def is_zero_if_absent(when: AlarmCondition, interval: IntervalData) -> bool:
     return when.metric == "rate" and interval.is_complete
 
 
-def read(when: AlarmCondition, interval: IntervalData) -> dict[Subject, Reading]:
+def read(when: AlarmCondition, interval: IntervalData) -> dict[Subject, AlarmReading]:
     """Return the readings of all services. A machine is listed for `*` and for its services."""
     if when.metric == "instances":
-        return {(name, ""): Reading(count) for name, count in (interval.instances or {}).items()}
+        return {
+            (name, ""): AlarmReading(count) for name, count in (interval.instances or {}).items()
+        }
     if when.metric in OF_CALLS:
-        return {(name, ""): Reading(value) for name, value in _of_calls(when, interval)}
+        return {(name, ""): AlarmReading(value) for name, value in _of_calls(when, interval)}
     if is_of_machines(when):
         return _of_machines(when, interval)
     return _of_processes(when, interval)
@@ -133,7 +135,7 @@ def _of_calls(when: AlarmCondition, interval: IntervalData) -> Iterator[tuple[st
             yield service, getattr(enough[0], f"{when.metric}_ms") / 1000
 
 
-def _of_processes(when: AlarmCondition, interval: IntervalData) -> dict[Subject, Reading]:
+def _of_processes(when: AlarmCondition, interval: IntervalData) -> dict[Subject, AlarmReading]:
     values: dict[Subject, float] = {}
     for name in reversed(OF_PROCESSES.get(when.metric, ())):
         found: dict[Subject, float] = defaultdict(float)
@@ -147,14 +149,14 @@ def _of_processes(when: AlarmCondition, interval: IntervalData) -> dict[Subject,
     for (service, process), value in values.items():
         processes[service, process.rpartition("#")[0] or process].append(value)
     if when.on == "instance":
-        return {subject: Reading(combine(some)) for subject, some in processes.items()}
+        return {subject: AlarmReading(combine(some)) for subject, some in processes.items()}
     services: dict[str, list[float]] = defaultdict(list)
     for (service, _), some in processes.items():
         services[service].append(combine(some))
-    return {(name, ""): Reading(combine(some), len(some)) for name, some in services.items()}
+    return {(name, ""): AlarmReading(combine(some), len(some)) for name, some in services.items()}
 
 
-def _of_machines(when: AlarmCondition, interval: IntervalData) -> dict[Subject, Reading]:
+def _of_machines(when: AlarmCondition, interval: IntervalData) -> dict[Subject, AlarmReading]:
     values: dict[str, float] = {}
     combine: Callable[[list[float]], float] = fmean if when.metric == "cpu" else max
     for name in reversed(OF_MACHINES[when.metric]):
@@ -163,14 +165,16 @@ def _of_machines(when: AlarmCondition, interval: IntervalData) -> dict[Subject, 
             if (used := _used(series, value)) is not None:
                 found[series.machine].append(used)
         values |= {machine: combine(some) for machine, some in found.items()}
-    readings: dict[Subject, Reading] = {}
+    readings: dict[Subject, AlarmReading] = {}
     for machine, value in values.items():
         services = interval.machines.get(machine, ())
         if when.on == "machine":
-            readings |= {(each, machine): Reading(value) for each in (EVERY, *services)}
+            readings |= {(each, machine): AlarmReading(value) for each in (EVERY, *services)}
         else:
             for each in services:
-                readings[each, ""] = max(Reading(value), readings.get((each, ""), Reading(0.0)))
+                readings[each, ""] = max(
+                    AlarmReading(value), readings.get((each, ""), AlarmReading(0.0))
+                )
     return readings
 
 

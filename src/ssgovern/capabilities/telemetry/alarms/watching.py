@@ -23,7 +23,7 @@ from ssgovern.capabilities.telemetry.alarms.ledger import (
     TrackedAlarm,
     WatchedRule,
 )
-from ssgovern.capabilities.telemetry.alarms.readings import IntervalData, Reading, Subject
+from ssgovern.capabilities.telemetry.alarms.readings import AlarmReading, IntervalData, Subject
 from ssgovern.capabilities.telemetry.alarms.wording import amount_text
 
 _LOAD_WANTED, _OF_THRESHOLD = 0.6, 0.8
@@ -83,7 +83,7 @@ def evaluate(
             _end(ledger, alarm, "nothing was reported for an hour")
             continue
         if reading is None and readings.is_zero_if_absent(rule.when, data[alarm.namespace]):
-            reading = Reading(0.0)
+            reading = AlarmReading(0.0)
         room -= _advance(ledger, alarm, rule, reading, may_fire=room > 0) == "firing"
         ledger.alarms.append(alarm)
 
@@ -101,9 +101,9 @@ def _new_alarm(key: AlarmKey, now_ms: int) -> TrackedAlarm:
 
 def _readings(
     rules: AlarmRules, in_force: Mapping[RuleKey, AlarmRule], data: Mapping[str, IntervalData]
-) -> dict[AlarmKey, Reading]:
-    computed: dict[tuple[str, str, str, int], dict[Subject, Reading]] = {}
-    found: dict[AlarmKey, Reading] = {}
+) -> dict[AlarmKey, AlarmReading]:
+    computed: dict[tuple[str, str, str, int], dict[Subject, AlarmReading]] = {}
+    found: dict[AlarmKey, AlarmReading] = {}
     for rule_key, rule in in_force.items():
         (namespace, wanted, name), when = rule_key, rule.when
         alike = namespace, when.metric, when.on, when.of_at_least
@@ -121,7 +121,7 @@ def _advance(
     ledger: AlarmLedger,
     alarm: TrackedAlarm,
     rule: AlarmRule,
-    reading: Reading | None,
+    reading: AlarmReading | None,
     *,
     may_fire: bool,
 ) -> AlarmChange | None:
@@ -150,7 +150,7 @@ def _is_met(when: AlarmCondition, value: float) -> bool:
     return value < (when.below or 0.0) if when.above is None else value > when.above
 
 
-def scale_out(when: AlarmCondition, reading: Reading) -> int:
+def scale_out(when: AlarmCondition, reading: AlarmReading) -> int:
     """Return how many more instances would bring a service's load well under the threshold."""
     if when.metric not in readings.ADDS_UP or not when.above or reading.value <= when.above:
         return 0
