@@ -58,6 +58,10 @@ it. After `reset` and `timeout`, the request may have been processed.
 
 RETRIES_MIN = 3
 """Retries that any budget above 0 allows in its window."""
+FAIR_ATTEMPT_S = 0.25
+"""An attempt that an inherited deadline ends sooner does not count against its instance."""
+_TIMER_SLACK_S = 0.01
+"""Libraries round time-outs, so one may fire this much before the deadline."""
 _TIMEOUT_MS_MAX = 999_999_999
 _ROUNDING_MS = 0.01
 """Keeps floating-point error from sending 800 ms as 799."""
@@ -209,6 +213,11 @@ class GovernedCall(Passage):
     def connections(self) -> ConnectionPolicy:
         """The settings of the pool of connections to one instance."""
         return self._plan.connections
+
+    @property
+    def has_rule_timeout(self) -> bool:
+        """Whether a rule limits the attempt's time, which then replaces a library's default."""
+        return self._plan.timeout_s < inf or self._plan.attempt_timeout_s < inf
 
     # --- before an attempt -----------------------------------------------------------------
 
@@ -514,9 +523,11 @@ class GovernedCall(Passage):
             if circuit is not None:
                 group = circuit.group
                 failed = error in group.errors if error else status in group.statuses
-                circuit.record(
-                    self._permit, failed or now_s - self._attempt_s > group.slow_s, now_s
-                )
+                took_s = now_s - self._attempt_s
+                if took_s < FAIR_ATTEMPT_S and self._is_cut_short(error, now_s):
+                    circuit.abandon(self._permit)
+                else:
+                    circuit.record(self._permit, failed or took_s > group.slow_s, now_s)
             if error or status in self._plan.retry_statuses:
                 pause_s = self._maybe_plan_retry(now_s)
                 if pause_s is not None:
@@ -527,8 +538,7 @@ class GovernedCall(Passage):
     def _settle_breakers(self, status: int, error: str, now_s: float) -> None:
         """Give the outcome of the whole call to the breakers of the service and the method."""
         permits, self._permits = self._permits, ()
-        # One impatient caller up the chain must not open the breaker for all.
-        is_cut_short = error == "timeout" and self._deadline_s in (self._context.deadline or ())
+        is_cut_short = self._is_cut_short(error, now_s)
         for circuit, permit in permits:
             group = circuit.group
             if now_s - self._admitted_s > group.slow_s:
@@ -538,6 +548,17 @@ class GovernedCall(Passage):
             else:
                 failed = error in group.errors if error else status in group.statuses
                 circuit.record(permit, failed, now_s)
+
+    def _is_cut_short(self, error: str, now_s: float) -> bool:
+        """Return whether the served request's deadline caused the error.
+
+        One impatient caller up the chain must not open a breaker for all others.
+        """
+        return (
+            error in ("timeout", "connect")
+            and now_s >= self._deadline_s - _TIMER_SLACK_S
+            and self._deadline_s in (self._context.deadline or ())
+        )
 
     def _maybe_plan_retry(self, now_s: float) -> float | None:
         policy, error = self._plan.retry, self._error

@@ -85,6 +85,33 @@ def test_an_impatient_caller_opens_no_breaker() -> None:
     assert ruled.call() == "!breaker"
 
 
+def time_out(ruled: Ruled, inherited_ms: int) -> None:
+    """Let a call run into its time-out while a request with this deadline is served."""
+    with serving(ruled, ssg_timeout=str(inherited_ms)):
+        call = ruled.begin(method="POST")
+        assert call.timeout_s is not None
+        ruled.now_s += call.timeout_s
+        assert call.failed("timeout") is None
+        call.end()
+
+
+@pytest.mark.parametrize(("inherited_ms", "ejects"), [(1, False), (200, False), (900, True)])
+def test_an_impatient_caller_ejects_no_instance(inherited_ms: int, ejects: bool) -> None:
+    """An inherited deadline counts against an instance only if it left time for an answer."""
+    ruled = Ruled()
+    for _ in range(12):
+        time_out(ruled, inherited_ms)
+    assert any("is ejected" in line for line in ruled.log) is ejects
+
+
+def test_an_inherited_deadline_excuses_no_earlier_time_out() -> None:
+    """An attempt that exceeds its own time-out counts against the service, also in a chain."""
+    breaker = "{level: service, open-when: {in-a-row: 1}}"
+    ruled = Ruled(breaker=breaker, call="{attempt-timeout: 100ms}")
+    time_out(ruled, 5_000)
+    assert ruled.call() == "!breaker"
+
+
 @pytest.mark.parametrize(
     ("outcome", "options", "attempts"),
     [
