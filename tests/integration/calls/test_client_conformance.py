@@ -22,6 +22,7 @@ from processes import free_port
 from waiting import wait_until
 
 import ssgovern
+from ssgovern.capabilities.rules.sdk.context import CURRENT, CallContext, monotonic_s
 from ssgovern.capabilities.rules.sdk.governor import governor_of
 
 HTTP = [name for name in FACES if "grpc" not in name]
@@ -174,6 +175,26 @@ def test_the_shorter_timeout_ends_a_call(scene: Scene) -> None:
         assert isinstance(raised.value, scene.face.timeout_error) or not callee.seen
     for seen in callee.seen:
         assert seen.path != "/post" or int(seen.headers["ssg-timeout"]) <= 200
+
+
+@pytest.mark.parametrize("scene", ["httpx-blocking"], indirect=True)
+def test_only_a_rule_lengthens_the_default_of_httpx(scene: Scene) -> None:
+    """A long `ssg-timeout` of the served request leaves httpx's 5 s in force; a rule does not."""
+    scene.callee("a")
+    scene.rules(call="{match: {path: /ruled}, timeout: 50s}")
+    read_s: list[float] = []
+
+    def trace(event: str, details: dict[str, Any]) -> None:
+        if event == "http11.receive_response_headers.started":
+            read_s.append(details["request"].extensions["timeout"].get("read"))
+
+    token = CURRENT.set(CallContext(None, {"ssg-timeout": "999999999"}, monotonic_s(), 1))
+    try:
+        for path in ("/get", "/ruled"):
+            scene.face.client.get(f"http://{scene.service}{path}", extensions={"trace": trace})
+    finally:
+        CURRENT.reset(token)
+    assert read_s[0] == 5.0 < read_s[1]
 
 
 def test_switches_answer_instead(scene: Scene) -> None:

@@ -171,12 +171,16 @@ class _HttpxExchange(Exchange[Any]):
             return True
         return False
 
-    def _deadline(self, timeout_s: float | None) -> _Deadline:
-        if timeout_s is None:
+    def _deadline(self, call: GovernedCall) -> _Deadline:
+        if call.timeout_s is None:
             return _Deadline(self._timeouts, None)
-        return _Deadline(
-            _NO_TIMEOUTS if self._is_unset else self._timeouts, monotonic() + timeout_s
-        )
+        # Only a rule may lengthen httpx's default: any sender can claim a long `ssg-timeout`.
+        chosen = _NO_TIMEOUTS if self._is_unset and call.has_rule_timeout else self._timeouts
+        return _Deadline(chosen, monotonic() + call.timeout_s)
+
+    def _core_copy(self, headers: HeaderPairs) -> Any:
+        deadline = _Deadline(self._timeouts, monotonic() + MIRROR_TIMEOUT_S)
+        return self._core_request(_encoded(headers), deadline)
 
     def _core_request(self, added: list[tuple[bytes, bytes]], deadline: _Deadline) -> Any:
         request, core = self._request, self._setup.family.core
@@ -211,7 +215,7 @@ class AsyncHttpxExchange(_HttpxExchange, AsyncExchange[Any]):
 
     async def send(self, call: GovernedCall) -> Any:
         family, pools = self._setup.family, self._setup.pools
-        deadline = self._deadline(call.timeout_s)
+        deadline = self._deadline(call)
         outgoing = self._core_request(call.raw_headers(), deadline)
         lease = pools.lease(self._origin, self.target, call.upstream, call.connections, outgoing)
         is_streaming = False
@@ -243,7 +247,7 @@ class AsyncHttpxExchange(_HttpxExchange, AsyncExchange[Any]):
         await response.aclose()
 
     async def send_copy(self, upstream: Upstream, headers: HeaderPairs) -> None:
-        outgoing = self._core_request(_encoded(headers), self._deadline(MIRROR_TIMEOUT_S))
+        outgoing = self._core_copy(headers)
         lease = self._setup.pools.lease(
             self._origin, self.target, upstream, DEFAULT_POLICY, outgoing
         )
@@ -269,7 +273,7 @@ class BlockingHttpxExchange(_HttpxExchange, BlockingExchange[Any]):
 
     def send(self, call: GovernedCall) -> Any:
         family, pools = self._setup.family, self._setup.pools
-        deadline = self._deadline(call.timeout_s)
+        deadline = self._deadline(call)
         outgoing = self._core_request(call.raw_headers(), deadline)
         lease = pools.lease(self._origin, self.target, call.upstream, call.connections, outgoing)
         is_streaming = False
@@ -301,7 +305,7 @@ class BlockingHttpxExchange(_HttpxExchange, BlockingExchange[Any]):
         response.close()
 
     def send_copy(self, upstream: Upstream, headers: HeaderPairs) -> None:
-        outgoing = self._core_request(_encoded(headers), self._deadline(MIRROR_TIMEOUT_S))
+        outgoing = self._core_copy(headers)
         lease = self._setup.pools.lease(
             self._origin, self.target, upstream, DEFAULT_POLICY, outgoing
         )
