@@ -39,11 +39,22 @@ _LEAST_S = 0.001
 class GoverningAdapter(HTTPAdapter):
     """Sends to instances of services, and as an `HTTPAdapter` to all other hosts."""
 
+    __attrs__ = [*HTTPAdapter.__attrs__, "_registry", "_services"]  # noqa: RUF012
+    """The attributes that requests keeps when a session is pickled or copied."""
+
     def __init__(
         self, registry: AnyRegistry | None, services: Mapping[str, str] | None, **options: Any
     ) -> None:
         super().__init__(**options)
-        self._attempts = BlockingAttempts(registry, services)
+        self._registry, self._services = registry, dict(services or {})
+        self._attach()
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        super().__setstate__(state)  # type: ignore[misc]
+        self._attach()
+
+    def _attach(self) -> None:
+        self._attempts = BlockingAttempts(self._registry, self._services)
         self.pools = InstancePools(_InstanceAdapter)
 
     def send(  # type: ignore[override]

@@ -7,11 +7,14 @@ the empty template. No framework is imported here.
 from __future__ import annotations
 
 import functools
+import logging
 import sys
 from collections.abc import Mapping
 from typing import Any
 
 _DJANGO_PATHS_MAX = 1024
+
+_logger = logging.getLogger("ssgovern.calls")
 
 
 def asgi_route(scope: Mapping[str, Any], root_path: str) -> str:
@@ -49,5 +52,7 @@ def _django_route(path: str) -> str:
         return ""
     try:
         return f"/{urls.resolve(path).route.removeprefix('^').removesuffix('$')}"
-    except urls.Resolver404:
+    except Exception:
+        # The application's path converters may raise too, and counting must not fail a request.
+        _logger.debug("Django does not resolve %r", path, exc_info=True)
         return ""

@@ -1,16 +1,23 @@
-"""The small parts of the hooks: parsing of requests, and the shared timer."""
+"""The small parts of the hooks: parsing of requests, routes, the shared timer and pickling."""
 
 from __future__ import annotations
 
 import asyncio
+import pickle
+import sys
+from types import SimpleNamespace
 from urllib.parse import parse_qsl, urlencode
 
+import pytest
+from callees import HttpCallee
 from hypothesis import given
 from hypothesis import strategies as st
 from waiting import until
 
+import ssgovern
 from ssgovern.capabilities.rules.hooks.deadlines import TaskDeadlines
 from ssgovern.capabilities.rules.hooks.facts import LazyFacts, raw_header
+from ssgovern.capabilities.rules.hooks.routes import wsgi_route
 
 
 class RawRequest(LazyFacts):
@@ -59,3 +66,26 @@ def test_deadlines_cancel_only_the_late() -> None:
         await until(lambda: patient.done() and removed.done())
 
     asyncio.run(program())
+
+
+def test_a_raising_path_converter_fails_no_request(monkeypatch: pytest.MonkeyPatch) -> None:
+    """If resolving a path with Django raises the application's own error, there is no template."""
+
+    def resolve(path: str) -> None:
+        raise LookupError(path)
+
+    settings = SimpleNamespace(configured=True, ROOT_URLCONF="shop.urls")
+    monkeypatch.setitem(sys.modules, "django.conf", SimpleNamespace(settings=settings))
+    monkeypatch.setitem(sys.modules, "django.urls", SimpleNamespace(resolve=resolve))
+    assert wsgi_route({"PATH_INFO": "/orders/of-nobody"}) == ""
+
+
+def test_a_session_of_requests_survives_pickling() -> None:
+    """A session that was sent to another process, as `multiprocessing` does, still sends."""
+    callee = HttpCallee("a", 200)
+    with ssgovern.requests.session() as first, pickle.loads(pickle.dumps(first)) as second:
+        second.trust_env = False
+        try:
+            assert second.get(f"http://127.0.0.1:{callee.port}/get").text == "a"
+        finally:
+            callee.stop()
