@@ -11,9 +11,11 @@ from random import Random
 
 import pytest
 
+from ssgovern import limits
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.checking.switching import with_switch
 from ssgovern.capabilities.rules.commands.files import read_documents
+from ssgovern.capabilities.rules.importers import istio, sentinel
 from ssgovern.capabilities.rules.importers.conversion import convert
 from ssgovern.capabilities.rules.language.parsing import read_canonical
 from ssgovern.errors import InvalidArgumentError
@@ -102,6 +104,36 @@ def test_exports_are_converted(tool: str) -> None:
     expected = EXPORTS / f"{tool}.expected.yaml"
     assert found.text == expected.read_text()
     assert read_documents([str(expected)])
+
+
+def test_comments_in_json_change_no_import() -> None:
+    """Java's comments are skipped, and slashes within a string are kept."""
+    plain = '[{"resource": "GET:http://orders/a/*", "count": 5, "grade": 1}]'
+    commented = """// flow rules
+    [{"resource": "GET:http://orders/a/*", // 资源名: it's a "path"
+      "count": 5, /* per
+      second */ "grade": 1// QPS
+    }]"""
+    first, second = (convert(sentinel.carry_over, {"f": e}, "web") for e in (plain, commented))
+    assert (first, first.rules) == (second, 1)
+
+
+def test_an_import_beyond_a_documents_limits_names_the_rest() -> None:
+    """The rules that fit make a valid document, and each other rule gets a note."""
+    rules = [{"resource": f"/{n}/{{id}}", "count": 5} for n in range(limits.RULE_REGEXES_MAX + 2)]
+    found = convert(sentinel.carry_over, {"file": json.dumps(rules)}, "orders")
+    assert len(check_text(found.text).document.rules) == limits.RULE_REGEXES_MAX
+    assert ["regular expressions" in note for note in found.notes] == [True, True]
+
+
+def test_istios_rule_for_an_internet_host_is_left_out() -> None:
+    """A rule for `payments.example` does not become one for the service `payments`."""
+    resource = (
+        "{apiVersion: networking.istio.io/v1, kind: VirtualService, spec: {hosts: [HOST], "
+        "http: [{timeout: 3s, route: [{destination: {host: HOST}}]}]}}"
+    )
+    found = convert(istio.carry_over, {"file": resource.replace("HOST", "payments.example")}, "")
+    assert (found.rules, "no service" in found.notes[0]) == (0, True)
 
 
 @pytest.mark.parametrize("tool", TOOLS)

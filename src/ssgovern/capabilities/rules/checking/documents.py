@@ -71,6 +71,14 @@ def check_text(text: str, first_line: int = 1) -> CheckedDocument:
     return checked
 
 
+def check_data(data: Any) -> None:
+    """Check a document's plain data, without the cost of YAML. Raises RuleSyntaxError."""
+    document = parse_document(data)
+    _check_rules(document, data)
+    for rule, before in hidden_rules([document]):
+        raise RuleSyntaxError(_why_hidden(rule, before))
+
+
 def check_beside(checked: CheckedDocument, others: Iterable[RuleDocument]) -> None:
     """Raise if a document's rules hide, or are hidden by, its own or those of its other parts."""
     own = checked.document
@@ -82,11 +90,15 @@ def check_beside(checked: CheckedDocument, others: Iterable[RuleDocument]) -> No
     for rule, before in hidden_rules([own, *parts]):
         if own.title in (rule.document, before.document):
             blamed = rule if rule.document == own.title else before
-            raise fault_at(
-                checked.source.find(("rules", blamed.position - 1)).start,
-                f"{rule_label(rule)} can never match: {rule_label(before)} comes before it and "
-                "matches all of its requests. Reorder them, or narrow the earlier one",
-            )
+            spot = checked.source.find(("rules", blamed.position - 1)).start
+            raise fault_at(spot, _why_hidden(rule, before))
+
+
+def _why_hidden(rule: Rule, before: Rule) -> str:
+    return (
+        f"{rule_label(rule)} can never match: {rule_label(before)} comes before it and matches all "
+        "of its requests. Reorder them, or narrow the earlier one"
+    )
 
 
 def rule_label(rule: Rule) -> str:

@@ -17,13 +17,18 @@ from typing import Any, NamedTuple
 import yaml  # type: ignore[import-untyped]
 
 from ssgovern import limits
-from ssgovern.capabilities.rules.checking.documents import check_text
+from ssgovern.capabilities.rules.checking.documents import check_data, check_text
 from ssgovern.capabilities.rules.checking.source import read_yaml
 from ssgovern.capabilities.rules.language.matching import is_literal
-from ssgovern.capabilities.rules.language.values import DataPath
+from ssgovern.capabilities.rules.language.values import DataPath, RuleSyntaxError
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 
 Plain = dict[str, Any]
+
+# Sentinel's JSON parser accepts the comments of Java, so its users write them.
+_STRING_OR_COMMENT = re.compile(
+    r""""(?:[^"\\\n]|\\.)*+"?|'[^'\n]*+'?|(?<![^\s,\[\]{}"\d])(?://.*|/\*(?s:.*?)(?:\*/|\Z))"""
+)
 
 
 class NotCarriedError(ValueError):
@@ -131,6 +136,8 @@ class Conversion:
         """The service of foreign rules that name none."""
         self.notes: dict[str, None] = {}
         self.documents: dict[tuple[str, str], Plain] = {}
+        self._checked: dict[tuple[str, str], tuple[list[Any], int]] = {}
+        """For each document, its rules as they are read back from YAML, and its size in bytes."""
         self._origin = ""
 
     @contextmanager
@@ -158,22 +165,37 @@ class Conversion:
         if name := rule.get("name"):
             spellings = (name[:190], *(f"{name[:190]} {n}" for n in range(2, len(rules) + 3)))
             rule["name"] = next(each for each in spellings if each not in names)
-        self._put((service, kind), head | {"rules": [*rules, rule]})
+        key = service, kind
+        earlier, size = self._checked.get(key) or ([], len(_yaml_of(head | {"rules": []}).encode()))
+        with self._checking(kind):
+            # Only the new rule goes through YAML: a whole document for each would take minutes.
+            alone = check_text(_yaml_of(head | {"rules": [rule]}))
+            data = alone.source.data()
+            data["rules"] = [*earlier, *data["rules"]]
+            check_data(data)
+            size += len(alone.text.partition("\nrules:\n")[2].encode())
+            if size > limits.RULE_DOCUMENT_BYTES_MAX:
+                raise RuleSyntaxError("the service's document is full")
+            self._checked[key] = data["rules"], size
+            self.documents[key] = head | {"rules": [*rules, rule]}
 
     def add_lane(self, lane: Plain) -> None:
         """Add a lane."""
         if (lane["name"], "lane") in self.documents:
             raise NotCarriedError(f"there is another lane {lane['name']}")
-        self._put((lane["name"], "lane"), {"kind": "lane", **_without_empty(lane)})
-
-    def _put(self, key: tuple[str, str], document: Plain) -> None:
-        try:
+        document = {"kind": "lane", **_without_empty(lane)}
+        with self._checking("lane"):
             check_text(_yaml_of(document))
-        except SsGovernError as error:
-            reason = re.sub(r"^line \d+, column \d+: (rules\[\d+\][.:] ?)?", "", error.message)
-            self.note(f"left out its {key[1]} rule: {reason}")
-        else:
-            self.documents[key] = document
+            self.documents[lane["name"], "lane"] = document
+
+    @contextmanager
+    def _checking(self, kind: str) -> Iterator[None]:
+        try:
+            yield
+        except (SsGovernError, RuleSyntaxError) as error:
+            message = error.message if isinstance(error, SsGovernError) else str(error)
+            reason = re.sub(r"^(line \d+, column \d+: )?(rules(\[\d+\])?[.:] ?)?", "", message)
+            self.note(f"left out its {kind} rule: {reason}")
 
 
 def convert(
@@ -195,15 +217,20 @@ def convert(
 
 def _values_in(file: str, text: str) -> list[Any]:
     try:
-        if text.lstrip()[:1] in ("[", "{"):
+        if text.lstrip().startswith(("[", "{", "//", "/*")):
             try:
                 return [json.loads(text)]
             except json.JSONDecodeError:
-                # YAML reads JSON with comments or trailing commas, or else says where the fault is.
-                text = text.replace("\t", " ")
+                # YAML reads JSON with trailing commas, or else says where the fault is.
+                text = _STRING_OR_COMMENT.sub(_blank_comment, text).replace("\t", " ")
         return [each.data() for each in read_yaml(text, size_max=limits.RULE_FILE_BYTES_MAX)]
     except (SsGovernError, RecursionError, ValueError) as error:
         raise InvalidArgumentError(f"{file}: {error}", field="FILE") from None
+
+
+def _blank_comment(found: re.Match[str]) -> str:
+    """Replace a comment by spaces, so that errors still name the right line and column."""
+    return re.sub(".", " ", found[0]) if found[0][0] == "/" else found[0]
 
 
 class _RuleDumper(yaml.SafeDumper):  # type: ignore[misc]
