@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NamedTuple
 
 from ssgovern.capabilities.configuration.sdk.documents import audience_to_wire
+from ssgovern.capabilities.configuration.sdk.release_publisher import ToRelease
 from ssgovern.capabilities.configuration.sdk.values import Audience, ConfigVersion
 from ssgovern.capabilities.rules.checking.documents import FORMAT, CheckedDocument, check_text
 from ssgovern.capabilities.rules.checking.switching import with_switch
@@ -67,9 +68,23 @@ class StoredDocument(NamedTuple):
     """None if this version of ss-govern cannot read it."""
 
     @property
+    def newest(self) -> int:
+        """The version that `if_version` must name."""
+        return self.trial or self.version.version
+
+    @property
     def text(self) -> str:
         """The YAML as it was published."""
         return (self.version.content or b"").decode(errors="replace").removeprefix("\ufeff")
+
+
+class ReleasedDocument(NamedTuple):
+    """One change in a release."""
+
+    name: DocumentName
+    checked: CheckedDocument | None
+    """None deletes the document."""
+    if_version: int
 
 
 class UnableClient(NamedTuple):
@@ -221,6 +236,34 @@ class RuleStore:
         version = pb.ConfigVersion(deleted=True)
         return await self._write(name, version, comment, if_version, force=False)
 
+    async def release(
+        self, name: str, changes: Sequence[ReleasedDocument], *, comment: str = ""
+    ) -> dict[DocumentName, int]:
+        """Publish or delete all of the documents or none, and return their new version numbers.
+
+        Parts that change together are not compared with each other: the caller does that.
+        """
+        groups = {self.group_of(each.name): each.name for each in changes}
+        if len(groups) > 1:
+            raise InvalidArgumentError(
+                f"a release holds documents of one group, but {groups[DEFAULT_GROUP].title} is "
+                "shared by all groups: apply it separately",
+                field="release",
+            )
+        wanted = {}
+        for document, checked, if_version in changes:
+            self._check_right(document)
+            version = pb.ConfigVersion(deleted=True, comment=comment)
+            if checked is not None:
+                content = checked.text.encode()
+                version = pb.ConfigVersion(type="yaml", content=content, comment=comment)
+            has_sibling = sum(each.name[:2] == document[:2] for each in changes) > 1
+            wanted[document.item] = ToRelease(version, if_version, force=has_sibling)
+        [group] = groups
+        made = await self._items.release_versions(name, wanted, group=group, author=self._author)
+        numbers = {member.item: member.version for member in made.members}
+        return {each.name: numbers[each.name.item] for each in changes}
+
     async def restore(
         self, name: DocumentName, version: int, *, comment: str = ""
     ) -> ConfigVersion:
@@ -264,7 +307,7 @@ class RuleStore:
                 version = await self.publish(
                     after,
                     comment=comment or f"switch {rule.name} {'on' if on else 'off'}",
-                    if_version=stored.trial or stored.version.version,
+                    if_version=stored.newest,
                     force=True,
                 )
             except RevisionConflictError:

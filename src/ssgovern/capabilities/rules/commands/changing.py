@@ -16,7 +16,12 @@ from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capabilities.rules.commands.files import LocalDocument, check_together, read_documents
 from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.capabilities.rules.language.model import RuleDocument
-from ssgovern.capabilities.rules.store import RuleStore, StoredDocument, UnableClient
+from ssgovern.capabilities.rules.store import (
+    ReleasedDocument,
+    RuleStore,
+    StoredDocument,
+    UnableClient,
+)
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.options import Target, client_command
@@ -119,12 +124,16 @@ async def diff(target: Target, paths: tuple[str, ...], prune: bool) -> int:
 Examples:
   ss-govern rules apply rules/ --dry-run
   ss-govern rules apply rules/ -n prod --prune --wait
+  ss-govern rules apply rules/ --as-release 2026-12-21    all changes or none
   ss-govern rules apply orders.yaml --percent 10    a trial; apply it again to give it to all
 """
 )
 @paths_argument
 @click.option("--dry-run", is_flag=True, help="Show what would change, and change nothing.")
 @_prune_option
+@click.option(
+    "--as-release", "release", metavar="NAME", help="Publish all changes as one atomic release."
+)
 @audience_options
 @_change_options
 @client_command
@@ -133,6 +142,7 @@ async def apply(
     paths: tuple[str, ...],
     dry_run: bool,
     prune: bool,
+    release: str | None,
     names: tuple[str, ...],
     zones: tuple[str, ...],
     audience_labels: dict[str, str],
@@ -146,6 +156,8 @@ async def apply(
     """
     local = read_documents(paths)
     audience = audience_of(names, zones, audience_labels, percent)
+    if audience is not None and release is not None:
+        raise click.UsageError("a release goes to all clients: leave out --as-release for a trial")
     async with connected(target) as registry:
         store = RuleStore(registry, target.group_name)
         changes, stored = await _plan(store, local, prune=prune)
@@ -154,11 +166,15 @@ async def apply(
                 f"a trial can only change a document, not {new[0].action} {new[0].name.title}: "
                 "apply it with `rules: []` first"
             )
+        is_release = release is not None and not dry_run
         for change in changes:
             name, before = change.name, stored.get(change.name)
-            newest = 0 if before is None else before.trial or before.version.version
+            newest = 0 if before is None else before.newest
             if name in local:
                 change.unable = await store.unable(local[name].checked.document)
+            _warn_of_switches(before, local.get(name))
+            if is_release:
+                continue
             if dry_run and not target.json:
                 show_difference(*_texts(name, local, stored), name.title, "stored", "local")
             elif not dry_run and name in local:
@@ -173,11 +189,46 @@ async def apply(
             elif not dry_run:
                 change.version = await store.delete(name, comment=comment, if_version=newest)
             _print_change(target, store, change)
+        if is_release and changes:
+            await _release(store, release or "", changes, local, stored, comment)
+            for change in changes:
+                _print_change(target, store, change)
         if not (changes or target.json):
             click.echo(f"nothing to change in {counted(len(local), 'document')}")
         # A repeated apply waits too, so that a pipeline can be run again after a time-out.
         same = [name for name in local if all(name != each.name for each in changes)]
         return await _finish(target, store, changes, None if dry_run else wait_s, also=same)
+
+
+async def _release(
+    store: RuleStore,
+    release: str,
+    changes: Sequence[_RuleChange],
+    local: Mapping[DocumentName, LocalDocument],
+    stored: Mapping[DocumentName, StoredDocument],
+    comment: str,
+) -> None:
+    wanted = [
+        ReleasedDocument(
+            name,
+            local[name].checked if name in local else None,
+            stored[name].newest if name in stored else 0,
+        )
+        for name in (each.name for each in changes)
+    ]
+    numbers = await store.release(release, wanted, comment=comment)
+    for change in changes:
+        change.version = await store.get(change.name, numbers[change.name])
+
+
+def _warn_of_switches(before: StoredDocument | None, after: LocalDocument | None) -> None:
+    """Name the switches that a change turns off: they were probably thrown in an emergency."""
+    if before is None or before.document is None or before.name.kind != "switch":
+        return
+    kept = [rule.name for rule in after.checked.document.rules if rule.on] if after else []
+    for rule in before.document.rules:
+        if rule.in_force(time.time()) and rule.name not in kept:
+            click.echo(f"warning: this turns off the switch {visible(rule.id)}", err=True)
 
 
 @click.command()

@@ -1,0 +1,46 @@
+"""`rules apply` of a folder against a real node."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from callees import publish_rules
+from click.testing import CliRunner
+from processes import NodeProcess
+
+import ssgovern
+from ssgovern.capabilities.rules.commands.rules import rules
+
+PART = "kind: route\nservice: orders\npart: {}\nrules: [{{to: {{version: v1}}}}]\n"
+SWITCH = "kind: switch\nservice: stock\nrules: [{{name: rush, on: {}}}]\n"
+
+
+def test_a_release_changes_all_documents_or_none(
+    rules_node: NodeProcess, registry: ssgovern.blocking.Registry, tmp_path: Path
+) -> None:
+    """It adds, changes and deletes at once, and names a switch that it turns off."""
+    publish_rules(registry, PART.format("old"), SWITCH.format("true"))
+    (tmp_path / "orders.yaml").write_text(PART.format("new"))
+    (tmp_path / "stock.yaml").write_text(SWITCH.format("false"))
+
+    def apply() -> str:
+        words = ["apply", str(tmp_path), "--prune", "--as-release", "r1", "--wait"]
+        done = CliRunner().invoke(rules, [*words, "-s", rules_node.address], catch_exceptions=False)
+        return done.output
+
+    said = apply()
+    for line in (
+        "warning: this turns off the switch stock.switch#rush",
+        "published orders.route.new version 1",
+        "published stock.switch version 2",
+        "deleted orders.route.old",
+    ):
+        assert line in said
+    assert len(registry.configuration.released("r1").members) == 3
+
+    before = registry.configuration.items()
+    (tmp_path / "orders.yaml").write_text(PART.format("newer"))
+    with pytest.raises(ssgovern.SsGovernError, match="r1"):
+        apply()
+    assert registry.configuration.items() == before
