@@ -197,6 +197,35 @@ def test_only_a_rule_lengthens_the_default_of_httpx(scene: Scene) -> None:
     assert read_s[0] == 5.0 < read_s[1]
 
 
+@pytest.mark.parametrize("scene", ["httpx", "httpx2"], indirect=True)
+def test_no_cancellation_uses_up_a_connection(scene: Scene) -> None:
+    """After a cancellation at any turn of the loop, a pool of one connection still serves."""
+    scene.callee("a")
+    scene.rules(call="{connections: {max: 1}}")
+    client, url = scene.face.client, f"http://{scene.service}/get"
+
+    async def cancel_after(turns: int, event: str) -> None:
+        async def trace(name: str, _details: object) -> None:
+            if name == event:
+                count_down(turns)
+
+        def count_down(left: int) -> None:
+            if left:
+                asyncio.get_running_loop().call_soon(count_down, left - 1)
+            else:
+                task.cancel()
+
+        task = asyncio.create_task(client.get(url, extensions={"trace": trace}))
+        await asyncio.wait([task])
+        assert task.cancelled() or task.result().text == "a"
+
+    for event in ("connection.connect_tcp.complete", "http11.receive_response_body.complete"):
+        for turns in range(3):
+            scene.face.run(cancel_after(turns, event))
+            # The server closes this connection, so that the next call must make a new one.
+            assert scene.call(headers={"connection": "close"}) == (200, b"a")
+
+
 def test_switches_answer_instead(scene: Scene) -> None:
     """A switch gives its answer, or the result of the fallback that it names."""
     callee = scene.callee("a")

@@ -7,6 +7,7 @@ service's name. The two libraries have the same interface and are passed in as m
 from __future__ import annotations
 
 import functools
+from asyncio import CancelledError
 from collections.abc import AsyncIterator, Iterator, Mapping
 from importlib import import_module
 from ssl import SSLContext
@@ -237,6 +238,9 @@ class AsyncHttpxExchange(_HttpxExchange, AsyncExchange[Any]):
             finally:
                 await incoming.stream.aclose()
             return self._response(incoming, family.library.ByteStream(b"".join(chunks)))
+        except CancelledError:
+            _leave_cancelled(pools, lease, outgoing)
+            raise
         except family.core_errors as error:
             raise family.mapped(error) from error
         finally:
@@ -362,6 +366,9 @@ class _AsyncBody(_Body):
         try:
             async for chunk in chunks:
                 yield chunk
+        except CancelledError:
+            _leave_cancelled(self._setup.pools, self._lease, self._user)
+            raise
         except self._setup.family.core_errors as error:
             raise self._broken(error) from error
         finally:
@@ -370,7 +377,11 @@ class _AsyncBody(_Body):
 
     async def aclose(self) -> None:
         self._end()
-        await self._stream.aclose()
+        try:
+            await self._stream.aclose()
+        except CancelledError:
+            _leave_cancelled(self._setup.pools, self._lease, self._user)
+            raise
         await close_unused(self._setup.pools)
 
 
@@ -387,6 +398,18 @@ class _BlockingBody(_Body):
         self._end()
         self._stream.close()
         close_unused_blocking(self._setup.pools)
+
+
+def _leave_cancelled(pools: InstancePools[Any], lease: InstancePool[Any], user: object) -> None:
+    """Replace the pool if the cancellation left a busy connection without a user.
+
+    httpcore does that when a task is cancelled at one of its locks. Such connections are never
+    freed, so they would fill the pool until every call to the instance times out.
+    """
+    lease.users.discard(user)
+    busy = sum(not (each.is_idle() or each.is_closed()) for each in lease.pool.connections)
+    if busy > len(lease.users):
+        pools.retire(lease)
 
 
 async def close_unused(pools: InstancePools[Any]) -> None:

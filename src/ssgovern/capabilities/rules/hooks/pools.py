@@ -1,7 +1,7 @@
 """A client's connection pools, one for each instance. Thread-safe; closes nothing itself.
 
-Invariant: a pool is handed out for closing only after its instance has left the list and its last
-user has finished, so a drained instance completes the calls it has.
+Invariant: a pool is handed out for closing only after it was retired and its last user has
+finished, so a drained instance completes the calls it has.
 """
 
 from __future__ import annotations
@@ -82,6 +82,15 @@ class InstancePools(Generic[Pool]):
                     self.retired.append(pools.pop(0))
             found.users.add(user)
             return found
+
+    def retire(self, lease: InstancePool[Pool]) -> None:
+        """Give a pool no new users; its instance gets a fresh one."""
+        with self._lock:
+            for service in self._services.values():
+                for pools in service.by_address.values():
+                    if lease in pools:
+                        pools.remove(lease)
+                        self.retired.append(lease)
 
     def take_unused(self) -> list[Pool]:
         """Return the retired pools that have no user, for the caller to close."""
