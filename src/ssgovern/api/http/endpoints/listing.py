@@ -102,11 +102,11 @@ async def all_services(
         is_local = held_shards(context.backend.registry.placement) == ALL_SHARDS
         source = _LocalPages(context, api_request) if is_local else _PrimaryPages(context)
         page = await source.page(request)
-        for each in page.services:
-            if not pattern or glob_matches(pattern, each.service.service):
-                found.append(
-                    ServiceKey(request.namespace, each.service.group, each.service.service)
-                )
+        found += (
+            ServiceKey(request.namespace, each.service.group, each.service.service)
+            for each in page.services
+            if not pattern or glob_matches(pattern, each.service.service)
+        )
         if not page.next_page_token:
             return found
         request.page_token = page.next_page_token
