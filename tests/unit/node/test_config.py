@@ -413,6 +413,13 @@ def test_a_secret_is_never_shown(tmp_path: Path) -> None:
     assert not [fault for fault in found if short in fault]
 
 
+def test_a_password_in_a_url_is_not_shown() -> None:
+    """A URL with credentials is refused without repeating them."""
+    with pytest.raises(ConfigFaultsError, match="file of headers") as raised:
+        load_config(None, {}, {"telemetry.forward_url": "http://me:s3cret@127.0.0.1"})
+    assert "s3cret" not in str(raised.value)
+
+
 def test_the_secret_may_be_in_a_file(tmp_path: Path) -> None:
     """The secret can be read from a file, without its trailing newline."""
     file = tmp_path / "secret"

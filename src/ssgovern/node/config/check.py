@@ -50,7 +50,8 @@ class SourcedValue:
 
 def fault_of(name: str, given: SourcedValue, problem: str) -> ConfigFault:
     """Build a `ConfigFault` for a key, hiding its value if it is secret."""
-    value = "…" if _is_secret(name) else given.value
+    has_password = name.endswith("_url") and "@" in str(given.value)
+    value = "…" if _is_secret(name) or has_password else given.value
     return ConfigFault(given.source, name, value, problem)
 
 
