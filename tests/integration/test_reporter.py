@@ -150,9 +150,7 @@ def test_unsampled_trouble_is_kept_with_its_relatives(shop: Reported) -> None:
     assert lineage(trace, slow) == WHOLE_CHAIN
     shop.until(
         "samples?name=cpython.eventloop.lag&service=stock",
-        lambda found: (
-            max((p[2] for s in found["series"] for p in s["points"]), default=0) > 0.5
-        ),
+        lambda found: max((p[2] for s in found["series"] for p in s["points"]), default=0) > 0.5,
     )
 
     trace_id = shop.call("orders", "/fail")

@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from ssgovern.compiled import HOT_PATH
 from ssgovern.cli.options import DEFAULT_SERVER
 from ssgovern.cli.output import counted, toned
+from ssgovern.compiled import HOT_PATH
 from ssgovern.model import instance_id
 from ssgovern.node.config.topology import is_any
 from ssgovern.version import __version__

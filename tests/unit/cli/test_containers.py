@@ -5,6 +5,7 @@ No container runs here; `tests/integration/test_kubernetes.py` runs the pods' co
 
 from __future__ import annotations
 
+import os
 import re
 import shlex
 import subprocess
@@ -97,7 +98,11 @@ def test_the_build_context_is_complete(tmp_path: Path) -> None:
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).symlink_to(ROOT / name)
     command = [sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", "dist"]
-    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    # tests/integration/test_release.py compiles the hot path, which takes seconds.
+    pure = {**os.environ, "SS_GOVERN_PURE_PYTHON": "1"}
+    done = subprocess.run(
+        command, cwd=tmp_path, env=pure, capture_output=True, text=True, check=False
+    )
     assert done.returncode == 0, done.stdout + done.stderr
 
 

@@ -22,7 +22,7 @@ PAIRS: list[tuple[Any, Any, set[str]]] = [
     (
         ssgovern.Registry,
         ssgovern.blocking.Registry,
-        {"await_applied", "capability", "read_shard", "session_id"},
+        {"await_applied", "capability", "is_open", "read_shard", "session_id"},
     ),
     (ssgovern.Registration, ssgovern.blocking.Registration, set()),
     (
@@ -39,7 +39,7 @@ PAIRS: list[tuple[Any, Any, set[str]]] = [
     (ssgovern.Config, Config, {"open"}),
     (ssgovern.ConfigLayers, ConfigLayers, {"open"}),
     (ssgovern.ConfigPrefix, ConfigPrefix, {"open"}),
-    (ssgovern.Configuration, Configuration, {"release_versions"}),
+    (ssgovern.Configuration, Configuration, {"publish_version", "release_versions"}),
 ]
 
 

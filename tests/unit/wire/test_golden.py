@@ -315,6 +315,12 @@ def _cases() -> dict[str, tuple[Message, bytes]]:
         ("status-node-on-machine", native_pb2.ClusterNodeStatus(node_id=10_001, machine="m")),
     ):
         cases[name] = node, encode(node)
+    for name, part in (
+        ("subscribe-features", native_pb2.SubscribeRequest(service=KEY, features="rules=1")),
+        ("subscriber-features", applied_pb2.ServiceSubscriber(features="rules=1")),
+        ("config-compiled", configuration_pb2.ConfigVersion(compiled=b"{}", service_revision=300)),
+    ):
+        cases[name] = part, encode(part)
     cases["snapshot-chunk"] = CHUNK, encode(CHUNK)
     cases["metadata-entry"] = cluster_messages.ENTRY, encode(cluster_messages.ENTRY)
     for name, part in access_messages.METADATA.items():
