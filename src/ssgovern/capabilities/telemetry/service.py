@@ -107,7 +107,9 @@ class TelemetryService:
 
     def _sign(self, text: str) -> list[str]:
         assert self.access.nodes is not None, "`open_access` gives them to every node"
-        return self.access.nodes.sign(f"ss-govern telemetry {text}".encode())
+        # Without access control any client is admitted, so those signatures must not outlast it.
+        purpose = "telemetry" if self.access.enforced else "open telemetry"
+        return self.access.nodes.sign(f"ss-govern {purpose} {text}".encode())
 
     # --- queries ---------------------------------------------------------------------------
 
