@@ -5,14 +5,17 @@ from __future__ import annotations
 import math
 import random
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 
 import pytest
 from telemetry import CLIENT, NOW_MS, SERVER, Stores, calls, edges_in, report, span, spans_of
+from waiting import wait_until
 
 from ssgovern import limits
 from ssgovern.capabilities.telemetry import queries as q
+from ssgovern.capabilities.telemetry.store.database import Database
 from ssgovern.errors import (
     DeadlineExceededError,
     NotFoundError,
@@ -170,6 +173,44 @@ def test_every_resolution_has_every_call_once(stores: Stores) -> None:
     assert stores.ask(then).until_ms == NOW_MS + 3_600_000, "only hours are left of that time"
     stores.maintain(later_s=90 * 86_400)
     assert not stores.ask(q.TopologyQuery(since="52w")).edges
+
+
+def test_rates_leave_out_the_time_before_the_first_call(stores: Stores, tmp_path: Path) -> None:
+    """A new installation shows its true rate at once; a new collector beside others adds none."""
+
+    def rate(*others: Stores) -> float:
+        return float(stores.ask(q.TopologyQuery(since="15m"), *others).edges[0].rate)
+
+    stores.send("report", report("web", calls=[calls("orders", [0.01] * 90)]))
+    stores.maintain(later_s=30)
+    assert rate() == 3
+    with closing(Stores(tmp_path / "other", stores.now_ms)) as other:
+        assert rate(other) == 3
+        earlier = calls("db", [0.01], NOW_MS - 3_600_000)
+        other.send("report", report("web", calls=[earlier]))
+        assert rate(other) == 0.1
+
+
+def test_counts_shrink_to_their_size_and_keep_their_totals(stores: Stores) -> None:
+    """Above its size the store gives up the oldest detail, and then stops deleting."""
+    counts, now_s = stores.writer.counts, stores.now_ms // 1000 + 20 * 3600
+    stores.send("report", report("web", calls=[calls("orders", [0.01] * 7)]))
+    with counts.database.writing() as connection:
+        connection.execute(
+            "insert into samples_10s select 0, ? + i // 7, 0, 1, random(), random()"
+            " from range(500000) t(i)",
+            [stores.now_ms // 1000],
+        )
+        connection.checkpoint()
+    bytes_max, left = counts.disk_bytes * 3 // 4, []
+    for _ in range(6):
+        counts.maintain(now_s, 90 * 86_400, bytes_max)
+        with counts.database.reading() as reader:
+            left += reader.execute("select count(*) from samples_10s").fetchall()[0]
+    assert 100_000 < left[-1] == left[-2] < 400_000
+    stores.now_ms = now_s * 1000
+    first_hour = q.TopologyQuery(since=str(NOW_MS), until=str(NOW_MS + 60_000))
+    assert edges_in(stores.ask(first_hour)) == {("web", "orders"): 7}
 
 
 def test_records_expire_by_time_and_by_size(tmp_path: Path) -> None:
@@ -334,3 +375,29 @@ def test_a_query_that_runs_too_long_is_ended(
         ):
             reader.execute(endless).fetchall()
     assert stores.ask(q.TopologyQuery()).edges == []
+
+
+@pytest.mark.parametrize("store", ["counts", "records"])
+def test_upkeep_survives_a_running_query(stores: Stores, store: str) -> None:
+    """Shrinking the counts and beginning a file of records both succeed during an older read."""
+    database: Database = getattr(stores.writer, store).database
+
+    def send() -> None:
+        stores.send("traces", spans_of("a", span(at_ms=stores.now_ms - 50)))
+
+    def upkeep() -> None:
+        send()
+        stores.maintain(later_s=3 * 3600)
+        send()
+        stores.writer.counts.maintain(stores.now_ms // 1000, 86_400, bytes_max=-1)
+
+    send()
+    table = "calls_10s" if store == "counts" else f"records_{NOW_MS // 1000}.spans"
+    with ThreadPoolExecutor(1) as thread:
+        with database.reading() as reader:
+            reader.execute(f"select count(*) from {table}").fetchall()
+            done = thread.submit(upkeep)
+            wait_until(lambda: done.done() or database._is_paused or not database._connection)
+        done.result()
+    assert not stores.losses()
+    assert len(stores.ask(q.TracesQuery(since="4h")).traces) == 3

@@ -22,6 +22,7 @@ from ssgovern.capabilities.telemetry.store.count_reads import (
     CallTally,
     SampleTally,
     read_calls,
+    read_first_call_s,
     read_losses,
     read_samples,
 )
@@ -42,6 +43,8 @@ class AnswerPart(BaseModel):
     step_s: int = 0
     more: bool = False
     calls: list[CallTally] = []
+    first_call_s: int | None = None
+    """When the first call that this collector ever stored was made."""
     samples: list[SampleTally] = []
     hits: list[SpanSummary] = []
     spans: list[TraceSpan] = []
@@ -80,6 +83,7 @@ def _read(
     match query:
         case queries.CallsQuery():
             plan, part.calls = read_calls(counts, scope, query)
+            part.first_call_s = read_first_call_s(counts)
             _widen(part, plan)
         case queries.SamplesQuery():
             plan, part.samples = read_samples(counts, scope, query)

@@ -6,7 +6,7 @@ from typing import Any, NamedTuple
 
 from ssgovern.capabilities.telemetry import queries
 from ssgovern.capabilities.telemetry.answers import TelemetryLoss
-from ssgovern.capabilities.telemetry.store.counts import NAME_USED_S, marks_of
+from ssgovern.capabilities.telemetry.store.counts import FIRST_CALL, NAME_USED_S, marks_of
 from ssgovern.capabilities.telemetry.store.database import (
     Conditions,
     Connection,
@@ -113,6 +113,12 @@ def read_calls(
                 list(n)
             from cells group by all"""
         return plan, [CallTally(*row) for row in fetch(reader, sql, names.values)]
+
+
+def read_first_call_s(database: Database) -> int | None:
+    """Return the time of the earliest call that was ever stored."""
+    with database.reading() as reader:
+        return marks_of(reader).get(FIRST_CALL)
 
 
 def read_samples(

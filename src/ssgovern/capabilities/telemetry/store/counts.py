@@ -7,6 +7,7 @@ counted twice. Invariant: a request's receipt is in the same transaction as its 
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -26,6 +27,8 @@ from ssgovern.capabilities.telemetry.store.levels import DAY_S, HOUR_S, RAW, RES
 from ssgovern.capabilities.telemetry.store.naming import NameNumbers, own_service
 
 FILE = "counts.duckdb"
+FIRST_CALL = "first call"
+"""The mark that holds the time of the earliest call."""
 NAME_USED_S = 2 * DAY_S + HOUR_S
 """How far a row's time can be from the `since_s` of its name: a day of use, and a day of delay."""
 
@@ -61,7 +64,7 @@ _FIRST_NUMBER = 1 << 32
 
 
 def marks_of(connection: Connection) -> dict[str, int]:
-    """Return `rolled LEVEL`, a serial number, and `kept LEVEL`, the time of the oldest rows."""
+    """Return the marks: `rolled LEVEL` is a serial number, and `kept LEVEL` a level's start."""
     return dict(connection.execute("select name, value from marks").fetchall())
 
 
@@ -150,6 +153,9 @@ class CountStore:
             append(connection, "losses", [(now_s, *name, count) for name, count in lost.items()])
             append(connection, "receipts", [(now_s, *each) for each in receipts])
             self._rename(connection, renames)
+            first_s = min((time_s for _, time_s, *_ in calls), default=math.inf)
+            if first_s < self._marks.get(FIRST_CALL, math.inf):
+                self._set_mark(connection, FIRST_CALL, int(first_s))
             connection.commit()
         self._names.new_calls.clear()
         self._names.new_samples.clear()
@@ -289,4 +295,5 @@ class CountStore:
         rows, oldest_s, name = max(levels)
         if rows:
             self._delete_before(connection, name, oldest_s + max(HOUR_S, (now_s - oldest_s) // 4))
-            connection.checkpoint()
+            with self.database.without_readers():
+                connection.checkpoint()

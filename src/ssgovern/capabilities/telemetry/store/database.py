@@ -49,6 +49,7 @@ class Database:
         }
         self._connection: Connection | None = None
         self._readers: list[Connection] = []
+        self._is_paused = False
         self._changed = threading.Condition()
 
     @contextmanager
@@ -86,6 +87,22 @@ class Database:
             connection.close()
 
     @contextmanager
+    def without_readers(self) -> Iterator[None]:
+        """Wait for running reads, and delay new ones until the block ends. For the writer.
+
+        DuckDB refuses a checkpoint while a read still sees rows that have since been deleted.
+        """
+        with self._changed:
+            self._is_paused = True
+            self._changed.wait_for(lambda: not self._readers)
+        try:
+            yield
+        finally:
+            with self._changed:
+                self._is_paused = False
+                self._changed.notify_all()
+
+    @contextmanager
     def reading(self) -> Iterator[Connection]:
         """Yield a connection that sees one state of the database.
 
@@ -121,6 +138,7 @@ class Database:
     @contextmanager
     def _reader(self) -> Iterator[Connection]:
         with self._changed:
+            self._changed.wait_for(lambda: not self._is_paused)
             if self._connection is None:
                 raise UnavailableError("the store is being opened again after a failure: try again")
             reader = self._connection.cursor()
