@@ -36,7 +36,7 @@ ENV PATH=/opt/ss-govern/bin:$PATH \
 USER 10001:10001
 WORKDIR /var/lib/ss-govern
 VOLUME /var/lib/ss-govern
-EXPOSE 7420 7421
+EXPOSE 7420 7421 4317 4318
 HEALTHCHECK --interval=10s --timeout=5s --start-period=60s --retries=3 \
     CMD ["python", "/opt/ss-govern/healthcheck.py"]
 ENTRYPOINT ["ss-govern"]

@@ -10,7 +10,8 @@ services:
     restart: unless-stopped
     # The node takes up to 30 s to hand over and to close its log.
     stop_grace_period: 60s
-    ports: ["127.0.0.1:7420:7420", "127.0.0.1:7421:7421"]
+    # The SDK sends telemetry to 4318 at its node's address.
+    ports: ["127.0.0.1:7420:7420", "127.0.0.1:7421:7421", "127.0.0.1:4317:4317", "127.0.0.1:4318:4318"]
     volumes: ["data:/var/lib/ss-govern"]
     read_only: true
     cap_drop: [ALL]

@@ -134,6 +134,8 @@ def test_a_node_runs_a_collector_for_opentelemetry(
         assert watched.http.post(url, **options).status_code == status
 
     first = watched.child()
+    if sys.platform == "linux":
+        assert Path(f"/proc/{first.pid}/oom_score_adj").read_text() == "1000\n"
     first.kill()
     wait_until(lambda: not first.is_running())
     watched.collectors(1)

@@ -20,6 +20,7 @@ import yaml
 from pods import manifests
 
 import ssgovern
+from ssgovern.capabilities.telemetry.child import is_wanted
 from ssgovern.cli.app import LazyGroup, app
 from ssgovern.node.config.keys import ServerConfig
 from ssgovern.node.config.load import load_config
@@ -106,6 +107,13 @@ def test_the_build_context_is_complete(tmp_path: Path) -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+def ports_of(config: ServerConfig) -> set[int]:
+    """Return the ports of a node, and of its collector if it runs one."""
+    telemetry = config.section("telemetry")
+    collector = {telemetry.http_port, telemetry.grpc_port} if is_wanted(config) else set()
+    return {config.listen.port, config.http.port, *collector}
+
+
 def test_the_image_runs_a_reachable_node_as_non_root() -> None:
     """The image runs as non-root with a valid command, valid settings and the node's ports."""
     found = dict(instructions())
@@ -113,7 +121,7 @@ def test_the_image_runs_a_reachable_node_as_non_root() -> None:
     assert entry == ["ss-govern"]
     parse(*command)
     config = configured({}, None)
-    assert found["EXPOSE"].split() == [str(config.listen.port), str(config.http.port)]
+    assert set(map(int, found["EXPOSE"].split())) == ports_of(config)
     assert config.data_dir == found["VOLUME"] == found["WORKDIR"]
     assert found["USER"] == "10001:10001"
 
@@ -123,7 +131,7 @@ def test_the_image_runs_a_reachable_node_as_non_root() -> None:
 
 @pytest.mark.parametrize("file", [ONE, THREE], ids=lambda file: file.stem)
 def test_compose_publishes_node_ports_on_loopback_only(file: Path, shared: Path) -> None:
-    """Every node has a valid configuration, and both of its ports are published."""
+    """Every node has a valid configuration, and all of its ports are published."""
     published, listening, volumes = set(), set(), set()
     for name, service in services(file).items():
         volumes |= {each.partition(":")[0] for each in service.get("volumes", ())}
@@ -134,7 +142,7 @@ def test_compose_publishes_node_ports_on_loopback_only(file: Path, shared: Path)
             published.add(int(inside))
         if name.startswith("node"):
             config = configured(service, shared if file is THREE else None)
-            listening |= {config.listen.port, config.http.port}
+            listening |= ports_of(config)
             assert service["read_only"]
         if "command" in service:
             parse(*service["command"].split())

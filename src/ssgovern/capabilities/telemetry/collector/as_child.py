@@ -43,6 +43,7 @@ def main() -> None:
     instructions = json.loads(line)
     config = with_all_sections().model_validate(instructions["config"])
     allow_connections()
+    _yield_memory()
     try:
         # Two processes cannot roll the same log files.
         set_up_logs(config.log.model_copy(update={"dir": str(Path(config.log.dir, "telemetry"))}))
@@ -54,6 +55,12 @@ def main() -> None:
     except SsGovernError as error:
         log.error("the collector cannot run: %s", error)
         sys.exit(1)
+
+
+def _yield_memory() -> None:
+    """Ask Linux to kill this process rather than the node when memory runs out."""
+    with suppress(OSError):
+        Path("/proc/self/oom_score_adj").write_text("1000")
 
 
 def _stop_with_node() -> None:
