@@ -1,11 +1,15 @@
 """Write the data directories that tests open in every later version: run it before a release.
 
-    python scripts/keep_format.py tests/formats/VERSION
+    python scripts/keep_format.py tests/formats/VERSION [NAME...]
 
-starts one node and a cluster of three, each of the version that is installed, registers a few
-instances, disables one as an operator, writes through the Consul and Eureka ports, and archives the
-directories after a clean stop.
-`tests/integration/test_old_directories.py` checks their content.
+writes these archives, or those that are named, with the version that is installed:
+
+- `alone`, `three`: one node and a cluster, with instances, an operator's override, configuration,
+  and writes through the Consul and Eureka ports.
+- `processes`: a machine with two processes, and a rule document of each kind.
+- `telemetry`: a collector's directory.
+
+`test_old_directories.py` and `test_old_telemetry.py` check their content.
 """
 
 from __future__ import annotations
@@ -19,16 +23,24 @@ import tarfile
 import tempfile
 import time
 import urllib.request
+from functools import partial
 from pathlib import Path
+
+import keep_telemetry_format
 
 import ssgovern
 from ssgovern import CheckState, HealthCheck
+from ssgovern.capabilities.rules.store import RuleStore
 
 PORTS = (17690, 17692, 17694)
 """Stored in the cluster's metadata, so the test has to use the same ports."""
 CONSUL_PORT, EUREKA_PORT = 17696, 17697
 SMALL = "[storage]\nsegment_bytes = 1048576\n"
 LEASE_MS = 3_600_000
+PROCESSES_PORT = 17680
+COMMAND = (sys.executable, "-m", "ssgovern.cli.main")
+NO_COLLECTOR = ("--telemetry-start", "never")
+RULES = Path(__file__).resolve().parent.parent / "tests" / "formats" / "rules.yaml"
 
 
 def configuration(number: int, nodes: int) -> str:
@@ -99,13 +111,12 @@ def fill_over_http(token: str | None) -> None:
 
 def keep(target: Path, nodes: int) -> None:
     """Start the nodes, fill them, stop them, and pack their directories."""
-    command = [sys.executable, "-m", "ssgovern.cli.main"]
     with tempfile.TemporaryDirectory() as scratch:
         root = Path(scratch)
         token: str | None = None
         if nodes == 1:
             done = subprocess.run(
-                [*command, "access", "init", "--json", "--data-dir", str(root / "node-1")],
+                [*COMMAND, "access", "init", "--json", "--data-dir", str(root / "node-1")],
                 check=True, capture_output=True, text=True,
             )  # fmt: skip
             token = json.loads(done.stdout)["token"]
@@ -115,8 +126,8 @@ def keep(target: Path, nodes: int) -> None:
             file = root / f"{number}.toml"
             file.write_text(configuration(number, nodes))
             data = root / f"node-{number}"
-            server = [*command, "server", "--config", str(file), "--data-dir", str(data)]
-            running.append(subprocess.Popen(server, stdout=subprocess.DEVNULL))
+            server = [*COMMAND, "server", "--config", str(file), "--data-dir", str(data)]
+            running.append(subprocess.Popen([*server, *NO_COLLECTOR], stdout=subprocess.DEVNULL))
         try:
             asyncio.run(fill(token))
             fill_over_http(token)
@@ -127,18 +138,61 @@ def keep(target: Path, nodes: int) -> None:
                 process.send_signal(signal.SIGTERM)
             for process in running:
                 process.wait(60)
-        target.parent.mkdir(parents=True, exist_ok=True)
-        with tarfile.open(target, "w:xz") as archive:
-            for path in sorted(root.iterdir()):
-                if path.suffix != ".toml":
-                    archive.add(path, path.name)
-    print(f"{target}: {target.stat().st_size} bytes")
+        pack(root, target)
+
+
+async def publish_rules() -> None:
+    async with ssgovern.connect(f"127.0.0.1:{PROCESSES_PORT}", timeout=120.0) as registry:
+        store = RuleStore(registry)
+        for text in RULES.read_text().split("---\n"):
+            await store.publish(await store.check(text))
+        for number in range(8):
+            await registry.register(f"s{number}", port=80, host="10.0.0.1", ephemeral=False)
+        while True:
+            status = await registry.cluster_status()
+            if len(status.nodes) == 2 and all(n.holds for n in status.nodes) and not status.moves:
+                return
+            await asyncio.sleep(0.5)
+
+
+def keep_processes(target: Path) -> None:
+    """Pack the directory of a machine whose two processes share the shards."""
+    with tempfile.TemporaryDirectory() as scratch:
+        root = Path(scratch)
+        (root / "1.toml").write_text(f'{SMALL}[node]\nname = "n1"\nmachine = "box"\n')
+        server = [
+            *(*COMMAND, "server", "--processes", "2", "--config", str(root / "1.toml")),
+            *("--data-dir", str(root / "machine"), "--listen-port", str(PROCESSES_PORT)),
+            *("--http-port", "0", *NO_COLLECTOR),
+        ]
+        with subprocess.Popen(server, stdout=subprocess.DEVNULL) as process:
+            try:
+                asyncio.run(asyncio.wait_for(publish_rules(), 300))
+            finally:
+                process.send_signal(signal.SIGTERM)
+        pack(root, target)
+
+
+def pack(root: Path, target: Path) -> None:
+    with tarfile.open(target, "w:xz") as archive:
+        for path in sorted(root.iterdir()):
+            if path.suffix != ".toml":
+                archive.add(path, path.name)
 
 
 def main() -> None:
+    writers = {
+        "alone": partial(keep, nodes=1),
+        "three": partial(keep, nodes=3),
+        "processes": keep_processes,
+        "telemetry": keep_telemetry_format.keep,
+    }
     folder = Path(sys.argv[1])
-    keep(folder / "alone.tar.xz", 1)
-    keep(folder / "three.tar.xz", 3)
+    folder.mkdir(parents=True, exist_ok=True)
+    for name in sys.argv[2:] or writers:
+        target = folder / f"{name}.tar.xz"
+        writers[name](target)  # type: ignore[operator]
+        print(f"{target}: {target.stat().st_size} bytes")
 
 
 if __name__ == "__main__":

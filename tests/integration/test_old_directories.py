@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import signal
 import tarfile
 import time
 import urllib.request
@@ -11,15 +12,17 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from clusters import Cluster
+from clusters import Cluster, is_whole, until_status
 from processes import NodeProcess, free_port
 
 import ssgovern
 from ssgovern import CheckState
+from ssgovern.capabilities.rules.store import RuleStore
 
 FORMATS = Path(__file__).resolve().parent.parent / "formats"
 PORTS = (17690, 17692, 17694)
-VERSIONS = sorted(path.name for path in FORMATS.iterdir())
+VERSIONS = sorted(path.name for path in FORMATS.iterdir() if path.is_dir())
+PROCESSES_PORT = 17680
 
 
 def unpack(version: str, name: str, target: Path) -> None:
@@ -123,3 +126,30 @@ def test_a_cluster_opens_what_an_older_version_wrote(version: str, tmp_path: Pat
         check_other_protocols(ports, version)
     finally:
         cluster.kill()
+
+
+@pytest.mark.parametrize("version", [each for each in VERSIONS if int(each) >= 3])
+def test_processes_open_the_rules_that_an_older_version_wrote(version: str, tmp_path: Path) -> None:
+    """Both processes find their shards, and each stored rule still means what its text says."""
+    unpack(version, "processes", tmp_path)
+    arguments = ("--processes", "2", "--node-name", "n1", "--node-machine", "box")
+    machine = NodeProcess(tmp_path / "machine", *arguments, port=PROCESSES_PORT)
+
+    async def check() -> None:
+        async with ssgovern.connect(machine.address, timeout=60.0) as registry:
+            for number in range(8):
+                assert [each.port for each in await registry.get(f"s{number}")] == [80]
+            nodes = (await until_status(registry, is_whole(2))).nodes
+            assert [(each.node_id, each.machine) for each in nodes] == [(1, "box"), (10_001, "box")]
+            store = RuleStore(registry)
+            stored = await store.stored()
+            kinds = {"route", "lane", "call", "limit", "breaker", "switch", "alarm"}
+            assert {each.name.kind for each in stored} >= kinds
+            for each in stored:
+                assert each.document == (await store.check(each.version.text)).document
+
+    machine.start()
+    try:
+        asyncio.run(check())
+    finally:
+        machine.kill(signal.SIGTERM)

@@ -1,0 +1,70 @@
+"""Writes a collector's directory for `keep_format.py`.
+
+The clock is fixed at `NOW_MS`, and the test opens the directory at that time, because retention
+would delete it at any later one. The files are packed while they are open, as a crash leaves them,
+so that the archive has rows in every resolution, a finished file of records, and write-ahead logs.
+"""
+
+from __future__ import annotations
+
+import os
+import tarfile
+import tempfile
+from contextlib import closing
+from pathlib import Path
+
+from ssgovern.capabilities.telemetry.collector.writer import Stored, TelemetryWriter
+from ssgovern.capabilities.telemetry.ingest.deliveries import TelemetryDelivery
+from ssgovern.capabilities.telemetry.settings import TelemetrySettings
+from ssgovern.capabilities.telemetry.store.counts import CountStore
+from ssgovern.capabilities.telemetry.store.directory import CollectorDirectory
+from ssgovern.capabilities.telemetry.store.segments import DuckRecords
+from ssgovern.wire.pb import telemetry_pb2 as pb
+
+NOW_MS = 1_800_000_000_000
+HOURS_AGO = (480, 60, 3, 0)
+MEMORY_BYTES = 128 << 20
+
+
+def report(sequence: int, time_ms: int) -> bytes:
+    """Return ten calls, one of which failed, with its span and log line, and two samples."""
+    call = {"time_ms": time_ms, "peer": "orders", "method": "GET", "route": "/o", "lane": "gray"}
+    ids = {"trace_id": bytes([sequence]) * 16, "span_id": bytes([sequence]) * 8}
+    span = {"name": "GET /o", "kind": 3, "failed": True, "attributes": {"error.type": "503"}}
+    fields: dict[str, object] = {
+        "calls": [
+            {**call, "status_class": 2, "cells": [-96], "counts": [9]},
+            {**call, "status_class": 5, "cells": [0], "counts": [1]},
+        ],
+        "spans": [{**ids, **span, "start_us": time_ms * 1000, "duration_us": 1_000_000}],
+        "logs": [{**ids, "time_us": time_ms * 1000, "severity": 17, "body": "订单 failed"}],
+        "samples": [
+            {"time_ms": time_ms, "name": name, "value": sequence}
+            for name in ("system.cpu.load_average.1m", "process.thread.count")
+        ],
+        "losses": [{"what": "logs", "count": 1}],
+    }
+    sender = {"namespace": "default", "service": "web", "instance": "w1", "machine": "box"}
+    fields |= {"reporter": b"r" * 16, "sequence": sequence, **sender}
+    return pb.TelemetryReport(**fields).SerializeToString()  # type: ignore[arg-type]
+
+
+def keep(target: Path) -> None:
+    with (
+        tempfile.TemporaryDirectory() as scratch,
+        closing(CollectorDirectory(Path(scratch, "telemetry"), os.urandom)) as directory,
+    ):
+        counts = CountStore(directory.path, MEMORY_BYTES)
+        records = DuckRecords(directory.path / "records", MEMORY_BYTES)
+        writer = TelemetryWriter(counts, records, TelemetrySettings(), lambda: 1 << 40)
+        with closing(writer):
+            for sequence, hours in enumerate(HOURS_AGO, 1):
+                now_ms = NOW_MS - hours * 3_600_000
+                writer.maintain(now_ms // 1000)
+                if not hours:
+                    with counts.database.writing() as connection:
+                        connection.checkpoint()
+                sent = TelemetryDelivery("report", report(sequence, now_ms - 10_000))
+                assert writer.write([sent], now_ms) == [Stored(is_repeat=False, dropped={})]
+            with tarfile.open(target, "w:xz") as archive:
+                archive.add(directory.path, directory.path.name)

@@ -1,0 +1,58 @@
+"""Collectors' directories of released versions still open; `scripts/keep_format.py` packs them."""
+
+from __future__ import annotations
+
+import os
+import tarfile
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from telemetry import NOW_MS, Stores, calls, report
+
+from ssgovern.capabilities.telemetry import queries as q
+from ssgovern.capabilities.telemetry.store.directory import CollectorDirectory
+
+ARCHIVES = sorted(Path(__file__).resolve().parents[3].glob("formats/*/telemetry.tar.xz"))
+
+
+def test_a_directory_is_kept() -> None:
+    """Otherwise the next test would not run."""
+    assert ARCHIVES
+
+
+@pytest.mark.parametrize("archive", ARCHIVES, ids=lambda each: each.parent.name)
+def test_a_collector_opens_what_an_older_version_wrote(archive: Path, tmp_path: Path) -> None:
+    """Everything is there and can be added to, at the time at which it was written."""
+    with tarfile.open(archive) as packed:
+        packed.extractall(tmp_path, filter="data")
+    path = tmp_path / "telemetry"
+    identity = (path / "collector.json").read_text()
+    with closing(CollectorDirectory(path, os.urandom)) as directory:
+        assert f'"{directory.id}"' in identity
+    with closing(Stores(path, NOW_MS)) as stores:
+        for since, reports in [("15m", 1), ("24h", 2), ("3d", 3), ("30d", 4)]:
+            [edge] = stores.ask(q.TopologyQuery(since=since, lane="gray")).edges
+            assert (edge.caller, edge.callee) == ("web", "orders")
+            assert (edge.calls, edge.errors) == (10 * reports, reports)
+            assert (edge.p50_ms, edge.p99_ms) == pytest.approx((16, 1022), rel=0.01)
+        assert [each.name for each in stores.ask(q.BreakdownQuery()).groups] == ["GET /o"]
+        for number in (2, 3, 4):
+            trace = stores.ask(q.TraceQuery(trace_id=f"{number:02x}" * 16))
+            [span], [line] = trace.spans, trace.logs
+            assert (span.service, span.name, span.failed) == ("web", "GET /o", True)
+            assert span.attributes["error.type"] == "503"
+            assert (line.level, line.body) == ("error", "订单 failed")
+        machine, runtime = sorted(
+            stores.ask(q.SampleSeriesQuery(since="30d", points=1000)).series,
+            key=lambda each: each.service,
+        )
+        assert (machine.machine, runtime.instance) == ("box", "w1")
+        assert [mean for _, mean, _ in runtime.points] == [1, 2, 3, 4]
+        assert stores.losses() == {("logs", "sender"): 2}
+
+        more = {"reporter": b"r" * 16, "calls": [calls("orders", [1])], "logs": [{"body": "new"}]}
+        assert stores.send("report", report("web", sequence=4, **more)).is_repeat
+        assert not stores.send("report", report("web", sequence=5, **more)).is_repeat
+        assert stores.ask(q.TopologyQuery()).edges[0].calls == 11
+        assert len(stores.ask(q.LogsQuery()).logs) == 2
