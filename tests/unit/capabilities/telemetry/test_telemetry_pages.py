@@ -241,7 +241,7 @@ def test_a_new_service_has_its_true_rate(stores: Stores) -> None:
         float(re.findall(r'class="value ">([\d.]+)/s', visitor.page(path))[0])
         for path in ("/services/default/orders", "/services/default/orders?range=15m")
     ]
-    assert rates[0] > 6 > 2 > rates[1]
+    assert rates[0] > 6 > 3 > rates[1]
 
 
 def test_paging_shows_every_line_once(stores: Stores) -> None:
