@@ -242,3 +242,15 @@ def test_one_of_several_processes_runs_the_collector(start: str) -> None:
     config = load_config(None, {}, {"processes": "3", "telemetry.start": start})
     configs = plan(config, ProcessDirectories((), ())).values()
     assert list(map(is_wanted, configs)) == [start != "never", False, False]
+
+
+@pytest.mark.parametrize("signal", ["traces", "logs", "metrics"])
+def test_empty_groups_are_bounded(signal: Signal, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Resources and scopes without items cannot keep the only writer busy."""
+    monkeypatch.setattr(limits, "TELEMETRY_ITEMS_MAX", 10)
+    resources, scopes = b"\x0a\x00" * 30, b"\x0a\x3c" + b"\x12\x00" * 30
+    for body in (resources, scopes):
+        with pytest.raises(LimitExceededError):
+            decoded(signal, body)
+    with pytest.raises(LimitExceededError):
+        decoded(signal, b'{"x": [%s{}]}' % (b"{}," * (1 << 20)), is_json=True)

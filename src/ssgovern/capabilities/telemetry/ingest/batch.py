@@ -122,6 +122,7 @@ class TelemetryBatch:
     """A service that the sender has no right to, if there was one."""
     items: int = 0
     """How many the request had, whether or not they are kept."""
+    groups: int = 0
 
     def __len__(self) -> int:
         return (
@@ -139,6 +140,17 @@ class TelemetryBatch:
             if name.why not in _KEPT:
                 found[name.why] += count
         return found
+
+    def check_groups(self, count: int) -> None:
+        """Count resources, scopes or metrics before reading them, because empty ones cost time too.
+
+        Raises LimitExceededError if the request has too many.
+        """
+        self.groups += count
+        if self.groups > (most := 2 * limits.TELEMETRY_ITEMS_MAX):
+            raise LimitExceededError(
+                f"more than {most} groups of items: send smaller batches", limit=most
+            )
 
     def admits(self, emitter: Emitter, what: str, count: int) -> bool:
         """Whether items of an emitter may be stored. If not, they are counted as lost.

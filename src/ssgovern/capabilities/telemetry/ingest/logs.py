@@ -68,7 +68,10 @@ def add_log(batch: TelemetryBatch, emitter_id: int, request_hash: int, log: LogF
 def read_logs(body: bytes, namespace: str, batch: TelemetryBatch) -> None:
     """Add the records of an OTLP request. Raises InvalidArgumentError, LimitExceededError."""
     request_hash = hashed(body)
-    for resource in decode(ExportLogsServiceRequest, body).resource_logs:
+    resources = decode(ExportLogsServiceRequest, body).resource_logs
+    batch.check_groups(len(resources))
+    for resource in resources:
+        batch.check_groups(len(resource.scope_logs))
         count = sum(len(scope.log_records) for scope in resource.scope_logs)
         if not count:
             continue

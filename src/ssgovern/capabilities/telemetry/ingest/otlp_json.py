@@ -15,17 +15,24 @@ from typing import Any
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
 
-from ssgovern.errors import InvalidArgumentError
+from ssgovern.errors import InvalidArgumentError, LimitExceededError
 from ssgovern.text import decode_text
 
 _IDS = ("trace_id", "span_id", "parent_span_id")
 _DEPTH_MAX = 64
+_CONTAINERS_MAX = 1 << 20
+"""A real request of the largest size has fewer. Each takes hundreds of bytes of memory."""
 
 _Convert = Callable[[Any], object]
 
 
 def protobuf_of(kind: type[Message], body: bytes) -> bytes:
-    """Return the encoded message. Raises InvalidArgumentError."""
+    """Return the encoded message. Raises InvalidArgumentError, LimitExceededError."""
+    if body.count(b"{") + body.count(b"[") > _CONTAINERS_MAX:
+        raise LimitExceededError(
+            f"more than {_CONTAINERS_MAX} objects and arrays: send smaller batches, or protobuf",
+            limit=_CONTAINERS_MAX,
+        )
     try:
         text = decode_text(body)
         found = json.loads(text)

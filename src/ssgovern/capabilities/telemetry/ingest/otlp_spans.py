@@ -62,6 +62,8 @@ def read_spans(body: bytes, namespace: str, batch: TelemetryBatch, book: Address
     """Add the spans of a request to a batch. Raises InvalidArgumentError, LimitExceededError."""
     # Parsing it whole first ensures that every stored span can be parsed later.
     whole = decode(ExportTraceServiceRequest, body)
+    batch.check_groups(len(whole.resource_spans))
+    batch.check_groups(sum(len(each.scope_spans) for each in whole.resource_spans))
     # Span ids are random, so an identical request is a retry.
     batch.receipt = hashlib.sha256(namespace.encode() + b"\0" + body).digest()[:16], 0
     views = decode(SpanFieldsView, body).resources, decode(EncodedSpansView, body).resources

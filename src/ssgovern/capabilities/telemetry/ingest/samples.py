@@ -48,7 +48,11 @@ def add_sample(
 
 def read_metrics(body: bytes, namespace: str, batch: TelemetryBatch) -> None:
     """Add the samples of an OTLP request. Raises InvalidArgumentError, LimitExceededError."""
-    for resource in decode(ExportMetricsServiceRequest, body).resource_metrics:
+    resources = decode(ExportMetricsServiceRequest, body).resource_metrics
+    batch.check_groups(len(resources))
+    for resource in resources:
+        batch.check_groups(len(resource.scope_metrics))
+        batch.check_groups(sum(len(scope.metrics) for scope in resource.scope_metrics))
         metrics = [
             (metric.name, kind, getattr(metric, kind))
             for scope in resource.scope_metrics
