@@ -287,3 +287,13 @@ def test_tokens_and_tls_guard_both_ways(stack: ExitStack, tmp_path: Path) -> Non
     assert watched.edges() == {("shop-a", "db"): 1, ("", "shop-b"): 1}
     assert watched.get("traces")["status"] == 403
     assert shop not in json.dumps([log.read_text(), watched.node.said()])
+
+
+def test_a_missing_collector_is_not_blamed_on_the_node(stack: ExitStack, tmp_path: Path) -> None:
+    """The command says what to start, and does not retry until its time is up."""
+    node = Watched(stack, tmp_path).node
+    command = [sys.executable, "-m", "ssgovern.cli.main", "telemetry", "status"]
+    command += ["-s", node.address, "--timeout", "600"]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+    assert done.stderr.startswith("Error: no telemetry collector is running")
+    assert "start a node" not in done.stderr

@@ -28,7 +28,7 @@ from ssgovern.cli.exits import (
     EXIT_USAGE,
 )
 from ssgovern.cli.output import print_json
-from ssgovern.errors import ErrorCode, SsGovernError
+from ssgovern.errors import ErrorCode, Retry, SsGovernError
 from ssgovern.version import __version__
 
 _FIRST_COMMANDS = {
@@ -210,6 +210,9 @@ class LazyGroup(click.Group):
 def print_error(error: SsGovernError, *, as_json: bool) -> None:
     """Print an error and the suggested next step to standard error, as text or JSON."""
     next_step = _NEXT.get(error.code, "")
+    if error.code is ErrorCode.UNAVAILABLE and error.retry is Retry.NEVER:
+        # A node answered, and its message names what else is missing.
+        next_step = ""
     if as_json:
         body = {
             "code": error.code.name,

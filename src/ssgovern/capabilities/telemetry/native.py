@@ -10,7 +10,7 @@ from ssgovern import limits
 from ssgovern.api.native.capabilities import NativeOperation, NativeRequest
 from ssgovern.capabilities.telemetry.alarms import native as alarms
 from ssgovern.capabilities.telemetry.sdk.collectors import COLLECTORS
-from ssgovern.capabilities.telemetry.service import TelemetryService
+from ssgovern.capabilities.telemetry.service import TelemetryService, as_final
 from ssgovern.capabilities.telemetry.subscribed import clients_here
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, UnsupportedTypeError
 from ssgovern.wire.codec import key_to_wire
@@ -58,7 +58,11 @@ def _query(call: NativeRequest[pb.TelemetryQueryRequest]) -> None:
             )
         call.reply(pb.TelemetryQueryResponse(answer_json=answer))
 
-    call.wait(lambda: service.ask_json(call.gateway, query, reach), then=reply)
+    async def ask() -> bytes:
+        with as_final():
+            return await service.ask_json(call.gateway, query, reach)
+
+    call.wait(ask, then=reply)
 
 
 def _clients(call: NativeRequest[pb.ServiceClientsRequest]) -> None:

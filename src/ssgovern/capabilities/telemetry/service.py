@@ -9,6 +9,8 @@ a proof from a node, so the right to register is not enough to receive tokens or
 from __future__ import annotations
 
 import hmac
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from ssgovern import limits
@@ -17,6 +19,7 @@ from ssgovern.capabilities.telemetry.exchange import QUERY_PATH, post
 from ssgovern.capabilities.telemetry.sdk.collectors import COLLECTORS
 from ssgovern.errors import (
     OverloadedError,
+    Retry,
     ShuttingDownError,
     UnauthenticatedError,
     UnavailableError,
@@ -47,6 +50,16 @@ _EVERYTHING = ServiceKey("*", "*", "*")
 def child_id(node_id: int) -> str:
     """Return the instance id of the collector that a node runs."""
     return f"node-{node_id}"
+
+
+@contextmanager
+def as_final() -> Iterator[None]:
+    """Mark an UnavailableError as final, or a native client would blame the node and reconnect."""
+    try:
+        yield
+    except UnavailableError as error:
+        error.retry = Retry.NEVER
+        raise
 
 
 class TelemetryService:

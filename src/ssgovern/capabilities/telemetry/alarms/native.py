@@ -12,6 +12,7 @@ from ssgovern.api.native.capabilities import NativeOperation, NativeRequest
 from ssgovern.capabilities.telemetry.alarms import ALARM_MARK, LEDGER, SWITCH_MARK, bodies
 from ssgovern.capabilities.telemetry.alarms.ledger import AlarmSilence
 from ssgovern.capabilities.telemetry.alarms.serving import SILENCING, AlarmOperations
+from ssgovern.capabilities.telemetry.service import as_final
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
 from ssgovern.model import ServiceKey, shard_of
 from ssgovern.model.topics import split_group, topic_of
@@ -96,7 +97,11 @@ def _operation(
                 )
             call.reply(pb.TelemetryQueryResponse(answer_json=encoded))
 
-        call.wait(lambda: run(operations, call), then=reply)
+        async def answer() -> BaseModel:
+            with as_final():
+                return await run(operations, call)
+
+        call.wait(answer, then=reply)
 
     about = _about_everything if action == "admin" else None
     return NativeOperation(pb.AlarmsRequest, handle, action, about)
