@@ -43,7 +43,7 @@ def main() -> None:
     instructions = json.loads(line)
     config = with_all_sections().model_validate(instructions["config"])
     allow_connections()
-    _yield_memory()
+    _raise_oom_score()
     try:
         # Two processes cannot roll the same log files.
         set_up_logs(config.log.model_copy(update={"dir": str(Path(config.log.dir, "telemetry"))}))
@@ -57,7 +57,7 @@ def main() -> None:
         sys.exit(1)
 
 
-def _yield_memory() -> None:
+def _raise_oom_score() -> None:
     """Ask Linux to kill this process rather than the node when memory runs out."""
     with suppress(OSError):
         Path("/proc/self/oom_score_adj").write_text("1000")
@@ -93,7 +93,7 @@ async def _run(config: ServerConfig, instructions: dict[str, Any]) -> None:
         config.tls,
         config.listen.insecure,
         config.node.id,
-        # A single node knows that its child is missing, and its backups should not list it.
+        # A single node notices by itself that its child is down, so no registration has to stay.
         ephemeral=not instructions["is_clustered"],
     )
     task = asyncio.current_task()

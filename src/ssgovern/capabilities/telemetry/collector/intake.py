@@ -74,7 +74,7 @@ class Intake:
         try:
             outcome = await future
         except asyncio.CancelledError:
-            # Its room is given up, so its body must not stay.
+            # Its reserved bytes are released, so its body must leave the queue too.
             with suppress(ValueError):
                 self._queue.remove(entry)
             raise

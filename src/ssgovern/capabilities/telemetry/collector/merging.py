@@ -73,7 +73,7 @@ def _traces(query: queries.TracesQuery, parts: Sequence[AnswerPart]) -> dict[str
         key=lambda each: -(each.start_us if query.order == "newest" else each.duration_us),
     )
     traces = [
-        # The longest matching span says most about a trace: it is the root, if that matches.
+        # The longest matching span stands for its trace, because it is nearest to the root.
         max(some, key=lambda each: each.duration_us)
         for some in grouped(hits, lambda each: each.trace_id).values()
     ]

@@ -1,4 +1,4 @@
-"""Writes what must be exact: histograms of calls, samples, losses and receipts, in one DuckDB file.
+"""Writes histograms of calls, samples, losses and receipts to one DuckDB file.
 
 Rows arrive in the tables `*_10s` with the serial number of their commit. Coarser tables are filled
 from there up to a serial number, the level's mark, so a row that arrives late is neither missed nor
@@ -64,7 +64,11 @@ _FIRST_NUMBER = 1 << 32
 
 
 def marks_of(connection: Connection) -> dict[str, int]:
-    """Return the marks: `rolled LEVEL` is a serial number, and `kept LEVEL` a level's start."""
+    """Return the marks by name.
+
+    `rolled LEVEL` is the last serial number that a level includes. Its rows before the time
+    `kept LEVEL` have been deleted.
+    """
     return dict(connection.execute("select name, value from marks").fetchall())
 
 
@@ -91,7 +95,7 @@ class CountStore:
             pass
 
     def _load(self, connection: Connection) -> None:
-        """Take all state from the file, because the outcome of a failed commit is unknown."""
+        """Read all state from the file, because the outcome of a failed commit is unknown."""
         levels = "".join(_LEVEL_SCHEMA.format(level=each.name) for each in RESOLUTIONS)
         connection.execute(f"begin; {_SCHEMA} {levels} commit")
 

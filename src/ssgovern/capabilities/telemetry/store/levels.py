@@ -18,7 +18,7 @@ class Resolution(NamedTuple):
     kept_s: int
     """How long it is kept at most."""
     range_s: int
-    """The longest range that it answers, unless a series needs its detail."""
+    """The longest range that is read from it, except by a series that needs its step."""
 
 
 RAW = Resolution("10s", INTERVAL_S, 2 * DAY_S, HOUR_S + 60)
