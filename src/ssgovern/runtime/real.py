@@ -19,7 +19,7 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 from queue import SimpleQueue
-from typing import Final, NamedTuple, TypeVar, TypeVarTuple
+from typing import Final, TypeAlias, TypeVar, TypeVarTuple
 
 from ssgovern import limits
 from ssgovern.errors import StorageFailedError
@@ -36,11 +36,7 @@ _NOT_SUPPORTED: Final = frozenset({errno.EINVAL, errno.ENOTSUP, errno.EOPNOTSUPP
 """Errors that mean "call not supported". Any other sync failure may be data loss."""
 _NO_DIRECTORY_SYNC: Final = _NOT_SUPPORTED | {errno.EBADF}
 """Errors from file systems that cannot sync directories: some SMB, FUSE and NFS mounts."""
-
-
-class _Job(NamedTuple):
-    operation: Callable[[], None]
-    future: asyncio.Future[None]
+_Job: TypeAlias = tuple[Callable[[], None], asyncio.Future[None]]
 
 
 class RealDisk:
@@ -182,7 +178,7 @@ class RealDisk:
             self._forget(name)
         os.close(self._directory)
 
-    async def _do(self, operation: Callable[[], None]) -> None:
+    def _do(self, operation: Callable[[], None]) -> asyncio.Future[None]:
         if self._closed or self._read_only:
             state = "closed" if self._closed else "open for reading only"
             raise OSError(errno.EROFS, f"the directory is {state}", self._path)
@@ -193,8 +189,8 @@ class RealDisk:
             )
             self._thread.start()
         future = asyncio.get_running_loop().create_future()
-        self._jobs.put(_Job(operation, future))
-        await future
+        self._jobs.put((operation, future))
+        return future
 
     def _open(self, name: str, *, create: bool = False) -> _OpenFile:
         file = self._files.get(name)
@@ -251,14 +247,14 @@ class _OpenFile:
     def write(self, chunks: Sequence[bytes]) -> None:
         self.dirty = True
         for start in range(0, len(chunks), _IOV_MAX):
-            views = [memoryview(chunk) for chunk in chunks[start : start + _IOV_MAX] if chunk]
+            views: list[bytes | memoryview] = [*filter(None, chunks[start : start + _IOV_MAX])]
             while views:
                 written = os.pwritev(self._descriptor, views, self._end)
                 self._end += written
                 while views and written >= len(views[0]):
                     written -= len(views.pop(0))
                 if written:
-                    views[0] = views[0][written:]
+                    views[0] = memoryview(views[0])[written:]
 
     def rewrite(self, offset: int, chunks: Sequence[bytes]) -> None:
         end, self._end = self._end, offset
@@ -300,14 +296,17 @@ class _OpenFile:
 
 def _work(jobs: SimpleQueue[_Job | None]) -> None:
     while (job := jobs.get()) is not None:
+        operation, future = job
         failure: BaseException | None = None
         try:
-            job.operation()
+            operation()
         except BaseException as error:  # noqa: BLE001 (it is raised where the call was awaited)
             failure = error
-        # RuntimeError means that the loop is closed, so the result is no longer needed.
-        with contextlib.suppress(RuntimeError):
-            job.future.get_loop().call_soon_threadsafe(_resolve, job.future, failure)
+        try:
+            future.get_loop().call_soon_threadsafe(_resolve, future, failure)
+        except RuntimeError:
+            # The loop is closed, so the result is no longer needed.
+            continue
 
 
 def _resolve(future: asyncio.Future[None], failure: BaseException | None) -> None:

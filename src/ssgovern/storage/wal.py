@@ -288,16 +288,17 @@ class Wal:
     async def _write(self, entries: Sequence[LogEntry], *, sync: bool) -> None:
         state = self._state
         segment = state.segments[-1]
+        name = segment.name
         encoded = encode_records(entries, state.end_lsn, state.synced_lsn, self._salt)
         try:
-            if self._reserved < (segment.name, segment.file_bytes + len(encoded)):
+            if self._reserved < (name, segment.file_bytes + len(encoded)):
                 await self._reserve(segment, segment.file_bytes + len(encoded))
-            await self._disk.append(segment.name, (encoded,), sync=sync)
+            await self._disk.append(name, (encoded,), sync=sync)
         except OSError as error:
             if not is_disk_full(error):
-                raise storage_failed(f"writing {segment.name}", error) from error
+                raise storage_failed(f"writing {name}", error) from error
             await self._take_back(segment, error)
-            raise DiskFullError(f"no space left to write {segment.name}") from error
+            raise DiskFullError(f"no space left to write {name}") from error
         state.proven_lsn = max(state.proven_lsn, state.synced_lsn)
         segment.file_bytes += len(encoded)
         state.end_lsn += len(encoded)
