@@ -211,13 +211,11 @@ class _LeaseWaiter:
 
 def _only_shard(request: native_pb2.RegisterRequest) -> ShardId:
     """Return the shard of a request's registrations, which must all be in the same shard."""
-    shards = dict.fromkeys(
-        shard_of(*checks.service_key(each.service)) for each in request.registrations
-    )
-    first, *others = shards
-    if others:
+    # A slice, because a loop over a protobuf container ends by raising an IndexError internally.
+    shards = {shard_of(*checks.service_key(each.service)) for each in request.registrations[:]}
+    if len(shards) > 1:
         raise InvalidArgumentError(
             f"a lease keeps instances of one shard, but these span {len(shards)}",
             field="registrations",
         )
-    return first
+    return shards.pop()

@@ -177,15 +177,10 @@ def answer_together(requests: Iterable[Request], response: Response) -> None:
     """
     encoded, answered = b"", []
     for request in requests:
-        cycle = getattr(request._receive, "__self__", None)
-        if not isinstance(cycle, RequestResponseCycle) or request.method != "GET":
+        cycle = _writable_cycle(request)
+        if cycle is None or request.method != "GET":
             continue
-        is_gone = cycle.disconnected or cycle.transport.is_closing()
-        if is_gone or cycle.response_started or cycle.flow.write_paused or not cycle.keep_alive:
-            continue
-        if not encoded:
-            head = (b"%b: %b\r\n" % each for each in cycle.default_headers + _headers(response))
-            encoded = b"".join((STATUS_LINE[response.status], *head, b"\r\n", response.body))
+        encoded = encoded or _encoded(cycle, response)
         cycle.transport.write(encoded)
         request.is_answered = cycle.response_started = cycle.response_complete = True
         answered.append((request, cycle))
@@ -193,6 +188,39 @@ def answer_together(requests: Iterable[Request], response: Response) -> None:
         request._port.count(f"{response.status // 100}xx")
         cycle.message_event.set()
         cycle.on_response()
+
+
+def _answer_empty(request: Request, response: Response) -> bool:
+    """Send a response that is only a status with a plain write, if that is enough.
+
+    This is the answer to most registrations and renewals, and ASGI makes it slower.
+    """
+    if response.body or response.media_type or response.headers:
+        return False
+    cycle = _writable_cycle(request)
+    if cycle is None:
+        return False
+    cycle.transport.write(_encoded(cycle, response))
+    cycle.response_started = cycle.response_complete = True
+    cycle.message_event.set()
+    cycle.on_response()
+    return True
+
+
+def _writable_cycle(request: Request) -> RequestResponseCycle | None:
+    """Return uvicorn's state of a request, if a plain write can answer it."""
+    cycle = getattr(request._receive, "__self__", None)
+    if not isinstance(cycle, RequestResponseCycle):
+        return None
+    is_gone = cycle.disconnected or cycle.transport.is_closing()
+    if is_gone or cycle.response_started or cycle.flow.write_paused or not cycle.keep_alive:
+        return None
+    return cycle
+
+
+def _encoded(cycle: RequestResponseCycle, response: Response) -> bytes:
+    head = [b"%b: %b\r\n" % each for each in cycle.default_headers + _headers(response)]
+    return b"".join((STATUS_LINE[response.status], *head, b"\r\n", response.body))
 
 
 Handler: TypeAlias = Callable[[Request], Awaitable[Response]]
@@ -326,7 +354,8 @@ class ForeignApp:
             response = text_response("internal error; see the node's log", 500)
         if not request.is_answered:
             self.count(f"{response.status // 100}xx")
-            await _send(send, response)
+            if not _answer_empty(request, response):
+                await _send(send, response)
 
     async def _answer(self, request: Request, scope: Scope, receive: Receive) -> Response:
         self._check_browser(request.headers)

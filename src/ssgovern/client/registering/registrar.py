@@ -139,10 +139,13 @@ class Registrar:
         """
         if self._admit_checks is not None and instance.checks:
             await self._admit_checks(instance, origin)
-        request = native_pb2.RegisterRequest(
-            lease=native_pb2.Lease() if lease is None else lease.to_wire(), tell_before=True
-        )
-        request.registrations.add(service=key_to_wire(key), instance=instance, condition=condition)
+        # Fill the request in place: a message given to a constructor is encoded and parsed again.
+        request = native_pb2.RegisterRequest(tell_before=True)
+        request.lease.CopyFrom(native_pb2.Lease() if lease is None else lease.to_wire())
+        registration = request.registrations.add(condition=condition)
+        service = registration.service
+        service.namespace, service.group, service.service = key
+        registration.instance.CopyFrom(instance)
         response = await self._call(
             key,
             MessageType.REGISTER,

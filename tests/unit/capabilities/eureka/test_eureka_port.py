@@ -229,3 +229,30 @@ def test_a_large_namespace_is_one_consistent_view(tmp_path: Path) -> None:
                 await asyncio.sleep(0.1)
 
     with_protocols(tmp_path, "eureka", body)
+
+
+def test_empty_answers_keep_their_order_and_headers(tmp_path: Path) -> None:
+    """Pipelined requests are answered in order, whether by a plain write or through ASGI."""
+
+    def request(line: str, more: str = "", body: str = "") -> bytes:
+        head = f"{line} HTTP/1.1\r\nhost: a\r\n{more}content-length: {len(body)}\r\n\r\n"
+        return (head + body).encode()
+
+    async def body(served: Served) -> None:
+        info = '"app":"A","hostName":"h","ipAddr":"127.0.0.2","dataCenterInfo":{"name":"MyOwn"}'
+        reader, writer = await asyncio.open_connection("127.0.0.1", served.ports["eureka"])
+        writer.write(
+            request("POST /eureka/apps/A", body=f'{{"instance":{{{info}}}}}')
+            + request("PUT /eureka/apps/A/h")
+            + request("PUT /eureka/apps/A/unknown")
+            + request("PUT /eureka/apps/A/h", "connection: close\r\n")
+        )
+        answers = (await reader.read()).split(b"HTTP/1.1 ")[1:]
+        writer.close()
+        assert [each[:3] for each in answers] == [b"204", b"200", b"404", b"200"]
+        assert all(b"\r\ndate: " in each and b"nosniff\r\n" in each for each in answers)
+        assert b"content-length" not in answers[0]
+        assert answers[1].endswith(b"content-length: 0\r\n\r\n")
+        assert answers[3].endswith(b"connection: close\r\n\r\n")
+
+    with_protocols(tmp_path, "eureka", body)
