@@ -78,6 +78,8 @@ async def _run_node(
         has_companions=True,
         is_supervised=lifeline is not None,
     )
+    # A stopping node disconnects its own gateway, which is no reason for a warning.
+    logging.getLogger("ssgovern.client").addFilter(lambda _: not node.is_stopping)
     loop = asyncio.get_running_loop()
     signals = 0
     gc.disable()

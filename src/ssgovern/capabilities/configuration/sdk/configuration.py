@@ -352,7 +352,7 @@ class Configuration(Approving, ReleaseCalls):
         """Wait until every live follower of an item has applied its present version.
 
         On timeout, the result lists the lagging followers and `complete` is false. `on_progress` is
-        called about once a second. A deleted item raises NotFoundError, unless `deleted_too` is set.
+        called about once a second. A deleted item raises NotFoundError, unless `deleted_too`.
         """
         key = self._client.key(name, group)
         request = pb.ReadConfigRequest(item=key_to_wire(key), before=int(deleted_too))
