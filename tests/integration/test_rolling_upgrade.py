@@ -24,11 +24,10 @@ def test_a_cluster_upgrades_from_the_first_release(tmp_path: Path) -> None:
         archive.extractall(tmp_path / "first", filter="data")
     cluster = Cluster(tmp_path, 3)
     for node in cluster.nodes.values():
-        # The first release rejects the setting with which all tests keep the collector off.
+        # The first release rejects the settings with which all tests keep telemetry off.
         node.launcher = (
             "env",
-            "-u",
-            "SS_GOVERN_TELEMETRY_START",
+            *("-u", "SS_GOVERN_TELEMETRY_START", "-u", "SS_GOVERN_REPORT"),
             f"PYTHONPATH={tmp_path / 'first' / 'src'}",
         )
 
