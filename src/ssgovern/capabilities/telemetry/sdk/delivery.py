@@ -44,9 +44,12 @@ class Courier:
     ) -> bool:
         """Send all that the outbox holds; return whether nothing is left to try again.
 
-        `sender` holds the report's fields that name it. The last delivery ignores pauses.
+        `sender` holds the report's fields that name it. The last delivery ignores pauses, and tries
+        collectors that were down, because it cannot wait for the next refresh.
         """
         now_s, endpoints = time.monotonic(), self._finder.endpoints
+        if is_last and not endpoints:
+            endpoints = self._finder.down
         self._paused = {e.id: self._paused[e.id] for e in endpoints if e.id in self._paused}
         ready = [e for e in endpoints if is_last or self._paused.get(e.id, (0, 0))[1] <= now_s]
         ready.sort(key=lambda each: hashlib.sha256(self._salt + each.id.encode()).digest())

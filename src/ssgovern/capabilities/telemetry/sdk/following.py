@@ -42,6 +42,8 @@ class CollectorFinder:
 
     def __init__(self) -> None:
         self.endpoints: tuple[CollectorEndpoint, ...] = ()
+        self.down: tuple[CollectorEndpoint, ...] = ()
+        """The collectors that were down at the last refresh. They may have restarted since."""
         self.local_host = ""
         """The address from which this process reaches its node."""
         self.has_asked = threading.Event()
@@ -78,16 +80,16 @@ class CollectorFinder:
         channel = await session.connected(asyncio.get_running_loop().time() + _ASK_S)
         self.local_host = self.local_host or channel.local_host
         found = await find_collectors(registry.capability("telemetry"), timeout=_ASK_S)
-        endpoints = []
+        up: list[CollectorEndpoint] = []
+        down: list[CollectorEndpoint] = []
         for each in found:
-            if each.is_available:
-                host = each.host
-                if each.is_at_node:
-                    [(host, _)] = parse_addresses(registry.connection.address)
-                trust = None if session.tls is None else session.tls.trust(host, each.port)
-                token = session.credential.token
-                endpoints.append(CollectorEndpoint(each.id, host, each.port, trust, token))
-        self.endpoints = tuple(endpoints)
+            host = each.host
+            if each.is_at_node:
+                [(host, _)] = parse_addresses(registry.connection.address)
+            trust = None if session.tls is None else session.tls.trust(host, each.port)
+            endpoint = CollectorEndpoint(each.id, host, each.port, trust, session.credential.token)
+            (up if each.is_available else down).append(endpoint)
+        self.endpoints, self.down = tuple(up), tuple(down)
 
 
 class SettingsFeed:

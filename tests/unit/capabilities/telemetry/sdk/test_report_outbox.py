@@ -215,6 +215,16 @@ def test_a_report_in_doubt_stays_with_its_collector(pair: list[FakeCollector], s
     assert first.reports[-1].sequence == 2
 
 
+def test_the_last_report_tries_a_collector_that_was_down(pair: list[FakeCollector]) -> None:
+    """A program that exits just after its collector restarted does not lose its backlog."""
+    finder, outbox = CollectorFinder(), ReportOutbox(bytes(16))
+    finder.down = (pair[0].endpoint,)
+    assert not send(Courier(finder), outbox)
+    assert pair[0].reports == []
+    assert send(Courier(finder), outbox, is_last=True)
+    assert contents(*pair[0].reports) == {"calls": 2}
+
+
 def test_rejected_reports_are_counted_and_logged_once(
     pair: list[FakeCollector], caplog: pytest.LogCaptureFixture
 ) -> None:
