@@ -15,6 +15,8 @@ from ssgovern.wire.pb import configuration_pb2 as pb
 
 PUBLISHING = 9
 """A seed with two publishers, and nodes that lose their power."""
+BUSY = 10
+"""A seed in which many publishes and releases succeed between the faults."""
 CONTENDED = 8
 """A seed with two fast publishers that collide on a prepared item."""
 
@@ -22,7 +24,7 @@ CONTENDED = 8
 @pytest.mark.slow
 def test_configuration_keeps_its_promises_through_faults() -> None:
     """Nothing acknowledged is lost, and programs end with the newest version."""
-    result = simulate_cluster(PUBLISHING)
+    result = simulate_cluster(BUSY)
 
     assert result.is_clean, result.violations
     assert result.counts["published"] > 20
