@@ -3,20 +3,23 @@
 from __future__ import annotations
 
 import asyncio
+import gc
+import tracemalloc
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 import pytest
-from nodes import Stage, config_of, run_world, serving
+from nodes import RefusedError, Stage, config_of, run_world, serving
 from test_access_native import command, new_token, set_up
 
 import ssgovern
 from ssgovern.errors import PermissionDeniedError
 from ssgovern.model import ServiceKey, shard_of
 from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern.wire.capability import request_to
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import MessageType
-from ssgovern.wire.pb import access_pb2, native_pb2
+from ssgovern.wire.pb import access_pb2, configuration_pb2, native_pb2
 
 
 @asynccontextmanager
@@ -167,5 +170,31 @@ def test_a_backup_of_configuration_needs_the_right_to_read_it() -> None:
                 assert [piece async for piece in owner.read_shard(shard)]
                 with pytest.raises(PermissionDeniedError, match="config-read"):
                     await anext(reader.read_shard(shard))
+
+    run_world(0, life)
+
+
+def test_a_denied_listing_leaves_no_prefix_in_memory() -> None:
+    """The check of rights reads a prefix of any size, so the node must not keep it."""
+    prefix_chars, count = 100_000, 200
+
+    async def life(runtime: SimRuntime) -> None:
+        async with serving(config_of(), runtime) as stage:
+            raw, _ = await set_up(stage)
+            operator = await stage.connect("operator")
+            await operator.hello(token=await new_token(raw, "operator"))
+            tracemalloc.start()
+            try:
+                for number in range(count):
+                    prefix = str(number).ljust(prefix_chars, "x")
+                    listing = configuration_pb2.ListConfigRequest(namespace="prod", prefix=prefix)
+                    request = request_to("config", "list", listing)
+                    with pytest.raises(RefusedError, match="config-read"):
+                        await operator.ask(MessageType.CAPABILITY, request)
+                gc.collect()
+                kept_bytes, _ = tracemalloc.get_traced_memory()
+            finally:
+                tracemalloc.stop()
+            assert kept_bytes < prefix_chars * count / 2
 
     run_world(0, life)

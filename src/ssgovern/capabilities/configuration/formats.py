@@ -7,7 +7,6 @@ form that is stored and pushed with it. Its items are never secret.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from functools import lru_cache
 from typing import NamedTuple
 
 from ssgovern.capability import Capability, capabilities
@@ -40,9 +39,11 @@ class FormatClaim(NamedTuple):
     """The start of the names of the item and its siblings."""
 
 
-@lru_cache(maxsize=16_384)
 def claim_on(name: str) -> FormatClaim | None:
-    """Return the capability's claim on an item, or None for an ordinary item."""
+    """Return the capability's claim on an item, or None for an ordinary item.
+
+    Not cached, because a request's name arrives here before its size is checked.
+    """
     if name[:1] == "@" and not name.endswith(SCHEMA):
         for each in capabilities().values():
             if each.item_mark and each.item_mark in name:

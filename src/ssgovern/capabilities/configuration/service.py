@@ -172,7 +172,7 @@ class ConfigService:
         self._registry.placement.check_write(shard)
         items = self._items(shard)
         other = items.get(counterpart)
-        claim = claim_on(key.service) if key.service[0] == "@" else None
+        claim = claim_on(key.service)
         is_plain = version.type == "text" and claim is None and not key.service.endswith(SCHEMA)
         if other is None and is_plain:
             return VersionDraft(location, shard, entry, None)
