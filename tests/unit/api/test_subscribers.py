@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 
 from builders import ORDERS
 from nodes import Stage, simulate
@@ -13,7 +14,7 @@ from ssgovern.model import Status
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import Kind, MessageType, encode_frame
-from ssgovern.wire.pb import applied_pb2
+from ssgovern.wire.pb import applied_pb2, native_pb2
 
 
 def connect(stage: Stage, name: str) -> ssgovern.Registry:
@@ -173,5 +174,19 @@ def test_too_many_services_at_once_close_the_connection() -> None:
             said.services.add(service=key_to_wire(ORDERS), epoch=1, revision=1)
         await raw.send(encode_frame(Kind.PUSH, MessageType.APPLIED, 0, said.SerializeToString()))
         assert await raw.closed() is ErrorCode.PROTOCOL
+
+    simulate(body)
+
+
+def test_reported_features_are_shared_but_not_interned() -> None:
+    """Clients choose the text, and Python 3.12 never frees an interned string."""
+    request = native_pb2.SubscribeRequest(service=key_to_wire(ORDERS), features="route made-up")
+
+    async def body(stage: Stage) -> None:
+        for name in "ab":
+            await (await stage.client(name)).ask(MessageType.SUBSCRIBE, request)
+        first, second = (each.features for each in stage.node.server._connections if each.features)
+        assert first is second
+        assert sys.intern(request.features) is not first
 
     simulate(body)

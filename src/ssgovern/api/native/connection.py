@@ -7,9 +7,8 @@ bytes are all bounded.
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable, Mapping, Sequence
-from functools import cache
+from functools import cache, lru_cache
 from itertools import count
 from typing import Any, Protocol
 
@@ -651,8 +650,7 @@ class NativeConnection(FrameConnection):
     def _on_subscribe(self, session: ServerSession, request_id: int, body: bytes) -> None:
         request = decode(native_pb2.SubscribeRequest, body)
         if features := request.features:
-            # Interned, because nearly all clients report the same list.
-            self.features = sys.intern(features[: limits.RULE_FEATURES_CHARS_MAX])
+            self.features = _shared_features(features[: limits.RULE_FEATURES_CHARS_MAX])
         # Treat a pattern as expensive: it may scan every service, even if it matches none.
         if request.HasField("pattern") and not self.try_admit(
             MessageType.SUBSCRIBE, request_id, body
@@ -678,6 +676,15 @@ class NativeConnection(FrameConnection):
             raise NotFoundError(f"no subscription {number} on this connection")
         self.host.push.unsubscribe(self, target)
         self.reply(MessageType.UNSUBSCRIBE, request_id, b"")
+
+
+@lru_cache(maxsize=64)
+def _shared_features(features: str) -> str:
+    """Return one string for equal lists, because nearly all clients report the same.
+
+    `sys.intern` would have no limit: Python 3.12 never frees an interned string.
+    """
+    return features
 
 
 @cache
