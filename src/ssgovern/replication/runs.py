@@ -43,7 +43,6 @@ Held: TypeAlias = tuple[ShardId, int, int, int]
 _RUN: Final = struct.Struct("<HHIQQ")
 _LENGTH: Final = struct.Struct("<I")
 _HELD: Final = struct.Struct("<HIQQ")
-HELD_BYTES: Final = _HELD.size
 _EPOCH_MAX: Final = limits.EPOCH_MAX
 _REVISION_MAX: Final = limits.REVISION_MAX
 _ENTRIES_MAX: Final = limits.BATCH_ENTRIES_MAX
@@ -131,7 +130,7 @@ def encode_held(held: Iterable[Held]) -> bytes:
 
 def decode_held(encoded: bytes) -> list[Held]:
     """Decode acknowledgements. Raises RemoteProtocolError."""
-    count, rest = divmod(len(encoded), HELD_BYTES)
+    count, rest = divmod(len(encoded), _HELD.size)
     if rest:
         raise RemoteProtocolError("an acknowledgement is cut short")
     if count > _ITEMS_MAX:

@@ -59,7 +59,7 @@ def _propose(call: NativeRequest[pb.PublishConfigRequest], draft: VersionDraft) 
 
 
 def _answer_publish(
-    call: NativeRequest[Any],
+    call: NativeRequest[pb.PublishConfigRequest],
     name: ServiceKey,
     target: str,
     action: str,

@@ -10,7 +10,7 @@ import re
 from collections.abc import Collection
 from itertools import count, islice
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import NamedTuple, TypeVar
 
 from ssgovern import limits
 from ssgovern.errors import ConfigError
@@ -107,7 +107,7 @@ def _node_id(config: ServerConfig, number: int) -> int:
     return number * limits.PROCESS_ID_STEP + config.node.id
 
 
-def _changed(section: S, **values: Any) -> S:
+def _changed(section: S, **values: object) -> S:
     return section.model_copy(update=values)
 
 
