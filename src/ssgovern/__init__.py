@@ -270,7 +270,7 @@ _HOMES = {
 quickly.
 """
 _MODULES = ("aiohttp", "asgi", "blocking", "grpc", "httpx", "httpx2", "requests", "wsgi")
-"""Those that need another library are not in `__all__`, so that `import *` works without it."""
+"""Modules that need another library are not in `__all__`, so that `import *` works without it."""
 
 
 def __getattr__(name: str) -> object:

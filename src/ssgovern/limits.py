@@ -166,7 +166,7 @@ SESSION_CLAIM_BATCH_MAX = 2_048
 """Sessions that a new primary adopts per loop iteration, rounded up to whole shards."""
 ENDING_INSTANCES_MAX = 2_048
 """Instances of the large session ends that a node has proposed and not yet applied. Further large
-ends wait, because every copy applies all that is committed in one iteration of its event loop.
+ends wait, because every copy applies all committed entries in one iteration of its event loop.
 """
 SMALL_END_INSTANCES_MAX = 8
 """The end of a session with at most this many instances in a shard never waits for other ends."""

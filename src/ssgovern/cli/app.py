@@ -211,7 +211,7 @@ def print_error(error: SsGovernError, *, as_json: bool) -> None:
     """Print an error and the suggested next step to standard error, as text or JSON."""
     next_step = _NEXT.get(error.code, "")
     if error.code is ErrorCode.UNAVAILABLE and error.retry is Retry.NEVER:
-        # A node answered, and its message names what else is missing.
+        # A node answered, and its message names the real cause.
         next_step = ""
     if as_json:
         body = {

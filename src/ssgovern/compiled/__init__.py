@@ -56,7 +56,7 @@ if not WHY_PURE:
 
 
 def twin(*classes: type, **objects: object) -> Callable[[F], F]:
-    """Mark a function or method that has a twin, and hand in what the twin needs (`c/twins.h`).
+    """Mark a function or method that has a twin, and hand in the twin's objects (`c/twins.h`).
 
     `limits` and a method's own class are always handed in.
     """

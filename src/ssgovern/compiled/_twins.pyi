@@ -11,7 +11,7 @@ def pair(
 ) -> Callable[..., Any]:
     """Return the twin of a function, or of a method of `owner`.
 
-    Raises TypeError or KeyError if the twin is unknown or `shared` is not what it needs.
+    Raises TypeError or KeyError if the twin is unknown or `shared` does not match its needs.
     """
 
 def enable(wanted: bool, /) -> bool:

@@ -1,4 +1,4 @@
-"""What the build and the loader must agree on: the sources, their checksum, and the off switch.
+"""The sources, their checksum and the off switch, on which the build and the loader must agree.
 
 The build hook loads this file by its path, so it imports only the standard library.
 """

@@ -3,7 +3,7 @@
 A batch of writes touches many shards with one to three entries each, so the cost per shard decides
 the throughput. A run is a plain tuple in memory and a fixed header on the wire, and needs no
 message or effect objects. Each run means the same as an `AppendEntries`, and each `Held` the same
-as an `Appended`; whatever is unusual is converted and takes the general path.
+as an `Appended`; an unusual one is converted and takes the general path.
 
     runs    u16 shard | u16 count | u32 epoch | u64 after | u64 committed
             count times: u32 length | body

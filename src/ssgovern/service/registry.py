@@ -72,7 +72,7 @@ class Proposer(Protocol):
 
 
 RegistrationStreak = tuple["RegistryService", Proposer, list[ShardState], SessionId, int, int]
-"""What the compiled path needs to propose a session's consecutive registrations: the registry, its
+"""The context in which the compiled path proposes consecutive registrations: the registry, its
 proposer and states, the session's id, the wall time in milliseconds, and the version of the rules.
 """
 
@@ -227,7 +227,7 @@ class RegistryService:
         return proposals
 
     def begin_streak(self, session: ServerSession) -> RegistrationStreak:
-        """Return what the compiled path needs to do the work of `register` for a session."""
+        """Return the context in which the compiled path does the work of `register`."""
         return self, self._proposer, self._states, session.id, self._wall_ms(), self.placement.rules
 
     def admit_to_streak(self, session: ServerSession, shard: ShardId) -> None:

@@ -22,7 +22,7 @@ def schedule(ttl_ms: int = 5000, *, one_way: bool = True) -> HeartbeatSchedule:
 
 
 def answered(beats: HeartbeatSchedule, seconds: int, *, only_follows: bool = False) -> list[Beat]:
-    """Return the beats of the next seconds, with a node that answers and grants what is asked."""
+    """Return the beats of the next seconds, with a node that answers and grants each request."""
     response = QUIET if only_follows else PLAIN
     beats.on_response(0.0, response)
     sent: list[Beat] = []

@@ -38,7 +38,7 @@ static void check_within(Span part, Span whole) {
     ASSERT((size_t)(part.at - whole.at) <= whole.size - part.size);
 }
 
-// What is accepted is encoded in exactly the announced size, and is accepted again unchanged.
+// An accepted instance is encoded in exactly the announced size, and is accepted again unchanged.
 static void check_registration(const Registration *first, const InstanceLimits *limits) {
     size_t instance_bytes = instance_size(&first->instance);
     size_t fields_bytes = bytes_field_size(REGISTRATION_SERVICE, first->service.size) +
@@ -65,7 +65,7 @@ static void check_registration(const Registration *first, const InstanceLimits *
 }
 
 static void check_parsers(Span input) {
-    // Wider than the parser's own capacities, which must hold whatever Python hands in.
+    // Wider than the parser's own capacities, which must hold for any limits from Python.
     const InstanceLimits limits = {9999, 9999, 128, 128, 9999, 128, 4096, 9999, 10000.0};
     Frame frame;
     Registration registration;

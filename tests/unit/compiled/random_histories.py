@@ -1,4 +1,4 @@
-"""Plays a random history on a node without sockets and disk, and records all that can be seen."""
+"""Plays a random history on a node without sockets and disk, and records its results."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ _ROLE = Role("payers", (Grant("prod", "pay*", ("register", "config-publish")),))
 
 
 class Seen(NamedTuple):
-    """Everything that a history leaves behind."""
+    """The observable results of a history."""
 
     answers: list[bytes]
     log: bytes

@@ -1,4 +1,4 @@
-"""Which hot path runs, and what the user is told, for each state of the binary."""
+"""The hot path that runs, and the warning to the user, for each state of the binary."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the SDK usually sends stays on the compiled path, with and without access control."""
+"""The SDK's usual requests stay on the compiled path, with and without access control."""
 
 from __future__ import annotations
 

@@ -61,7 +61,7 @@ def test_a_run_that_is_cut_short_is_rejected(run: Run) -> None:
 
 @given(st.lists(runs(), min_size=1, max_size=3), st.data())
 def test_damaged_runs_are_rejected_or_well_formed(sent: list[Run], data: st.DataObject) -> None:
-    """Damaged bytes raise only a protocol error, and whatever decodes encodes to the same bytes."""
+    """Damaged bytes raise only a protocol error, and decoded runs encode to the same bytes."""
     damaged = bytearray(b"".join(map(encode_run, sent)))
     for _ in range(data.draw(st.integers(1, 3))):
         damaged[data.draw(st.integers(0, len(damaged) - 1))] = data.draw(st.integers(0, 255))

@@ -602,7 +602,7 @@ class NativeConnection(FrameConnection):
         self.in_flight += 1
 
     def _begin_streak(self) -> RegistrationStreak | None:
-        """Do for consecutive registrations what `on_frame` does for each; None if it would reject.
+        """Run the checks of `on_frame` once for consecutive registrations; None if one fails.
 
         Only the twin of `_handle_frames` calls this and `_admit_to_streak`.
         """

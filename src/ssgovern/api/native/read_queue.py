@@ -1,6 +1,6 @@
 """Limits the client input that one iteration of the event loop handles.
 
-Without a limit, an iteration reads all that every client has sent, which can take seconds. The
+Without a limit, an iteration reads the whole input of every client, which can take seconds. The
 node's own heartbeats, Raft and replication need several iterations each, so the node would lose its
 lease to its clients. Beyond the budget a connection waits in line with one read, and is not read
 again until that is handled; TCP then slows the client down.
@@ -59,7 +59,7 @@ class ReadQueue:
     def offer(self, reader: QueuedReader, received: bytes) -> None:
         """Let `reader` handle the bytes now, or pause it until their turn."""
         if reader in self.waiting:
-            # TLS may deliver the rest of what it has decrypted.
+            # TLS may still deliver bytes that it has already decrypted.
             self.waiting[reader] += received
         elif self._left_bytes > 0:
             self._spend(reader, received)

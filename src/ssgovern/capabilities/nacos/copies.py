@@ -62,7 +62,7 @@ class ItemCopy:
         self.written = 0, 0.0
         """The revision of a change through this node, and until when reads wait for it."""
         self.derived: DerivedItem | None = None
-        """What another capability shows under this name."""
+        """The item that another capability computes under this name."""
         self._topic = topic_of(CONFIG, key)
         self._versions: list[ConfigVersion] | None = None
         self.watch = watches.open(self._topic, self)

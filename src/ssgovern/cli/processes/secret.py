@@ -19,7 +19,7 @@ _SECRET_BYTES = 32
 def with_secret(config: ServerConfig) -> ServerConfig:
     """Give a configuration without peers a secret, generated once and kept in its data directory.
 
-    Without one, anybody who reaches a port could join as a node. Raises ConfigError.
+    Without one, any program that reaches a port could join as a node. Raises ConfigError.
     """
     if config.is_clustered or config.cluster.secret:
         return config

@@ -22,7 +22,7 @@ _INTERVAL_MS_MIN = 10
 
 
 class Beat(Enum):
-    """What to send in one heartbeat interval."""
+    """The kind of message that one heartbeat interval sends."""
 
     NOTHING = "nothing"
     ONE_WAY = "one-way"
@@ -61,7 +61,7 @@ class HeartbeatSchedule:
         return self.silent >= SILENT_BEATS_MAX
 
     def next_beat(self, now_s: float, *, only_follows: bool) -> Beat:
-        """Return what to send now. Report a request's outcome before the next call."""
+        """Return the beat to send now. Report a request's outcome before the next call."""
         if self._quiet_until_s is not None:
             if only_follows and now_s < self._quiet_until_s:
                 return Beat.NOTHING

@@ -47,7 +47,7 @@ class ModelClient(NamedTuple):
 
 @dataclass(slots=True)
 class ClientLoads:
-    """What the clients ask of each node."""
+    """The load that the clients put on each node."""
 
     owners: Counter[NodeId] = field(default_factory=Counter)
     """Connections of clients that have an instance on the node."""
