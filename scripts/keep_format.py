@@ -23,6 +23,7 @@ import tarfile
 import tempfile
 import time
 import urllib.request
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
@@ -181,7 +182,7 @@ def pack(root: Path, target: Path) -> None:
 
 
 def main() -> None:
-    writers = {
+    writers: dict[str, Callable[[Path], None]] = {
         "alone": partial(keep, nodes=1),
         "three": partial(keep, nodes=3),
         "processes": keep_processes,
@@ -191,7 +192,7 @@ def main() -> None:
     folder.mkdir(parents=True, exist_ok=True)
     for name in sys.argv[2:] or writers:
         target = folder / f"{name}.tar.xz"
-        writers[name](target)  # type: ignore[operator]
+        writers[name](target)
         print(f"{target}: {target.stat().st_size} bytes")
 
 

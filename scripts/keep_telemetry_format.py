@@ -28,25 +28,43 @@ MEMORY_BYTES = 128 << 20
 
 def report(sequence: int, time_ms: int) -> bytes:
     """Return ten calls, one of which failed, with its span and log line, and two samples."""
-    call = {"time_ms": time_ms, "peer": "orders", "method": "GET", "route": "/o", "lane": "gray"}
-    ids = {"trace_id": bytes([sequence]) * 16, "span_id": bytes([sequence]) * 8}
-    span = {"name": "GET /o", "kind": 3, "failed": True, "attributes": {"error.type": "503"}}
-    fields: dict[str, object] = {
-        "calls": [
-            {**call, "status_class": 2, "cells": [-96], "counts": [9]},
-            {**call, "status_class": 5, "cells": [0], "counts": [1]},
-        ],
-        "spans": [{**ids, **span, "start_us": time_ms * 1000, "duration_us": 1_000_000}],
-        "logs": [{**ids, "time_us": time_ms * 1000, "severity": 17, "body": "订单 failed"}],
-        "samples": [
-            {"time_ms": time_ms, "name": name, "value": sequence}
-            for name in ("system.cpu.load_average.1m", "process.thread.count")
-        ],
-        "losses": [{"what": "logs", "count": 1}],
-    }
-    sender = {"namespace": "default", "service": "web", "instance": "w1", "machine": "box"}
-    fields |= {"reporter": b"r" * 16, "sequence": sequence, **sender}
-    return pb.TelemetryReport(**fields).SerializeToString()  # type: ignore[arg-type]
+    sent = pb.TelemetryReport(
+        reporter=b"r" * 16,
+        sequence=sequence,
+        namespace="default",
+        service="web",
+        instance="w1",
+        machine="box",
+    )
+    for status_class, cell, count in ((2, -96, 9), (5, 0, 1)):
+        sent.calls.add(
+            time_ms=time_ms,
+            peer="orders",
+            method="GET",
+            route="/o",
+            lane="gray",
+            status_class=status_class,
+            cells=[cell],
+            counts=[count],
+        )
+    trace_id, span_id, time_us = bytes([sequence]) * 16, bytes([sequence]) * 8, time_ms * 1000
+    sent.spans.add(
+        trace_id=trace_id,
+        span_id=span_id,
+        name="GET /o",
+        kind=3,
+        failed=True,
+        attributes={"error.type": "503"},
+        start_us=time_us,
+        duration_us=1_000_000,
+    )
+    sent.logs.add(
+        trace_id=trace_id, span_id=span_id, time_us=time_us, severity=17, body="订单 failed"
+    )
+    for name in ("system.cpu.load_average.1m", "process.thread.count"):
+        sent.samples.add(time_ms=time_ms, name=name, value=sequence)
+    sent.losses.add(what="logs", count=1)
+    return sent.SerializeToString()
 
 
 def keep(target: Path) -> None:
