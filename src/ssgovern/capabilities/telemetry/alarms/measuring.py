@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Sequence
-from typing import Any
+from typing import Protocol, TypeVar
 
 from ssgovern.capabilities.rules.language.model import AlarmCondition
 from ssgovern.capabilities.telemetry import queries
@@ -13,16 +13,24 @@ from ssgovern.capabilities.telemetry.alarms.evaluator import Measurements
 from ssgovern.capabilities.telemetry.alarms.machine import STEP_S
 from ssgovern.capabilities.telemetry.alarms.readings import IntervalData
 from ssgovern.capabilities.telemetry.alarms.watching import AlarmRules
+from ssgovern.capabilities.telemetry.answers import TelemetryAnswer
 from ssgovern.client.values import ServiceSummary
 from ssgovern.errors import SsGovernError
 
-AskCollectors = Callable[[queries.TelemetryQuery[Any]], Awaitable[Any]]
+A = TypeVar("A", bound=TelemetryAnswer)
 ListServices = Callable[[str], Awaitable[Sequence[ServiceSummary]]]
 
 _SERVICES_MAX, _SERIES_MAX, _POINTS_MAX = 1_000, 2_000, 1_000
-"""The most that the queries allow."""
+"""The highest limits that the queries allow."""
 _PLACEMENT_MS = 120_000
 """A service counts as running on a machine for this long after its last sample."""
+
+
+class AskCollectors(Protocol):
+    """Runs a query on all collectors."""
+
+    async def __call__(self, query: queries.TelemetryQuery[A]) -> A:
+        """Return the merged answer. Raises SsGovernError."""
 
 
 async def measure(
@@ -67,33 +75,33 @@ class _NamespaceMeasurer:
         intervals = self._intervals
         if any(each.metric in readings.OF_CALLS for each in needed):
             for side in ("callee", "caller"):
-                answer = await self._query(
+                calls = await self._query(
                     queries.CallSeriesQuery,
                     by="service",
                     side=side,
                     top=_SERVICES_MAX,
                     points=_POINTS_MAX,
                 )
-                readings.add_calls(intervals, answer.series, at_callers=side == "caller")
+                readings.add_calls(intervals, calls.series, at_callers=side == "caller")
             for each in intervals.values():
                 each.is_complete = not self.problems
         for name in dict.fromkeys(name for each in needed for name in readings.sample_names(each)):
-            answer = await self._query(
+            samples = await self._query(
                 queries.SampleSeriesQuery, name=name, top=_SERIES_MAX, points=_POINTS_MAX
             )
-            readings.add_samples(intervals, (each for each in answer.series if each.name == name))
+            readings.add_samples(intervals, (each for each in samples.series if each.name == name))
         if any(map(readings.is_of_machines, needed)):
-            answer = await self._query(queries.MachinesQuery, _PLACEMENT_MS, top=_SERIES_MAX)
-            machines = {each.machine: each.services for each in answer.machines}
+            found = await self._query(queries.MachinesQuery, _PLACEMENT_MS, top=_SERIES_MAX)
+            machines = {each.machine: each.services for each in found.machines}
             for each in intervals.values():
                 each.machines = machines
 
     async def _query(
-        self, kind: type[queries.TelemetryQuery[Any]], earlier_ms: int = 0, **fields: Any
-    ) -> Any:
+        self, kind: type[queries.TelemetryQuery[A]], earlier_ms: int = 0, **fields: object
+    ) -> A:
         since, until = min(self._intervals) - earlier_ms, max(self._intervals) + STEP_S * 1000
-        query = kind(namespace=self._namespace, since=str(since), until=str(until), **fields)
-        answer = await self._ask(query)
+        scope = {"namespace": self._namespace, "since": str(since), "until": str(until)}
+        answer = await self._ask(kind.model_validate(scope | fields))
         self.problems += [f"the data of collector {each.id} is missing" for each in answer.missing]
         if answer.more:
             self.problems.append(f"only {fields['top']} {kind.kind} of a namespace are evaluated")

@@ -125,7 +125,8 @@ def _lines(
     series: Sequence[SampleSeries], source: MeasureSource, ranks: Mapping[str, int]
 ) -> dict[str, Points]:
     """Return a line for each instance, in the same order in all charts, or a machine's lines."""
-    steps: defaultdict[tuple[str, int], list[tuple[Any, float]]] = defaultdict(list)
+    steps: defaultdict[tuple[str, int], list[tuple[Mapping[str, str], float]]]
+    steps = defaultdict(list)
     for each in series:
         labels = measures.labels_of(each.labels)
         for time_ms, mean, _ in each.points:
