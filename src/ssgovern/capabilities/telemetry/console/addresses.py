@@ -45,11 +45,6 @@ def service_path(namespace: str, service: str) -> str:
     return f"{HOME}/services/{quote(namespace, safe='')}/{quote(service, safe='')}"
 
 
-def rules_path(key: ServiceKey) -> str:
-    """Return the path of a service's rules."""
-    return "/".join(("/rules", *(quote(each, safe="") for each in key)))
-
-
 def of_service(key: ServiceKey) -> str:
     """Return the URL of the charts of a service in the registry."""
     group = "" if key.group == DEFAULT_GROUP else key.group

@@ -13,7 +13,7 @@ from ssgovern.capabilities.telemetry.alarms.ledger import EVERY, AlarmFacts
 from ssgovern.capabilities.telemetry.alarms.serving import SILENCING, AlarmOperations
 from ssgovern.capabilities.telemetry.alarms.wording import amount_text
 from ssgovern.capabilities.telemetry.console.addresses import HOME
-from ssgovern.capabilities.telemetry.console.frame import PageVisit, TelemetryPage
+from ssgovern.capabilities.telemetry.console.frame import PageVisit, TelemetryPage, reach_of
 from ssgovern.errors import InvalidArgumentError, PermissionDeniedError
 from ssgovern.model import Reach, check_name
 
@@ -69,10 +69,7 @@ class _AlarmActions:
         self._site = site
 
     def _silencing(self, call: ConsoleCall) -> AlarmOperations:
-        access = self._site.access
-        return _operations(
-            self._site, None if access is None else access.reach(call.who, SILENCING)
-        )
+        return _operations(self._site, reach_of(self._site, call, SILENCING))
 
     async def silence(self, call: ConsoleCall) -> Response:
         """Add a silence, from the form or from the button of an alarm."""

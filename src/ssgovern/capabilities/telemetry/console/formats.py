@@ -86,7 +86,7 @@ def template_globals(renderer: Renderer) -> dict[str, object]:
         key = f"telemetry_{kind}_{name}"
         return renderer.say(key) if key in TEXTS else name
 
-    formats = (brief, rate, percent, duration, success, cut, fitted, is_failing, is_slow, word)
+    formats = (rate, percent, duration, success, cut, fitted, is_failing, is_slow, word)
     return {
         "tm": {
             "ranges_s": RANGES_S,

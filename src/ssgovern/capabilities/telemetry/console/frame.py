@@ -96,7 +96,7 @@ class PageVisit:
 
     def reach(self, action: str = "read") -> Reach | None:
         """Return the services for which the visitor has a right; None means all."""
-        return _reach(self.site, self.call, action)
+        return reach_of(self.site, self.call, action)
 
     def show(self, section: str, macro: str, *values: object) -> None:
         """Render a section with the macro `telemetry_MACRO`, which also receives the address."""
@@ -130,7 +130,7 @@ class TelemetryPage(NamedTuple):
         """Return the page for a console."""
 
         def values(call: ConsoleCall) -> dict[str, object]:
-            names = site.summary.within(_reach(site, call, self.action)).namespaces
+            names = site.summary.within(reach_of(site, call, self.action)).namespaces
             namespaces = [each for each in names if each != COLLECTORS.namespace]
             return {
                 **frame_values(call, self.tab, self.ranges),
@@ -148,7 +148,7 @@ class TelemetryPage(NamedTuple):
 
     async def _view(self, site: Site, call: ConsoleCall) -> View:
         address = PageAddress.of(call.path, call.names, call.query, self.ranges)
-        rights = _reach(site, call, self.action), call.who and call.who.credential
+        rights = reach_of(site, call, self.action), call.who and call.who.credential
 
         async def fill() -> View:
             visit = PageVisit(site, call, address)
@@ -184,5 +184,6 @@ def frame_values(
     return {"at": address, "names": call.names, "tab": tab, "tabs": TABS, "namespaces": ()}
 
 
-def _reach(site: Site, call: ConsoleCall, action: str) -> Reach | None:
+def reach_of(site: Site, call: ConsoleCall, action: str) -> Reach | None:
+    """Return the services for which a caller has a right; None means all."""
     return None if site.access is None else site.access.reach(call.who, action)

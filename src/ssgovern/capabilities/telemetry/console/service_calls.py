@@ -7,9 +7,10 @@ from typing import Any
 
 from ssgovern import limits
 from ssgovern.api.http.console.calls import ConsoleCall
+from ssgovern.capabilities.rules.console.routes import rules_url
 from ssgovern.capabilities.telemetry.answers import CallPoint, CallSeriesList, NamedCalls
 from ssgovern.capabilities.telemetry.console import formats, graph
-from ssgovern.capabilities.telemetry.console.addresses import TimeWindow, rules_path
+from ssgovern.capabilities.telemetry.console.addresses import TimeWindow
 from ssgovern.capabilities.telemetry.console.charts import (
     LINES_MAX,
     ChartMark,
@@ -45,7 +46,7 @@ def key_of(call: ConsoleCall) -> ServiceKey:
 def links(call: ConsoleCall) -> dict[str, object]:
     """Return the template's values: the service, and the path of its rules."""
     key = key_of(call)
-    return {"key": key, "rules": rules_path(key)}
+    return {"key": key, "rules": rules_url(key)}
 
 
 async def fill(visit: PageVisit) -> None:
@@ -68,7 +69,7 @@ async def fill(visit: PageVisit) -> None:
     service = graph.judged(near).get(key.service)
     waits_for = service.waits_for if service else ""
     quiet_ms = last_ms if window.until_ms - last_ms >= _QUIET_MS else 0
-    rules = rules_path(key)
+    rules = rules_url(key)
     visit.show("advice", "advice", total, waits_for, _worst_version(versions), quiet_ms, rules)
     visit.show("cards", "totals", total)
 
