@@ -15,7 +15,7 @@ from benchmarks.bench import OURS, Bench, Case
 from benchmarks.cases import node
 from benchmarks.compare import LOADED
 from benchmarks.contender import HOST, Place, free_port, running
-from benchmarks.cpu import Observer
+from benchmarks.cpu import Observer, process_cpu_s
 from benchmarks.load import LoadError, drive
 from benchmarks.ours import OurServer
 from benchmarks.protocol_cases import figure_of
@@ -142,19 +142,16 @@ async def _sending(watched: _Watched, rate: float = 0.0) -> AsyncIterator[None]:
 
 async def spans(bench: Bench) -> list[Result]:
     """Client and server spans with 8 attributes over OTLP/HTTP, acknowledged when on disk."""
-    import psutil
-
     rates = []
     async with _watched(bench, bench.server_cores) as watched:
-        collector = psutil.Process(watched.pid)
         async with _sending(watched):
             await asyncio.sleep(bench.timing.warm_up_s)
-            first, used_s = watched.sent, sum(collector.cpu_times()[:2])
+            first, used_s = watched.sent, process_cpu_s(watched.pid)
             for _ in range(bench.rounds):
                 before, begun_s = watched.sent, time.perf_counter()
                 await asyncio.sleep(bench.timing.measure_s)
                 rates.append((watched.sent - before) / (time.perf_counter() - begun_s))
-            each_us = 1e6 * (sum(collector.cpu_times()[:2]) - used_s) / (watched.sent - first)
+            each_us = 1e6 * (process_cpu_s(watched.pid) - used_s) / (watched.sent - first)
         [state] = json.loads(await watched.get("status"))["collectors"]
     if state["stored"]["spans"] < watched.sent or state["losses"]:
         raise LoadError(f"{watched.sent} spans were acknowledged, but the collector says {state}")
@@ -242,7 +239,7 @@ async def queries(bench: Bench) -> list[Result]:
     return results
 
 
-async def _registrations(bench: Bench, server: OurServer, first: int) -> float:
+async def _registrations(bench: Bench, server: OurServer) -> float:
     place = bench.place(OURS)
     observer = Observer(
         server_pids=server.pids,
@@ -253,7 +250,7 @@ async def _registrations(bench: Bench, server: OurServer, first: int) -> float:
     measurement = await drive(
         server.addresses,
         lambda index, tally: server.client(
-            server.address, first + index, tally, LOADED.in_flight, bench.value
+            server.address, index, tally, LOADED.in_flight, bench.value
         ),
         LOADED,
         bench.timing,
@@ -275,7 +272,7 @@ async def beside(bench: Bench) -> list[Result]:
                 if has_spans:
                     await stack.enter_async_context(_sending(watched, _WANTED))
                 begun_s = time.perf_counter()
-                rates[has_spans].append(await _registrations(bench, watched.server, 0))
+                rates[has_spans].append(await _registrations(bench, watched.server))
                 if has_spans:
                     arrived.append(watched.sent / (time.perf_counter() - begun_s))
     share = statistics.median(rates[True]) / statistics.median(rates[False])
