@@ -1,4 +1,4 @@
-"""What real SDK clients cost: idle ones in a small and a large cluster, and reading a long list.
+"""The cost of real SDK clients: idling in a small and a large cluster, and reading a long list.
 
 The idle clients all run in this process. Each registers one service and follows ten.
 """
@@ -121,7 +121,7 @@ async def _idle_cost(bench: Bench, size: int) -> IdleCost:
         empty_bytes, empty_sessions = _resident(nodes), await _sessions(nodes)
         bench.say(f"    {size} nodes use {empty_share:.1%} of a core; starting {count:,} clients")
         async with _idling(nodes, count):
-            # Clients first move their subscriptions together, then close what they no longer use.
+            # Clients first move their subscriptions together, then close their unused connections.
             await asyncio.sleep(2.0 if bench.quick else REBALANCE_LAST_S + IDLE_CLOSE_S + 5.0)
             loaded_share = await _cores_used(nodes, window_s)
             grown_bytes = _resident(nodes) - empty_bytes

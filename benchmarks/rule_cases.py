@@ -1,4 +1,4 @@
-"""How soon a published rule is obeyed by many callers."""
+"""The time until many callers obey a published rule."""
 
 import asyncio
 import contextlib
@@ -26,7 +26,7 @@ _SWITCH = "{kind: switch, service: orders, rules: [{name: closed, match: {caller
 async def _follow(
     stack: contextlib.AsyncExitStack, address: str, on_rules: Callable[[RuleSet], None]
 ) -> None:
-    """Open what one calling process has: a session, the instances and the rules."""
+    """Open one caller's session, and subscribe to the instances and the rules."""
     registry = await stack.enter_async_context(ssgovern.connect(address))
     await stack.enter_async_context(registry.subscribe("orders"))
     feed = RuleFeed(registry, ServiceKey("default", "default", "orders"), on_rules)

@@ -2,7 +2,7 @@
 
     python scripts/keep_format.py tests/formats/VERSION [NAME...]
 
-writes these archives, or those that are named, with the version that is installed:
+writes these archives, or the named ones, with the version that is installed:
 
 - `alone`, `three`: one node and a cluster, with instances, an operator's override, configuration,
   and writes through the Consul and Eureka ports.

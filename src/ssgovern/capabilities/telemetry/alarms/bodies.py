@@ -66,7 +66,7 @@ class AlarmOverview(AlarmRecord):
     rules: list[WatchedRule]
     silences: list[AlarmSilence]
     receivers: list[str]
-    problems: list[str] = Field(description="what keeps alarms from being evaluated or delivered")
+    problems: list[str] = Field(description="faults in evaluating alarms or sending messages")
 
 
 class AlarmHistory(AlarmRecord):

@@ -72,7 +72,7 @@ class RealAlarmCluster:
     # --- rules -----------------------------------------------------------------------------
 
     async def rules(self) -> AlarmRules:
-        """List the documents of all namespaces, and read those that have changed."""
+        """List the documents of all namespaces, and read the changed ones."""
         listed = await self._registry.capability("telemetry").ask_for_all(
             "alarm_documents",
             lambda token, shards: pb.AlarmDocumentsRequest(page_token=token, shards=shards),
@@ -106,7 +106,7 @@ class RealAlarmCluster:
     # --- switches --------------------------------------------------------------------------
 
     async def set_switch(self, hold: SwitchHold, *, on: bool) -> str:
-        """Turn a switch on, or off if an alarm turned it on. Say what was done, if anything."""
+        """Turn a switch on, or off if an alarm turned it on. Describe the change, if any."""
         store = RuleStore(self._in(hold.namespace), hold.group, author=_AUTHOR)
         title, _, name = hold.rule_id.partition("#")
         document = DocumentName.from_title(title)

@@ -101,7 +101,7 @@ async def list_(target: Target, /, service: str) -> None:
 @click.option("--limit", type=int, default=100, show_default=True, help="Maximum number of events.")
 @client_command
 async def history(target: Target, /, service: str, limit: int) -> None:
-    """Show when alarms fired and were resolved, and what became of their messages."""
+    """Show when alarms fired and were resolved, and the status of their messages."""
     from ssgovern.capabilities.telemetry.alarms.ledger import AlarmEvent
     from ssgovern.capabilities.telemetry.alarms.wording import place_text, summary_text
 

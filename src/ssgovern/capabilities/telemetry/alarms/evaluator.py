@@ -1,4 +1,4 @@
-"""The driver of alarms. Every collector runs one; the one that the ledger names does the work.
+"""The driver of alarms. Every collector runs one, and the ledger names the active one.
 
 Invariants: every write of the ledger is conditional on the version last read or written, which
 fences a replaced evaluator; a message is sent, and a switch changed, only after a write that
@@ -70,7 +70,7 @@ class AlarmCluster(Protocol):
         """Return the data that the rules need, for consecutive intervals."""
 
     async def set_switch(self, hold: SwitchHold, *, on: bool) -> str:
-        """Turn a switch on, or off if an alarm turned it on. Say what was done, if anything."""
+        """Turn a switch on, or off if an alarm turned it on. Describe the change, if any."""
 
 
 class AlarmChannels(Protocol):
@@ -103,7 +103,7 @@ class AlarmEvaluator:
         self._is_contiguous = False
         """Whether the working copy has followed every interval since it was read."""
         self._results: tuple[str, dict[str, SendResult]] = "", {}
-        """The `writer` of the last claim, and what became of its messages."""
+        """The `writer` of the last claim, and the result for each receiver."""
         self._known = ReceiverList({}, [])
         self._data_problems: Sequence[str] = ()
         self._refresh_problems: Sequence[str] = ()
@@ -142,7 +142,7 @@ class AlarmEvaluator:
             tasks.create_task(self._change_switches(ledger))
         await self._maybe_write(ledger)
 
-    # --- whose turn ------------------------------------------------------------------------
+    # --- taking over -----------------------------------------------------------------------
 
     async def _take_turn(self) -> AlarmLedger | None:
         version, content = await self._cluster.read_ledger()
@@ -289,7 +289,7 @@ def _urgent_part(ledger: AlarmLedger) -> object:
 
 
 def _lasting_part(ledger: AlarmLedger) -> bytes:
-    """Return what is worth a write by itself: a cluster in which nothing happens writes nothing."""
+    """Return the state whose change needs a checkpoint, so that a calm cluster writes nothing."""
     alarms = [
         (each.key, each.progress.phase, each.progress.streak_s, each.value)
         for each in ledger.stored().alarms

@@ -51,7 +51,7 @@ OPERATIONS = (
     Operation(
         "listAlarms",
         _ALARMS,
-        "The alarms that are not ok, their rules, the silences, and what hinders them",
+        "The alarms that are not ok, their rules, the silences, and any problems",
         bodies.AlarmOverview,
         _overview,
         bodies.AlarmsQuery,
@@ -61,7 +61,7 @@ OPERATIONS = (
     Operation(
         "listAlarmEvents",
         f"{_ALARMS}/history",
-        "When alarms fired and were resolved, and what became of their messages",
+        "When alarms fired and were resolved, and the status of their messages",
         bodies.AlarmHistory,
         _history,
         bodies.AlarmHistoryQuery,

@@ -1,4 +1,4 @@
-"""What alarms keep in the cluster's log, as two configuration items. Pure.
+"""The stored state of alarms: two configuration items in the cluster's log. Pure.
 
 The evaluator writes the ledger, and nodes write the silences. Fields may be added and are never
 renamed; unknown ones are ignored, for rolling upgrades.
@@ -31,7 +31,7 @@ R = TypeVar("R", bound=AlarmRecord)
 
 
 class AlarmFacts(AlarmRecord):
-    """What an alarm is about, and its latest reading."""
+    """An alarm's rule and subject, and its latest reading."""
 
     namespace: str
     service: str = Field(description="`*` for a machine that a rule for all services watches")
@@ -124,7 +124,7 @@ class SwitchHold(AlarmRecord):
 
 
 class AlarmLedger(AlarmRecord):
-    """Everything that an evaluator hands to its successor."""
+    """The state that an evaluator hands to its successor."""
 
     evaluator: str = ""
     writer: str = ""
@@ -133,7 +133,7 @@ class AlarmLedger(AlarmRecord):
     """The end of the last interval that was evaluated."""
     last_id: int = 0
     alarms: list[TrackedAlarm] = []
-    """Those in the phase `ok` are not stored."""
+    """Alarms in the phase `ok` are not stored."""
     events: list[AlarmEvent] = []
     rules: list[WatchedRule] = []
     holds: list[SwitchHold] = []

@@ -1,4 +1,4 @@
-"""Decides which messages to send, and records what became of them. Pure.
+"""Decides which messages to send, and records the results. Pure.
 
     waiting -> sending -> sent | failed | unknown | waiting          waiting <-> silenced
 

@@ -25,7 +25,7 @@ OF_MACHINES: Mapping[str, Sequence[str]] = {
     "memory": ("container.memory.utilization", "system.memory.utilization"),
     "disk": ("system.filesystem.utilization",),
 }
-"""The names of each metric's samples. Of a process or machine, the first that it has is used."""
+"""The names of each metric's samples. The first name that a sender reports is used."""
 OF_RULES: Mapping[str, Sequence[str]] = {
     "refused-ratio": ("process.calls.refused",),
     "open-breakers": ("process.breakers.open", "process.instances.ejected"),
@@ -38,7 +38,7 @@ Subject = tuple[str, str]
 
 
 class AlarmReading(NamedTuple):
-    """The value of a metric in one interval. `instances` counts those whose mean it is."""
+    """The value of a metric in one interval. `instances` counts the instances in its mean."""
 
     value: float
     instances: int = 0
@@ -46,7 +46,7 @@ class AlarmReading(NamedTuple):
 
 @dataclass(slots=True)
 class IntervalData:
-    """What is known about one namespace in one interval."""
+    """The telemetry of one namespace in one interval."""
 
     at_callee: dict[str, CallPoint] = field(default_factory=dict)
     at_callers: dict[str, CallPoint] = field(default_factory=dict)

@@ -56,7 +56,7 @@ class AlarmReceiver:
 
 
 class ReceiverList(NamedTuple):
-    """The usable receivers by name, and what is wrong with the others."""
+    """The usable receivers by name, and the problems of the unusable ones."""
 
     receivers: dict[str, AlarmReceiver]
     problems: list[str]

@@ -97,7 +97,7 @@ class AlarmOperations:
         )
 
     async def history(self, query: bodies.AlarmHistoryQuery) -> bodies.AlarmHistory:
-        """Return the newest events, with what became of their messages."""
+        """Return the newest events, with the status of their messages."""
         is_shown, ledger = self._filter(query), await self._ledger()
         events = [each for each in ledger.events[::-1] if is_shown(each.namespace, each.service)]
         return bodies.AlarmHistory(events=events[: query.limit], more=len(events) > query.limit)

@@ -44,7 +44,7 @@ class PlacedSwitch(NamedTuple):
 
 
 class AlarmRules(NamedTuple):
-    """The rules of all namespaces, including those that are off."""
+    """The rules of all namespaces, including rules that are off."""
 
     alarms: Mapping[RuleKey, AlarmRule]
     switches: Sequence[PlacedSwitch] = ()

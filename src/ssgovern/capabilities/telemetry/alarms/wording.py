@@ -32,12 +32,12 @@ def reading_text(alarm: AlarmFacts) -> str:
 
 
 def title_text(event: AlarmEvent) -> str:
-    """Say what happened to which alarm."""
+    """Name an event's change and its alarm."""
     level = f" {event.level}" if event.change == "firing" else ""
     return f"{event.change.upper()}{level}: {event.name}, {event.namespace}/{place_text(event)}"
 
 
 def summary_text(event: AlarmEvent) -> str:
-    """Give the reading or the reason, and the rule's hint while it fires."""
+    """Return the reading or the reason, and the rule's hint while it fires."""
     hint = event.hint if event.change == "firing" else ""
     return ". ".join(filter(None, (event.detail or reading_text(event), hint)))

@@ -53,7 +53,7 @@ def of_service(key: ServiceKey) -> str:
 
 @dataclass(frozen=True, slots=True)
 class PageAddress:
-    """A page's path and parameters. `ranges` are those that it offers, the default first."""
+    """A page's path and parameters. `ranges` lists its ranges of time, the default first."""
 
     path: str
     parameters: tuple[tuple[str, str], ...]

@@ -29,7 +29,7 @@ class ChartUnit(NamedTuple):
 
 
 class ChartMark(NamedTuple):
-    """Something that happened at one time: a `deployment` or a change of a `rule`."""
+    """An event on the time axis: a `deployment` or a change of a `rule`."""
 
     time_ms: int
     kind: str
@@ -45,7 +45,7 @@ class ChartLine(NamedTuple):
 
 
 class LineChart(NamedTuple):
-    """What the chart's template needs. `title` is the key of a text without its prefix."""
+    """The values of a chart's template. `title` is the key of a text without its prefix."""
 
     title: str
     lines: list[ChartLine]

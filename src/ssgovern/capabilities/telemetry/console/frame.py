@@ -1,4 +1,4 @@
-"""What all telemetry pages share: tabs, the range of time, queries, and the cache of views.
+"""The frame of all telemetry pages: tabs, the range of time, queries, and the cache of views.
 
 Invariants: rights are checked for every view, also a cached one; a page whose query fails shows
 the reason and none of its earlier data; every collector that is missing from an answer is named.
@@ -82,7 +82,7 @@ class PageVisit:
         return {"namespace": self.address.namespace, "since": since, "until": until}
 
     async def ask(self, query: TelemetryQuery[A]) -> A:
-        """Answer a query with what the visitor may see."""
+        """Answer a query for the services that the visitor may see."""
         answer = await ask(self.site.backend, self.call.who, query)
         self.missing |= {each.id: each.reason for each in answer.missing}
         self.covered = self.covered or TimeWindow(

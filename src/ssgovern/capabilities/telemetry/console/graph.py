@@ -41,7 +41,7 @@ def is_slow(figures: CallFigures) -> bool:
 
 
 def condition_of(figures: CallFigures) -> Condition:
-    """Judge some calls by themselves."""
+    """Judge calls by their own figures, ignoring callees."""
     if not figures.calls:
         return "idle"
     if is_failing(figures):
@@ -71,7 +71,7 @@ def judged(graph: CallGraph) -> dict[str, JudgedService]:
 
 
 def slowest(services: Iterable[JudgedService]) -> list[JudgedService]:
-    """Sort the called services by p99, those that spend the time themselves first."""
+    """Sort the called services by p99, placing last the services that only wait."""
     called = (each for each in services if each.calls.calls)
     return sorted(called, key=lambda each: (bool(each.waits_for), -each.calls.p99_ms))
 

@@ -217,7 +217,7 @@ def _spread(
 def _routes(
     chains: Mapping[Pair, list[_Slot]], places: Mapping[_Slot, Point], shape: NodeShape
 ) -> dict[Pair, list[Point]]:
-    """Return the links' points. Those that meet a node on the same side are fanned out."""
+    """Return the links' points. Links that meet a node on the same side are fanned out."""
     sides: defaultdict[tuple[_Slot, bool], list[tuple[float, Pair]]] = defaultdict(list)
     for link, chain in chains.items():
         sides[chain[0], True].append((places[chain[1]][1], link))

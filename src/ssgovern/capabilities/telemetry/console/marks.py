@@ -1,4 +1,4 @@
-"""Finds what changed about a service in a range of time: new versions, and changes of its rules."""
+"""Finds a service's new versions, and the changes of its rules, in a range of time."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the pages show of machines and runtimes, and which samples each measure is read from. Pure.
+"""The measures of machines and runtimes, and the samples that each is read from. Pure.
 
 The names are those of the SDK, and of OpenTelemetry's host metrics and its Java, Go, Node, .NET and
 Python runtimes. The first source that a sender has is used, so a container's limits come first.
@@ -68,7 +68,7 @@ def _state(labels: Mapping[str, str]) -> str:
 
 
 def _sum(name: str, *, by: str = "", state: str = "", scale: float = 1) -> MeasureSource:
-    """Add the samples for each value of the label `by`, leaving out those in another state."""
+    """Add the samples for each value of the label `by`, leaving out samples in another state."""
 
     def lines(samples: Labelled) -> dict[str, float]:
         found: dict[str, float] = {}

@@ -48,7 +48,7 @@ class TopologyPicture(NamedTuple):
 def layout_of(
     pairs: Collection[Pair], also: Collection[str], previous: GraphLayout | None
 ) -> GraphLayout:
-    """Place the pairs' services and those in `also`. Unknown callers are an arrow, not a node."""
+    """Place the services in `pairs` and `also`. Unknown callers are an arrow, not a node."""
     names = {name for pair in pairs for name in pair if name} | set(also)
     links = [pair for pair in pairs if pair[0] and pair[0] != pair[1]]
     is_roomy = len(names) <= _ROOMY_NODES_MAX and len(links) <= _ROOMY_LINKS_MAX
@@ -58,7 +58,7 @@ def layout_of(
 def picture_of(
     pairs: Collection[Pair], edges: Mapping[Pair, CallEdge], layout: GraphLayout
 ) -> TopologyPicture:
-    """Draw the pairs, with the figures of those that are in `edges`."""
+    """Draw the pairs, with figures for the pairs in `edges`."""
     is_roomy = layout.shape == _ROOMY
     most = max((edges[pair].rate for pair in pairs if pair in edges), default=0) or 1
     drawn, labels = [], list[Point]()

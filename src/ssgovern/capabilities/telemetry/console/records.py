@@ -126,7 +126,7 @@ def _page_of_lines(at: PageAddress, found: LogLineList) -> tuple[Sequence[LogLin
     lines = found.logs[skipped:end]
     if not lines or not (found.more or end < len(found.logs)):
         return lines, ""
-    # A query ends at a whole millisecond, so the next page skips what was shown of the last one.
+    # A query ends at a whole millisecond, so the next page skips its lines that were shown.
     last_ms = lines[-1].time_us // 1000
     skip = sum(each.time_us // 1000 == last_ms for each in found.logs[:end])
     if skip > _SKIPPED_MAX:

@@ -1,4 +1,4 @@
-"""A service's page: its calls over time, by route, caller and callee, and what to do next."""
+"""A service's page: its calls over time, by route, caller and callee, and advice."""
 
 from __future__ import annotations
 

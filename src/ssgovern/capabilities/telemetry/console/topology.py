@@ -45,7 +45,7 @@ _ORDERS: dict[str, Callable[[JudgedService], float]] = {
 
 
 class TopologyScene(NamedTuple):
-    """What the picture's template needs. Edges and services are those of the chosen layer."""
+    """The values of the picture's template. Edges and services are those of the chosen layer."""
 
     picture: TopologyPicture
     services: Mapping[str, JudgedService]
