@@ -1,4 +1,4 @@
-"""What every `RecordStore` must do. A test class inherits `RecordStoreContract` for each store."""
+"""The tests of every `RecordStore`. A test class inherits `RecordStoreContract` for each store."""
 
 from __future__ import annotations
 

@@ -21,7 +21,7 @@ class MissingCollector(TelemetryBody):
 
 
 class TelemetryAnswer(TelemetryBody):
-    """What every answer has."""
+    """The fields that every answer has."""
 
     since_ms: int = Field(description="start of the range, widened to whole intervals")
     until_ms: int
@@ -74,7 +74,7 @@ class CallEdge(CallFigures):
 
     caller: str = Field(description="empty: unknown callers")
     callee: str
-    side: Literal["caller", "callee"] = Field(description="who measured")
+    side: Literal["caller", "callee"] = Field(description="the side that measured")
     from_spans: bool = Field(description="counted from spans, so unsampled calls are missing")
     layers: list[EdgeLayer]
 
@@ -155,7 +155,7 @@ class SpanNames(TelemetryAnswer):
 
 
 class SpanEvent(TelemetryBody):
-    """Something that happened during a span, such as an exception."""
+    """An event during a span, such as an exception."""
 
     time_us: int
     name: str
@@ -304,7 +304,7 @@ class CallTotal(TelemetryBody):
     """The calls that one service has reported to one collector since that started."""
 
     collector: str
-    service: str = Field(description="who measured")
+    service: str = Field(description="the service that measured")
     callee: str = Field(description="empty if the service received the calls")
     lane: str
     version: str = Field(description="the callee's")

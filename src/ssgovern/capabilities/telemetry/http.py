@@ -24,7 +24,7 @@ _TRACE_ID = re.compile("[0-9a-fA-F]{16}|[0-9a-fA-F]{32}")
 
 
 async def ask(backend: Backend, who: Principal | None, query: queries.TelemetryQuery[A]) -> A:
-    """Answer a query with what `who` may see.
+    """Answer a query for the services that the principal may see.
 
     Raises PermissionDeniedError, UnavailableError if no collector answers, or the query's error.
     """
@@ -84,7 +84,7 @@ OPERATIONS = (
     _operation("listMachines", queries.MachinesQuery, "Machines with their latest samples"),
     _operation("listRuntimes", queries.RuntimesQuery, "Instances with their latest samples"),
     _operation("getSampleSeries", queries.SampleSeriesQuery, "Samples over time"),
-    _operation("listCollectors", queries.CollectorsQuery, "The collectors, and what was dropped"),
+    _operation("listCollectors", queries.CollectorsQuery, "The collectors and their losses"),
     *alarms.OPERATIONS,
     _operation("getTotals", queries.TotalsQuery, "Running totals, for Prometheus to scrape"),
     *jaeger.OPERATIONS,

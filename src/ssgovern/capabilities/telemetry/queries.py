@@ -168,7 +168,7 @@ class TracesQuery(RecordsQuery[answers.TraceList]):
 
 
 class TraceRange(TelemetryQuery[answers.WholeTrace]):
-    """Where to look for a trace."""
+    """The range in which to look for a trace."""
 
     kind = "trace"
     action = "telemetry-read"
@@ -244,7 +244,7 @@ class SampleSeriesQuery(SamplesQuery[answers.SampleSeriesList]):
 
 
 class CollectorsQuery(TelemetryQuery[answers.CollectorList]):
-    """The state of each collector, and what was dropped."""
+    """The state and the losses of each collector."""
 
     kind = "status"
     answer = answers.CollectorList

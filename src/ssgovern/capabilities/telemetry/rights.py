@@ -1,4 +1,4 @@
-"""The rights that come with others: to read the reporter's settings, and to evaluate alarms."""
+"""Implied rights: to read the reporter's settings, and to evaluate alarms."""
 
 from __future__ import annotations
 

@@ -77,7 +77,7 @@ class TelemetryService:
     # --- collectors ------------------------------------------------------------------------
 
     def admit(self, request: pb.AdmitCollectorRequest) -> pb.AdmitCollectorResponse:
-        """Return what a collector needs to register itself and to recognise queries."""
+        """Return the proof for a collector's registration, and the keys of queries."""
         return pb.AdmitCollectorResponse(
             is_access_controlled=self.access.enforced,
             proof=",".join(self._proofs(request.id, request.host, request.port)),

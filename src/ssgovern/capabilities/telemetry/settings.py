@@ -67,7 +67,7 @@ class TelemetrySettings(Section):
         str,
         AfterValidator(_reachable_host),
         Allowed("a host name or address, without a port"),
-        Field(description="host at which others reach the collector, if not where it listens"),
+        Field(description="host at which senders reach the collector, if not where it listens"),
     ] = ""
     http_port: Annotated[
         int, Field(ge=0, le=65535, description="port for OTLP/HTTP and the SDK; 0: any free one")
@@ -109,13 +109,13 @@ class TelemetrySettings(Section):
         HeadersFile, Field(description="file with HTTP headers for VictoriaLogs, one a line")
     ] = ""
     forward_url: Annotated[
-        BaseUrl, Field(description="also send what arrives to this OTLP/HTTP receiver")
+        BaseUrl, Field(description="also send telemetry to this OTLP/HTTP receiver")
     ] = ""
     forward_signals: Annotated[
         str,
         AfterValidator(_signals),
         Allowed("traces, logs or metrics; several with commas", several=True),
-        Field(description="what is forwarded"),
+        Field(description="the signals to forward"),
     ] = "traces,logs,metrics"
     forward_headers_file: Annotated[
         HeadersFile, Field(description="file with HTTP headers for the receiver, one a line")

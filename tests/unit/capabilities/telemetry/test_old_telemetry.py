@@ -23,7 +23,7 @@ def test_a_directory_is_kept() -> None:
 
 @pytest.mark.parametrize("archive", ARCHIVES, ids=lambda each: each.parent.name)
 def test_a_collector_opens_what_an_older_version_wrote(archive: Path, tmp_path: Path) -> None:
-    """Everything is there and can be added to, at the time at which it was written."""
+    """Its calls, records and samples can be read and added to, at the time of their writing."""
     with tarfile.open(archive) as packed:
         packed.extractall(tmp_path, filter="data")
     path = tmp_path / "telemetry"

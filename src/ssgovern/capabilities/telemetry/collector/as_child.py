@@ -65,7 +65,7 @@ def _raise_oom_score() -> None:
 
 def _stop_with_node() -> None:
     os.read(sys.stdin.fileno(), 1)
-    # Everything acknowledged is on disk, so a slow stop may be cut short.
+    # Acknowledged requests are on disk, so a slow stop may be cut short.
     signal.alarm(_STOP_S)
     os.kill(os.getpid(), signal.SIGTERM)
 
@@ -103,7 +103,7 @@ async def _run(config: ServerConfig, instructions: dict[str, Any]) -> None:
 
 
 def _settings(config: ServerConfig, node_host: str) -> TelemetrySettings:
-    """Fill in what the collector shares with its node."""
+    """Fill in the settings that the collector shares with its node."""
     settings: TelemetrySettings = config.section("telemetry")
     is_like_node = not settings.host and not is_any(node_host)
     filled = {

@@ -1,4 +1,4 @@
-"""Forwards what a collector has accepted to another OTLP/HTTP receiver, from a thread of its own.
+"""Forwards accepted requests to another OTLP/HTTP receiver, from a thread of its own.
 
 OTLP requests go on as they arrived; the SDK's spans and logs are converted. Invariants: the writer
 never waits for the receiver; the queue is bounded, and drops new requests when it is full; every
@@ -92,7 +92,7 @@ class OtlpForwarder:
     def requests_of(
         self, delivery: TelemetryDelivery, body: bytes, batch: TelemetryBatch
     ) -> list[ForwardedRequest]:
-        """Return what to forward once a batch is stored. `body` is the request's protobuf."""
+        """Return the requests to forward once a batch is stored. `body` is its protobuf."""
         request = partial(ForwardedRequest, namespace=delivery.namespace)
         if delivery.signal != "report" and not batch.denied:
             found = [

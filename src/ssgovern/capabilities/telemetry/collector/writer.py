@@ -178,7 +178,7 @@ class TelemetryWriter:
         self._problems[what] = problem
 
     def maintain(self, now_s: int) -> None:
-        """Open what is closed, apply retention, roll up, and store the number of refusals."""
+        """Reopen closed stores, apply retention, roll up, and store the number of refusals."""
         settings = self._settings
         self._maintained_s = now_s
         self.totals.expire(now_s)

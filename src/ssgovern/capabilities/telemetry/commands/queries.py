@@ -168,7 +168,7 @@ def _print_logs(lines: Sequence[Document]) -> None:
 @_since
 @client_command
 async def status(target: Target, /, **given: object) -> None:
-    """Show the collectors, and what was dropped."""
+    """Show the collectors and their losses."""
 
     def show(answer: Document) -> None:
         collectors = answer["collectors"]

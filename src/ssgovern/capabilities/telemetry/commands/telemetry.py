@@ -33,7 +33,7 @@ node does. With access control, its token needs the role telemetry-collector.
 """
 _KEYS = {
     "telemetry.host": "Address to listen on.  [default: 127.0.0.1]",
-    "telemetry.advertise": "Host at which others reach the collector, if not where it listens.",
+    "telemetry.advertise": "Host at which senders reach the collector, if not where it listens.",
     "telemetry.http_port": "Port for OTLP/HTTP and the SDK.  [default: 4318]",
     "telemetry.grpc_port": "Port for OTLP/gRPC.  [default: 4317]",
     "telemetry.dir": "Directory for its data.  [default: ss-govern-telemetry]",
@@ -45,8 +45,8 @@ _KEYS = {
     "telemetry.receivers_file": "TOML file that defines where the messages of alarms go.",
     "telemetry.victorialogs_url": "Keep spans and logs in this VictoriaLogs.",
     "telemetry.victorialogs_headers_file": "File with HTTP headers for it, one a line.",
-    "telemetry.forward_url": "Also send what arrives to this OTLP/HTTP receiver.",
-    "telemetry.forward_signals": "What to forward.  [default: traces,logs,metrics]",
+    "telemetry.forward_url": "Also send telemetry to this OTLP/HTTP receiver.",
+    "telemetry.forward_signals": "Signals to forward.  [default: traces,logs,metrics]",
     "telemetry.forward_headers_file": "File with HTTP headers for the receiver, one a line.",
     "tls.cert": "Its certificate; turns TLS on, for its ports and towards the nodes.",
     "tls.key": "The key of the certificate.",

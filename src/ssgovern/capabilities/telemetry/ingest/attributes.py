@@ -1,4 +1,4 @@
-"""Reads OTLP's attributes as text, and cuts what is too long."""
+"""Reads OTLP's attributes as text, and cuts long values."""
 
 from __future__ import annotations
 

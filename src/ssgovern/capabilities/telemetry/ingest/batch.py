@@ -26,7 +26,7 @@ SPAN_ID = struct.Struct(">q")
 
 
 class CallView(IntEnum):
-    """Who measured a call. One call may be counted in all four views, so they are never added."""
+    """The source of a count. One call may be counted in all four views, so they are never added."""
 
     CALLER = 1
     CALLEE = 2
@@ -57,7 +57,7 @@ class Emitter(NamedTuple):
 
 
 class CallName(NamedTuple):
-    """What the calls of one histogram have in common."""
+    """The fields that the calls of one histogram share."""
 
     namespace: str
     caller: str
@@ -82,7 +82,7 @@ class SampleName(NamedTuple):
 
 
 class LossName(NamedTuple):
-    """What was lost and why; see `answers.TelemetryLoss`."""
+    """The owner, kind and reason of a loss; see `answers.TelemetryLoss`."""
 
     namespace: str
     service: str
@@ -121,7 +121,7 @@ class TelemetryBatch:
     denied: str = ""
     """A service that the sender has no right to, if there was one."""
     items: int = 0
-    """How many the request had, whether or not they are kept."""
+    """The number of items in the request, whether or not they are kept."""
     groups: int = 0
 
     def __len__(self) -> int:

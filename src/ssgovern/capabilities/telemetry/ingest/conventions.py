@@ -1,4 +1,4 @@
-"""Reads what a span says about its call, in old and new semantic conventions of OpenTelemetry."""
+"""Reads a span's call from its attributes, in old and new semantic conventions of OpenTelemetry."""
 
 from __future__ import annotations
 
@@ -108,7 +108,7 @@ def _address(host: str, port: int | None) -> str:
 
 
 def address_in_url(attributes: Iterable[bytes]) -> str:
-    """Return the address in a span's URL, which is all that old HTTP clients record of it."""
+    """Return the address in a span's URL, because old HTTP clients record it nowhere else."""
     for each in attributes:
         if _is_url(each):
             url = short(KeyValue.FromString(each).value.string_value)

@@ -1,4 +1,4 @@
-"""Where collectors are registered, and how a client of any namespace finds them."""
+"""The service under which collectors register, and their lookup from any namespace."""
 
 from __future__ import annotations
 

@@ -42,7 +42,7 @@ class Courier:
     def deliver(
         self, outbox: ReportOutbox, sender: Mapping[str, str], *, is_last: bool = False
     ) -> bool:
-        """Send all that the outbox holds; return whether nothing is left to try again.
+        """Send the outbox's items; return whether none is left to retry.
 
         `sender` holds the report's fields that name it. The last delivery ignores pauses, and tries
         collectors that were down, because it cannot wait for the next refresh.

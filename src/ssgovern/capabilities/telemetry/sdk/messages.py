@@ -20,7 +20,7 @@ _TURNED_AWAY = 4
 
 
 class CallKind(NamedTuple):
-    """What the calls of one histogram share, as one service sees them."""
+    """The fields that the calls of one histogram share, as one service sees them."""
 
     is_incoming: bool
     peer: str

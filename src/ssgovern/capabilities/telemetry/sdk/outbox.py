@@ -1,4 +1,4 @@
-"""What one service of a process has yet to report. Pure.
+"""The items that one service of a process has yet to report. Pure.
 
 Invariants: every item is acknowledged, still here, or counted as lost; a report that may have
 arrived is repeated only to the same collector, which recognises it; memory is bounded. Spans and
@@ -69,7 +69,7 @@ class ReportOutbox:
 
     @property
     def has_news(self) -> bool:
-        """Whether there is anything that has never been sent."""
+        """Whether it holds items that have never been sent."""
         held = self._intervals, self._sampled, self._notable, self._lines, self._readings
         return any(held) or bool(self._losses)
 

@@ -26,7 +26,7 @@ _GZIP = 31
 
 @dataclass(frozen=True, slots=True)
 class CollectorEndpoint:
-    """How this client reaches one collector."""
+    """The address, trust and token with which this client reaches one collector."""
 
     id: str
     host: str

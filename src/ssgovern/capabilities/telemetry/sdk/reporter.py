@@ -232,7 +232,7 @@ def configure_reporting(
     samples: bool | None = None,
     log_filter: LogFilter | None = None,
 ) -> None:
-    """Change what this process reports to collectors. Arguments that are left out stay as they are.
+    """Change this process's report settings. Arguments that are left out stay as they are.
 
     They override the variables `SS_GOVERN_REPORT_*`; the configuration centre overrides both, but
     cannot enable reporting. Enable it before the first governed call. `log_filter` receives each

@@ -1,4 +1,4 @@
-"""Samples of what rules do in this process: refusals, retries, open breakers and load. Pure."""
+"""Samples of the rules in this process: refusals, retries, open breakers and load. Pure."""
 
 from __future__ import annotations
 

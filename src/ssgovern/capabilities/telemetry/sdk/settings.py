@@ -1,4 +1,4 @@
-"""What a process reports, and the three places that say so.
+"""A process's report settings, and their three sources.
 
 Later ones override earlier ones: the environment, `configure_reporting`, the configuration centre.
 Pure: all three hand in names and values.

@@ -41,7 +41,7 @@ FIRST_TRACES = 5
 
 
 class ReportedGovernor(Protocol):
-    """What is read of a governor."""
+    """The part of a governor that the reporter reads."""
 
     counts: CallCounts
     places: dict[str, ServedPlace]
@@ -218,7 +218,7 @@ class ReportSource:
     # --- sending ---------------------------------------------------------------------------
 
     def deliver(self, *, is_last: bool = False) -> bool:
-        """Send what can be sent now; return whether nothing is left."""
+        """Try to send all outboxes; return whether they are empty."""
         outcomes = [
             self._courier.deliver(outbox, self._sender(service), is_last=is_last)
             for service, outbox in self._outboxes.items()

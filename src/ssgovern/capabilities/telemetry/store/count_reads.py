@@ -29,7 +29,7 @@ _LOSSES_MAX = 200
 
 
 class CallTally(NamedTuple):
-    """A histogram. Those with the same first six fields can be added."""
+    """A histogram. Tallies with the same first six fields can be added."""
 
     caller: str
     callee: str
@@ -160,7 +160,7 @@ def read_samples(
 
 
 def read_losses(database: Database, scope: QueryScope) -> list[TelemetryLoss]:
-    """Return the largest losses of a namespace, and those that belong to none."""
+    """Return the largest losses of a namespace, and the losses without a namespace."""
     own = Conditions()
     own.within(scope, "service")
     sql = f"""

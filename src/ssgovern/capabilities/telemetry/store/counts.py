@@ -224,7 +224,7 @@ class CountStore:
         return sum(each.stat().st_size for each in files if each.exists())
 
     def maintain(self, now_s: int, kept_s: int, bytes_max: int) -> None:
-        """Roll up what is due, and delete what is too old or exceeds the size."""
+        """Roll up the levels that are due, and delete rows that are too old or exceed the size."""
         with self.database.writing() as connection:
             for level in ROLLED:
                 due_s = (now_s - _ROLL_DELAY_S) // level.step_s

@@ -179,7 +179,7 @@ def fetch(reader: Connection, sql: str, parameters: Sequence[object] = ()) -> li
 
 
 class QueryScope(NamedTuple):
-    """What a query may read."""
+    """The namespace, range and services that a query may read."""
 
     namespace: str
     since_ms: int

@@ -70,7 +70,7 @@ class RecordStore(Protocol):
         """Store the spans and logs of batches, as durably as the engine acknowledges."""
 
     def maintain(self, now_s: int, kept_s: int, bytes_max: int) -> None:
-        """Delete what is too old or exceeds the size. Called first, and then every few seconds."""
+        """Delete records beyond the age or size. Called first, and then every few seconds."""
 
     def search_spans(self, scope: QueryScope, query: TracesQuery, limit: int) -> list[StoredSpan]:
         """Return the first spans that match, in the query's order."""

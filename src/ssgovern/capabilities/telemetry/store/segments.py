@@ -1,7 +1,7 @@
 """The default `RecordStore`: a sequence of DuckDB files, of which only the newest is written.
 
-Retention deletes whole files, so it frees space at once and works on a full disk. A file holds what
-arrived in one period, whatever the records' own times; those times are tracked for each file.
+Retention deletes whole files, so it frees space at once and works on a full disk. A file holds the
+records that arrived in one period. Their own times may differ, and are tracked for each file.
 """
 
 from __future__ import annotations
@@ -88,7 +88,7 @@ class DuckRecords:
         self._files: tuple[RecordFile, ...] = ()
         """Oldest first. Replaced as a whole, because readers use it without a lock."""
         self._emitters: set[int] = set()
-        """Those in the newest file."""
+        """The ids of the emitters in the newest file."""
         self._is_full = True
         self.disk_bytes = 0
 

@@ -1,4 +1,4 @@
-"""Where a report's settings, log lines and samples come from."""
+"""The sources of a report's settings, log lines and samples."""
 
 from __future__ import annotations
 
