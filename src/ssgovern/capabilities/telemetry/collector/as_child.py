@@ -99,7 +99,7 @@ async def _run(config: ServerConfig, instructions: dict[str, Any]) -> None:
     task = asyncio.current_task()
     assert task is not None, "a coroutine runs in a task"
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
-    await Collector(plan, registry, runtime, tls, tls).run(_log_ready)
+    await Collector(plan, registry, runtime, tls).run(_log_ready)
 
 
 def _settings(config: ServerConfig, node_host: str) -> TelemetrySettings:

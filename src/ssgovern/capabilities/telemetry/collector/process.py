@@ -45,7 +45,6 @@ from ssgovern.node.server import resident_bytes
 from ssgovern.node.tls.ports import NodeTls
 from ssgovern.runtime import Runtime
 from ssgovern.runtime.tasks import TaskGroup, cancelled
-from ssgovern.transport.tls import TlsDialler
 from ssgovern.version import __version__
 from ssgovern.wire.pb.telemetry_pb2 import CollectorAddress
 
@@ -70,20 +69,14 @@ class CollectorPlan:
 
 
 class Collector:
-    """One collector. `registry` is an unopened client; `dialler` verifies other collectors."""
+    """One collector. `registry` is an unopened client; `tls` also verifies other collectors."""
 
     def __init__(
-        self,
-        plan: CollectorPlan,
-        registry: Registry,
-        runtime: Runtime,
-        own_tls: NodeTls | None,
-        dialler: TlsDialler | None,
+        self, plan: CollectorPlan, registry: Registry, runtime: Runtime, tls: NodeTls | None
     ) -> None:
         self._plan = plan
         self._runtime = runtime
-        self._own_tls = own_tls
-        self._dialler = dialler
+        self._tls = tls
         self._hosts = plan.settings.host.split(",")
         self._started_ms = runtime.wall_ms()
         self._grpc_port = 0
@@ -152,7 +145,7 @@ class Collector:
         await loop.run_in_executor(thread, self.writer.maintain, wall_ms() // 1000)
         self.intake = Intake(self.writer, thread, wall_ms)
         self.federation = Federation(
-            self.writer, self.membership, readers, self.state, self._dialler, wall_ms
+            self.writer, self.membership, readers, self.state, self._tls, wall_ms
         )
         return directory
 
@@ -166,7 +159,7 @@ class Collector:
         raise ConfigError(f"another collector uses {path}: stop it, or name another directory")
 
     async def _open_ports(self, stack: AsyncExitStack) -> int:
-        settings, tls = self._plan.settings, self._own_tls
+        settings, tls = self._plan.settings, self._tls
         if tls is not None:
             tls.start()
             stack.callback(tls.stop)
