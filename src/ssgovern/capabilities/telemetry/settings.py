@@ -7,10 +7,9 @@ from urllib.parse import urlsplit
 
 from pydantic import AfterValidator, Field
 
-from ssgovern.model.hosts import without_brackets
+from ssgovern.model.hosts import is_any, without_brackets
 from ssgovern.node.config import values
 from ssgovern.node.config.keys import Allowed, Section
-from ssgovern.node.config.topology import is_any
 
 
 def _hosts_or_nothing(text: str) -> str:

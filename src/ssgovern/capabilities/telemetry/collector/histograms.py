@@ -8,7 +8,7 @@ from collections.abc import Callable, Hashable, Iterable, Sequence
 from itertools import accumulate
 from typing import Any, TypeVar
 
-from ssgovern.capabilities.telemetry.ingest.batch import CELLS_PER_DOUBLING, CallView
+from ssgovern.capabilities.telemetry.ingest.batch import CallView, middle_s
 from ssgovern.capabilities.telemetry.store.count_reads import CallTally
 
 T = TypeVar("T")
@@ -69,8 +69,7 @@ def figures_of(tallies: Iterable[CallTally], seconds: float, *, cells: bool) -> 
 
 
 def _middle_ms(cell: int) -> float:
-    """Return the geometric middle of a cell, which is within 2.2 % of every value in it."""
-    return float(1000.0 * 2.0 ** ((cell + 0.5) / CELLS_PER_DOUBLING))
+    return 1000.0 * middle_s(cell)
 
 
 def _rounded(value: float) -> float:

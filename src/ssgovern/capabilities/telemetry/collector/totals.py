@@ -23,6 +23,7 @@ from ssgovern.capabilities.telemetry.ingest.batch import (
     CallView,
     LossName,
     TelemetryBatch,
+    middle_s,
 )
 from ssgovern.capabilities.telemetry.store.database import QueryScope, regex_of
 
@@ -32,7 +33,7 @@ BOUNDS_S = tuple(2.0**power for power in range(_LOWEST, _HIGHEST + 1))
 _CELLS = {
     cell: (
         min(max(cell // CELLS_PER_DOUBLING + 1 - _LOWEST, 0), len(BOUNDS_S)),
-        2.0 ** ((cell + 0.5) / CELLS_PER_DOUBLING),
+        middle_s(cell),
     )
     for cell in range(CELL_MIN, CELL_MAX + 1)
 }
@@ -71,9 +72,9 @@ class RunningTotals:
                     series = self._series.get(key) or self._begin(key)
                     buckets, seconds = series.buckets, 0.0
                     for (_, cell), count in histogram.items():
-                        bucket, middle_s = _CELLS[cell]
+                        bucket, each_s = _CELLS[cell]
                         buckets[bucket] += count
-                        seconds += middle_s * count
+                        seconds += each_s * count
                     series.used_s, series.seconds = now_s, series.seconds + seconds
                     if status_class in (0, 5):
                         series.errors += sum(histogram.values())

@@ -213,6 +213,11 @@ class TelemetryBatch:
         return self.now_ms * 1000
 
 
+def middle_s(cell: int) -> float:
+    """Return the geometric middle of a cell, which is within 2.2 % of every value in it."""
+    return float(2.0 ** ((cell + 0.5) / CELLS_PER_DOUBLING))
+
+
 def hashed(content: bytes) -> int:
     """Return a hash of 62 bits, which leaves room to add an index."""
     return int.from_bytes(hashlib.sha256(content).digest()[:8]) >> 2

@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 
 from opentelemetry.proto.common.v1.common_pb2 import KeyValue
 
-from ssgovern.capabilities.telemetry.ingest.attributes import text_of
+from ssgovern.capabilities.telemetry.ingest.attributes import texts_of
 from ssgovern.capabilities.telemetry.ingest.batch import service_name, short
 from ssgovern.model import instance_id
 
@@ -72,7 +72,7 @@ def call_of(attributes: tuple[bytes, ...]) -> SpanCall:
 
 
 def _call_of(attributes: tuple[bytes, ...]) -> SpanCall:
-    texts = {each.key: text_of(each.value) for each in map(KeyValue.FromString, attributes)}
+    texts = texts_of(map(KeyValue.FromString, attributes))
 
     def first(keys: tuple[str, ...]) -> str:
         return short(next((texts[key] for key in keys if texts.get(key)), ""))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import ExportLogsServiceRequest
 
@@ -25,7 +25,9 @@ from ssgovern.capabilities.telemetry.ingest.batch import (
 )
 from ssgovern.wire.codec import decode
 
-SEVERITIES = {"debug": 0, "info": 9, "warning": 13, "error": 17, "fatal": 21}
+LevelName = Literal["debug", "info", "warning", "error", "fatal"]
+
+SEVERITIES: dict[LevelName, int] = {"debug": 0, "info": 9, "warning": 13, "error": 17, "fatal": 21}
 """The lowest OpenTelemetry severity of each level."""
 _BY_TEXT = {"tra": 1, "deb": 5, "war": 13, "err": 17, "sev": 17, "fat": 21, "cri": 21}
 

@@ -25,7 +25,7 @@ from ssgovern.capabilities.telemetry.ingest.batch import (
     SpanRow,
     TelemetryBatch,
 )
-from ssgovern.capabilities.telemetry.ingest.logs import SEVERITIES
+from ssgovern.capabilities.telemetry.ingest.logs import SEVERITIES, LevelName
 from ssgovern.capabilities.telemetry.queries import LogsQuery, TracesQuery
 from ssgovern.capabilities.telemetry.store.database import QueryScope
 
@@ -159,7 +159,7 @@ def resources_of(spans: Sequence[StoredSpan]) -> dict[str, dict[str, str]]:
     return {key: texts_of(Resource.FromString(each).attributes) for key, each in encoded.items()}
 
 
-def level_of(severity: int) -> str:
+def level_of(severity: int) -> LevelName:
     """Return the name of an OpenTelemetry severity."""
     return [name for name, least in SEVERITIES.items() if severity >= least][-1]
 
@@ -167,13 +167,12 @@ def level_of(severity: int) -> str:
 def line_of(log: StoredLog) -> LogLine:
     """Return a log line."""
     time_us, hi, lo, span, id_, _, severity, lane, body, attributes = log.row
-    level: Any = level_of(severity)
     return LogLine(
         id=_span_id(id_),
         time_us=time_us,
         service=log.emitter.service,
         instance=log.emitter.instance,
-        level=level,
+        level=level_of(severity),
         body=body,
         trace_id=TRACE_ID.pack(hi, lo).hex() if hi or lo else "",
         span_id=_span_id(span),
