@@ -800,6 +800,8 @@ TELEMETRY_QUEUE_BYTES_MAX = 64 << 20
 TELEMETRY_REQUESTS_MAX = 4_096
 TELEMETRY_ITEMS_MAX = 200_000
 """Spans, log lines, samples or histogram cells in one request."""
+TELEMETRY_ATTRIBUTES_MAX = 1_000_000
+"""Attributes and span events in one request. A full body has fewer if each takes 17 bytes."""
 TELEMETRY_COMMIT_MS = 20
 """The least time between two commits, so that small requests share one."""
 TELEMETRY_NAME_CHARS_MAX = 256

@@ -254,3 +254,46 @@ def test_empty_groups_are_bounded(signal: Signal, monkeypatch: pytest.MonkeyPatc
             decoded(signal, body)
     with pytest.raises(LimitExceededError):
         decoded(signal, b'{"x": [%s{}]}' % (b"{}," * (1 << 20)), is_json=True)
+
+
+def bodies_with(count: int) -> list[tuple[Signal, bytes]]:
+    """Return a request for each place of attributes, with so many of them there."""
+    some: dict[str, Any] = {"attributes": [{}] * count}
+    texts = {str(number): "" for number in range(count)}
+    metric = {"name": "jvm.threads", "gauge": {"data_points": [{**some, "as_int": 1}]}}
+    logs: list[Any] = [
+        {"scope_logs": [{"log_records": [some]}]},
+        {"resource": some, "scope_logs": [{"log_records": [{}]}]},
+    ]
+    metrics: list[Any] = [
+        {"scope_metrics": [{"metrics": [metric]}]},
+        {"resource": some, "scope_metrics": [{"metrics": _METRICS}]},
+    ]
+    found: dict[Signal, list[bytes]] = {
+        "traces": [
+            spans_of("a", span(), resource=texts),
+            spans_of("a", span(SERVER, texts)),
+            spans_of("a", span(events=[{}] * count)),
+            spans_of("a", span(events=[some])),
+        ],
+        "logs": [ExportLogsServiceRequest(resource_logs=[e]).SerializeToString() for e in logs],
+        "metrics": [
+            ExportMetricsServiceRequest(resource_metrics=[e]).SerializeToString() for e in metrics
+        ],
+        "report": [
+            report("a", spans=[{"trace_id": bytes(16), "span_id": bytes(8), "attributes": texts}]),
+            report("a", logs=[{"attributes": texts}]),
+            report("a", samples=[{"labels": texts}]),
+        ],
+    }
+    return [(signal, body) for signal, bodies in found.items() for body in bodies]
+
+
+def test_attributes_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A few items with very many attributes cannot keep the only writer busy."""
+    monkeypatch.setattr(limits, "TELEMETRY_ATTRIBUTES_MAX", 10)
+    for signal, body in bodies_with(8):
+        assert decoded(signal, body)
+    for signal, body in bodies_with(11):
+        with pytest.raises(LimitExceededError, match="attributes"):
+            decoded(signal, body)

@@ -123,6 +123,7 @@ class TelemetryBatch:
     items: int = 0
     """The number of items in the request, whether or not they are kept."""
     groups: int = 0
+    attributes: int = 0
 
     def __len__(self) -> int:
         return (
@@ -150,6 +151,14 @@ class TelemetryBatch:
         if self.groups > (most := 2 * limits.TELEMETRY_ITEMS_MAX):
             raise LimitExceededError(
                 f"more than {most} groups of items: send smaller batches", limit=most
+            )
+
+    def check_attributes(self, count: int) -> None:
+        """Count attributes or events before reading them. Raises LimitExceededError."""
+        self.attributes += count
+        if self.attributes > (most := limits.TELEMETRY_ATTRIBUTES_MAX):
+            raise LimitExceededError(
+                f"more than {most} attributes and events: send smaller batches", limit=most
             )
 
     def admits(self, emitter: Emitter, what: str, count: int) -> bool:

@@ -77,6 +77,7 @@ def read_logs(body: bytes, namespace: str, batch: TelemetryBatch) -> None:
         count = sum(len(scope.log_records) for scope in resource.scope_logs)
         if not count:
             continue
+        batch.check_attributes(len(resource.resource.attributes))
         emitter, lane = emitter_of(resource.resource, namespace)
         if not batch.admits(emitter, "logs", count):
             continue
@@ -84,6 +85,7 @@ def read_logs(body: bytes, namespace: str, batch: TelemetryBatch) -> None:
         for scope in resource.scope_logs:
             logger = {"logger": scope.scope.name} if scope.scope.name else {}
             for record in scope.log_records:
+                batch.check_attributes(len(record.attributes))
                 attributes = logger | texts_of(record.attributes)
                 time_ns = record.time_unix_nano or record.observed_time_unix_nano
                 fields = LogFields(

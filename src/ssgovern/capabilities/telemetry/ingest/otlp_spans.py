@@ -14,6 +14,7 @@ from math import floor, log2
 from typing import Any
 
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
+from opentelemetry.proto.trace.v1.trace_pb2 import ResourceSpans
 
 from ssgovern import limits
 from ssgovern.capabilities.telemetry.ingest.addresses import AddressBook
@@ -71,14 +72,26 @@ def read_spans(body: bytes, namespace: str, batch: TelemetryBatch, book: Address
         count = sum(len(scope.spans) for scope in fields.scopes)
         if not count:
             continue
+        batch.check_attributes(len(resource.resource.attributes))
         emitter, lane = emitter_of(resource.resource, namespace)
         if batch.admits(emitter, "spans", count):
+            # An attribute takes at least two bytes, so usual requests need no counting.
+            if len(body) > 2 * limits.TELEMETRY_ATTRIBUTES_MAX:
+                _check_attributes(resource, batch)
             spans = chain.from_iterable(
                 zip(scope.spans[:], same.spans[:], strict=True)
                 for scope, same in zip(fields.scopes, encoded.scopes, strict=True)
             )
             unjoined = 0 if count <= _ALL_JOINED_MAX else _UNJOINED_BITS
             _add_spans(spans, emitter, lane, batch, book, unjoined)
+
+
+def _check_attributes(resource: ResourceSpans, batch: TelemetryBatch) -> None:
+    for scope in resource.scope_spans:
+        for span in scope.spans:
+            batch.check_attributes(len(span.attributes) + len(span.events))
+            for event in span.events:
+                batch.check_attributes(len(event.attributes))
 
 
 def _add_spans(

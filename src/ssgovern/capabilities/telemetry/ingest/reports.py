@@ -52,6 +52,9 @@ def read_report(body: bytes, batch: TelemetryBatch, book: AddressBook) -> None:
     items += sum(len(each.cells) or 1 for each in report.calls)
     if not batch.admits(emitter, "requests", items):
         return
+    batch.check_attributes(sum(len(each.attributes) for each in report.spans))
+    batch.check_attributes(sum(len(each.attributes) for each in report.logs))
+    batch.check_attributes(sum(len(each.labels) for each in report.samples))
     batch.receipt = report.reporter, report.sequence
     skew_ms = batch.now_ms - report.sent_ms
     if not report.sent_ms or abs(skew_ms) <= limits.TELEMETRY_SKEW_MS:
