@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections.abc import AsyncIterator, Sequence
 from functools import partial
@@ -19,7 +20,7 @@ from ssgovern.capabilities.telemetry.collector.responses import (
     token_in,
 )
 from ssgovern.capabilities.telemetry.ingest.deliveries import Signal, TelemetryDelivery
-from ssgovern.errors import InvalidArgumentError, SsGovernError
+from ssgovern.errors import DeadlineExceededError, InvalidArgumentError, SsGovernError
 from ssgovern.model import DEFAULT_NAMESPACE, instance_id
 from ssgovern.node.config.keys import TlsConfig
 from ssgovern.transport.tls_context import marks_of
@@ -90,15 +91,25 @@ class OtlpGrpcPort:
         try:
             writable = await self._membership.writable(token_in(headers.get("authorization", "")))
             with self._intake.room(signal) as reserve:
-                body: object = await context.read()
-                if not isinstance(body, bytes):
-                    raise InvalidArgumentError("the call has no message")
+                body = await _message_of(context)
                 reserve(len(body))
                 namespace = headers.get(NAMESPACE_HEADER) or DEFAULT_NAMESPACE
                 delivery = TelemetryDelivery(signal, body, namespace, writable)
                 return response_of(signal, await self._intake.store(delivery)).SerializeToString()
         except SsGovernError as error:
             await context.abort(_CODES[statuses_of(error)[1]], error.message)
+
+
+async def _message_of(context: grpc.aio.ServicerContext[bytes, bytes]) -> bytes:
+    # The call holds a place in the queue, and a sender's machine may vanish without closing it.
+    try:
+        async with asyncio.timeout(limits.HTTP_REQUEST_MS / 1000.0):
+            body: object = await context.read()
+    except TimeoutError:
+        raise DeadlineExceededError("the call's message did not arrive in time") from None
+    if not isinstance(body, bytes):
+        raise InvalidArgumentError("the call has no message")
+    return body
 
 
 def _credentials(tls: TlsConfig) -> grpc.ServerCredentials:
