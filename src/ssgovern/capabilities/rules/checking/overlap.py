@@ -9,7 +9,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from ipaddress import ip_network
 
-from ssgovern.capabilities.rules.language.matching import RANGE, compile_patterns, is_literal
+from ssgovern.capabilities.rules.language.matching import (
+    RANGE,
+    compile_patterns,
+    is_literal,
+    split_negated,
+)
 from ssgovern.capabilities.rules.language.model import (
     BreakerRule,
     CallRule,
@@ -74,14 +79,9 @@ def _conditions(match: Match) -> dict[tuple[str, str], Patterns]:
     return found
 
 
-def _signed(patterns: Patterns) -> tuple[list[str], list[str]]:
-    wanted = [each for each in patterns if each[:1] != "!"]
-    return wanted, [each[1:] for each in patterns if each[:1] == "!"]
-
-
 def _includes(wide: Patterns, narrow: Patterns) -> bool:
-    wide_wanted, wide_unwanted = _signed(wide)
-    wanted, unwanted = _signed(narrow)
+    wide_wanted, wide_unwanted = split_negated(wide)
+    wanted, unwanted = split_negated(narrow)
     if wanted and all(map(is_literal, wanted)):
         return all(map(compile_patterns(wide), filter(compile_patterns(narrow), wanted)))
     return _all_within(wide_unwanted, unwanted) and (
@@ -90,7 +90,7 @@ def _includes(wide: Patterns, narrow: Patterns) -> bool:
 
 
 def _excludes_itself(patterns: Patterns) -> bool:
-    wanted, unwanted = _signed(patterns)
+    wanted, unwanted = split_negated(patterns)
     return bool(wanted) and _all_within(wanted, unwanted)
 
 

@@ -21,7 +21,7 @@ from ssgovern.capabilities.rules.java.expressing import (
     require,
     require_only,
 )
-from ssgovern.capabilities.rules.language.matching import RANGE, is_literal
+from ssgovern.capabilities.rules.language.matching import RANGE, is_literal, split_negated
 from ssgovern.capabilities.rules.language.model import (
     CallRule,
     Labels,
@@ -129,8 +129,7 @@ def _selection(match: Match) -> _Selection:
 
 
 def _terms(key: str, patterns: Patterns, *, may_negate: bool = False) -> Iterator[str]:
-    wanted = [each for each in patterns if each[:1] != "!"]
-    unwanted = [each[1:] for each in patterns if each[:1] == "!"]
+    wanted, unwanted = split_negated(patterns)
     require(may_negate or not unwanted, f"its '!' does not match calls or providers without {key}")
     for operator, values in (("=", wanted), ("!=", unwanted)):
         for value in values:

@@ -56,8 +56,7 @@ def compile_match(match: Match) -> Predicate:
 
 def compile_patterns(patterns: Patterns) -> ValueTest:
     """Return a test of one value, which is None if it is absent."""
-    wanted = [each for each in patterns if each[:1] != "!"]
-    unwanted = [each[1:] for each in patterns if each[:1] == "!"]
+    wanted, unwanted = split_negated(patterns)
     tests = [_one_of(wanted)] if wanted else []
     if unwanted:
         excluded = _one_of(unwanted)
@@ -100,6 +99,12 @@ def portion_at(split: Sequence[Portion], point: float) -> int:
         if left < 0:
             return index
     raise AssertionError("a split has a positive weight, and the point is below 1")
+
+
+def split_negated(patterns: Patterns) -> tuple[list[str], list[str]]:
+    """Return the plain patterns, and the negated ones without their `!`."""
+    wanted = [each for each in patterns if each[:1] != "!"]
+    return wanted, [each[1:] for each in patterns if each[:1] == "!"]
 
 
 def is_literal(pattern: str) -> bool:
