@@ -350,7 +350,8 @@ _R = TypeVar("_R", bound=Rule)
 class RuleSet:
     """The rules in force for one service, by kind and in the total order.
 
-    Rules that are off or have ended are left out, so users of a set check neither.
+    Rules that are off or have ended are left out, so users of a set check neither. Alarms are left
+    out too: collectors read them from the documents.
     """
 
     lanes: tuple[LaneRule, ...] = ()
@@ -359,7 +360,6 @@ class RuleSet:
     breakers: tuple[BreakerRule, ...] = ()
     routes: tuple[RouteRule, ...] = ()
     calls: tuple[CallRule, ...] = ()
-    alarms: tuple[AlarmRule, ...] = ()
     ends_s: float | None = None
     """The Unix time at which the first of these rules ends, and the set must be built again."""
 
@@ -378,7 +378,6 @@ class RuleSet:
             breakers=only(BreakerRule),
             routes=only(RouteRule),
             calls=only(CallRule),
-            alarms=only(AlarmRule),
             ends_s=min((r.until_s for r in rules if r.until_s is not None), default=None),
         )
 
