@@ -56,6 +56,18 @@ def test_faults_are_named_with_their_place(text: str, said: str) -> None:
         check_text(text)
 
 
+def test_deeply_nested_matches_are_compared_in_bounded_work() -> None:
+    """A short document is checked on a node's event loop, so its depth must not multiply work."""
+    depth = limits.RULE_DEPTH_MAX - 5
+
+    def rule(caller: str) -> str:
+        return f"- match: {'{any: ' * depth}{{caller: {caller}}}{'}' * depth}\n"
+
+    assert len(check_text(ROUTE + rule("a") + rule("b")).document.rules) == 2
+    with pytest.raises(InvalidArgumentError, match="can never match"):
+        check_text(ROUTE + rule("a*") + rule("ab"))
+
+
 def test_values_keep_their_spelling_for_clients() -> None:
     """YAML's conversions change nothing, and a client skips only the rule that it does not know."""
     checked = check_text(ROUTE + "- {on: off, to: {v: [1.10, no, 010]}}\n- {until: 2027-01-15}")

@@ -6,7 +6,7 @@ certain, so no rule that could match is ever rejected.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from ipaddress import ip_network
 
 from ssgovern.capabilities.rules.language.matching import (
@@ -47,14 +47,27 @@ def hidden_rules(documents: Iterable[RuleDocument]) -> Iterator[tuple[Rule, Rule
 
 def covers(wide: Match, narrow: Match) -> bool:
     """Whether every request that fits `narrow` certainly fits `wide`."""
-    if wide == narrow or (narrow.any and all(covers(wide, each) for each in narrow.any)):
+    # Nested `any` reaches one pair of matches along exponentially many paths.
+    decided: dict[tuple[int, int], bool] = {}
+
+    def covers_once(outer: Match, inner: Match) -> bool:
+        pair = id(outer), id(inner)
+        if pair not in decided:
+            decided[pair] = _covers(outer, inner, covers_once)
+        return decided[pair]
+
+    return covers_once(wide, narrow)
+
+
+def _covers(wide: Match, narrow: Match, nested: Callable[[Match, Match], bool]) -> bool:
+    if wide == narrow or (narrow.any and all(nested(wide, each) for each in narrow.any)):
         return True
     known = _conditions(narrow)
     return (
         all(_includes(each, known.get(name, ())) for name, each in _conditions(wide).items())
         and (not wide.ip or _contains(wide.ip, narrow.ip))
-        and (not wide.any or wide.any == narrow.any or any(covers(w, narrow) for w in wide.any))
-        and (wide.not_ is None or (narrow.not_ is not None and covers(narrow.not_, wide.not_)))
+        and (not wide.any or wide.any == narrow.any or any(nested(w, narrow) for w in wide.any))
+        and (wide.not_ is None or (narrow.not_ is not None and nested(narrow.not_, wide.not_)))
     )
 
 
