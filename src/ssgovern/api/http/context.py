@@ -14,6 +14,7 @@ from ssgovern.api.http.watches import WaitingRequests
 from ssgovern.api.remote_changes import RemoteChanges
 from ssgovern.client.following.watch import Target
 from ssgovern.model import ServiceKey
+from ssgovern.transport.worker_queue import WorkerQueue
 
 
 class ApiContext:
@@ -25,6 +26,7 @@ class ApiContext:
         self.watches = WaitingRequests()
         self.event_streams = WaitingRequests(limits.HTTP_EVENT_STREAMS_MAX)
         self.lingering = Lingering()
+        self.worker_queue = WorkerQueue(backend.runtime)
 
     def stop(self) -> None:
         """End all streams and long polls."""

@@ -8,7 +8,7 @@ the service, and passes the caller's right to publish.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, NamedTuple
+from typing import NamedTuple, TypeVarTuple
 
 from ssgovern.capabilities.configuration.sdk.documents import audience_to_wire
 from ssgovern.capabilities.configuration.sdk.release_publisher import ToRelease
@@ -42,8 +42,10 @@ from ssgovern.errors import (
     RevisionConflictError,
 )
 from ssgovern.model import DEFAULT_GROUP, Reach, ServiceKey, check_name
-from ssgovern.runtime import Runtime
+from ssgovern.transport.worker_queue import WorkerQueue
 from ssgovern.wire.pb import configuration_pb2 as pb
+
+Ts = TypeVarTuple("Ts")
 
 _SWITCH_TRIES = 5
 _NO_RULES = "it follows the service, but no rules"
@@ -123,16 +125,16 @@ class RuleStore:
         *,
         author: str = "",
         publishable: Reach | None = None,
-        worker: Runtime | None = None,
+        worker_queue: WorkerQueue | None = None,
     ) -> None:
         """The keywords are for a node that acts for a caller.
 
         `publishable` holds the items for which that caller has the right `config-publish`, and
-        `worker` keeps long checks off the node's event loop.
+        `worker_queue` keeps long checks off the node's event loop.
         """
         check_name("group", group)
         self._publishable = publishable
-        self._worker = worker
+        self._worker_queue = worker_queue
         self._registry = registry
         self._items = registry.configuration
         self._group = group
@@ -318,11 +320,11 @@ class RuleStore:
         raise AssertionError("the last try returns or raises")
 
     async def _compute(
-        self, function: Callable[..., CheckedDocument], text: str, *more: Any
+        self, function: Callable[[str, *Ts], CheckedDocument], text: str, *more: *Ts
     ) -> CheckedDocument:
-        if self._worker is None or not FORMAT.is_long(text.encode(errors="replace"), ()):
+        if self._worker_queue is None or not FORMAT.is_long(text.encode(errors="replace"), ()):
             return function(text, *more)
-        return await self._worker.run_in_worker(function, text, *more)
+        return await self._worker_queue.do(self._author, function, text, *more)
 
     def _may_publish(self, name: DocumentName) -> bool:
         key = ServiceKey(self._registry.namespace, self.group_of(name), name.item)

@@ -11,6 +11,7 @@ from nodes import Stage, config_of, run_world, serving
 from waiting import until
 
 import ssgovern
+from ssgovern import limits
 from ssgovern.capabilities.configuration.sdk.values import Audience
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.language.model import RuleSet
@@ -18,9 +19,10 @@ from ssgovern.capabilities.rules.sdk import following
 from ssgovern.capabilities.rules.sdk.following import RuleFeed
 from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.client.following.watches import Watches
-from ssgovern.errors import InvalidArgumentError
+from ssgovern.errors import InvalidArgumentError, OverloadedError
 from ssgovern.model import ServiceKey
 from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern.transport.worker_queue import WorkerQueue
 
 ORDERS = ServiceKey("default", "default", "orders")
 ITEM = "@orders/ssg-rules.route.yaml"
@@ -88,6 +90,27 @@ def test_every_way_of_publishing_checks_and_compiles() -> None:
         await feed.close()
 
     with_node(body)
+
+
+def test_long_checks_wait_in_a_bounded_queue() -> None:
+    """An author with too many checks pending is rejected, and another author is still served."""
+    text = route("match: {caller: ~a+}")
+
+    async def life(runtime: SimRuntime) -> None:
+        async with (
+            serving(config_of(), runtime) as stage,
+            ssgovern.connect(f"127.0.0.1:{stage.ready.port}", runtime=runtime) as registry,
+        ):
+            queue = WorkerQueue(runtime)
+            ann, bob = (RuleStore(registry, author=e, worker_queue=queue) for e in ("ann", "bob"))
+            checks = [ann.check(text) for _ in range(limits.WORKER_QUEUE_MAX)]
+            first, *_, last, other = await asyncio.gather(
+                *checks, bob.check(text), return_exceptions=True
+            )
+            assert isinstance(last, OverloadedError)
+            assert first == other == check_text(text)
+
+    run_world(0, life)
 
 
 def test_trials_and_the_disk() -> None:

@@ -50,7 +50,7 @@ class RuleQueries:
             await backend.gateway.registry(self.key.namespace),
             self.key.group,
             author="" if who is None else who.name,
-            worker=backend.runtime,
+            worker_queue=self._site.worker_queue,
         )
 
     # --- rights ----------------------------------------------------------------------------

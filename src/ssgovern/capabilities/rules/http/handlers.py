@@ -23,7 +23,7 @@ async def store_of(context: ApiContext, request: ApiRequest) -> RuleStore:
         request.path["group"],
         author="" if principal is None else principal.name,
         publishable=request.reach,
-        worker=context.backend.runtime,
+        worker_queue=context.worker_queue,
     )
 
 
