@@ -15,7 +15,6 @@ from ssgovern.capabilities.configuration.commands.text import show_difference
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capabilities.rules.commands.files import LocalDocument, check_together, read_documents
 from ssgovern.capabilities.rules.language.items import DocumentName
-from ssgovern.capabilities.rules.language.model import RuleDocument
 from ssgovern.capabilities.rules.store import (
     ReleasedDocument,
     RuleStore,
@@ -286,9 +285,9 @@ async def switch(
     async with connected(target) as registry:
         store = RuleStore(registry, target.group_name)
         thrown = await store.set_switch(service, name, on=state == "on", comment=comment)
-        document: RuleDocument = thrown.checked.document
         change = _RuleChange(thrown.checked.name, "change" if thrown.is_changed else "none")
-        change.version, change.unable = thrown.version, await store.unable(document)
+        change.version = thrown.version
+        change.unable = await store.unable(thrown.checked.document)
         if thrown.is_changed:
             _print_change(target, store, change)
         if thrown.version.version and not target.json:

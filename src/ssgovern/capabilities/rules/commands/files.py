@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -50,7 +50,7 @@ def read_text(file: str) -> str:
     return text.replace("\r\n", "\n").replace("\r", "\n")
 
 
-def read_documents(paths: Iterable[str]) -> dict[DocumentName, LocalDocument]:
+def read_documents(paths: Sequence[str]) -> dict[DocumentName, LocalDocument]:
     """Check all documents in files and folders. One error lists the faults of all."""
     found: dict[DocumentName, LocalDocument] = {}
     faults: list[str] = []

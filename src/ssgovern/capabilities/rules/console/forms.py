@@ -13,7 +13,7 @@ from typing import Any, Literal, NamedTuple
 
 from ssgovern.capabilities.rules.checking.rewriting import flow
 from ssgovern.capabilities.rules.language.matching import is_literal
-from ssgovern.capabilities.rules.language.model import Labels, RouteRule, Rule
+from ssgovern.capabilities.rules.language.model import ALWAYS, Labels, RouteRule, Rule
 from ssgovern.capabilities.rules.language.values import DataPath, flag, text
 from ssgovern.errors import InvalidArgumentError
 
@@ -174,7 +174,7 @@ def is_canary(rule: Rule) -> bool:
     """Whether a rule has weights, or sends all calls to one version and so can get them."""
     if not isinstance(rule, RouteRule):
         return False
-    return bool(rule.split) or (rule.match == RouteRule().match and bool(_version_of(rule.to)))
+    return bool(rule.split) or (rule.match == ALWAYS and bool(_version_of(rule.to)))
 
 
 def sides_of(rule: RouteRule | None, running: Mapping[str, int]) -> list[CanarySide]:
