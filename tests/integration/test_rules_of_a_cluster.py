@@ -37,7 +37,7 @@ rules:
 
 @pytest.mark.timeout(240)
 def test_rules_reach_a_reader_with_their_instances(tmp_path: Path) -> None:
-    """A reader obeys what commands and HTTP publish, never before the instances that it names."""
+    """A reader obeys rules from commands and HTTP, never before the instances that they name."""
     made = init("--cluster")
     cluster = Guarded(tmp_path, 3, 0, "--access-admin-token-hash", made["admin_token_hash"])
     cluster.start()

@@ -42,7 +42,7 @@ def request_from(
     ip: str = "",
     lane: str = "",
 ) -> PlainRequest:
-    """Build a request from what people type: the query is in the path, cookies in their header."""
+    """Build a request from a user's input: the query is in the path, cookies in their header."""
     lowered = {name.lower(): value for name, value in (headers or {}).items()}
     path, _, query = path.partition("?")
     rpc = rpc.removeprefix("/")

@@ -1,8 +1,8 @@
 """The operations on stored rules that the command line, the HTTP API and the console share.
 
 They are built from the configuration centre's own calls, so rights, approval and audit apply as to
-any item. A node's gateway has all rights: whoever passes it in checks the caller's right to read
-the service, and passes the caller's right to publish.
+any item. A node's gateway has all rights: a handler that uses it checks the caller's right to
+read the service, and passes the caller's right to publish.
 """
 
 from __future__ import annotations

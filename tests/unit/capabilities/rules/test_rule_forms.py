@@ -1,4 +1,4 @@
-"""Forms change a rule's text by the least edit, and the pages' rows say who obeys."""
+"""Forms change a rule's text by the least edit, and the pages' rows show which clients obey."""
 
 from __future__ import annotations
 
@@ -116,14 +116,14 @@ def test_a_lossy_edit_is_refused(text: str, changes: dict[str, str]) -> None:
 
 @given(st.text() | st.text("aT1.0 -*#:,\"'\n~true"))
 def test_any_text_is_read_back(value: str) -> None:
-    """What a user types stays one value, also as a name and inside `json`."""
+    """A user's input stays one value, also as a name and inside `json`."""
     data = {"a": value, "json": {"b": [value]}, "c": {value[:50]: 1}}
     assert read_yaml(flow(data))[0].data() == data
 
 
 @given(st.sampled_from([BLOCK, LANE, SWITCH]), st.data())
 def test_any_form_is_applied_or_refused(text: str, data: st.DataObject) -> None:
-    """Whatever is typed, the result keeps its comments or is a typed error."""
+    """For any input, the result keeps its comments or is a typed error."""
     names = [each.name for each in forms.FORMS[check_text(text).document.kind]]
     typed = st.text('a1=,{}[]": #\n', max_size=8) | st.sampled_from(["", "NaN", "1e5", "null"])
     changes = data.draw(st.dictionaries(st.sampled_from(names), typed, max_size=3))

@@ -150,7 +150,7 @@ def test_istios_rule_for_an_internet_host_is_left_out() -> None:
 
 @pytest.mark.parametrize("tool", TOOLS)
 def test_damaged_input_gives_a_message(tool: str) -> None:
-    """Whatever value is replaced in an export or a document, there is a result or a plain error."""
+    """An export or a document with any value replaced gives a result or a plain error."""
     rng = Random(0)
     carry_over = import_module(f"ssgovern.capabilities.rules.importers.{tool}").carry_over
     export = (EXPORTS / TOOLS[tool]).read_text()

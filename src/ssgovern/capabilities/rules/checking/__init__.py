@@ -1,1 +1,1 @@
-"""What nodes and commands check before a document is published. Clients do not import it."""
+"""The checks that nodes and commands run before publishing. Clients do not import them."""

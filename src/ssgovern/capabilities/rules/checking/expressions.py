@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 from ssgovern import limits
 from ssgovern.capabilities.rules.language.matching import REGEX_INPUT_CHARS_MAX
 
-# The standard library's own parser, so that the analysis sees exactly what `re` will run.
+# The standard library's own parser, so that the analysis sees the tree that `re` will run.
 _sre = import_module("re._parser")
 
 _WAYS_MAX = 2 * REGEX_INPUT_CHARS_MAX
@@ -58,7 +58,7 @@ def why_unfit(expression: str) -> str:
 
 
 def _check_spelling(expression: str) -> None:
-    """Reject what RE2 lacks or reads differently, and the parse tree no longer shows."""
+    """Reject syntax that RE2 lacks or reads differently, and that the parse tree hides."""
     for token in _TOKENS.findall(expression):
         if token[0] == "(":
             unknown = [] if _SHARED_GROUP.fullmatch(token) else [token[:4]]

@@ -33,7 +33,7 @@ def rewritten(text: str, wanted: dict[str, Any]) -> str:
     if not text:
         return "\n".join(_block(wanted, is_document=True)) + "\n"
     newline, edited = "\r\n" if "\r\n" in text else "\n", text
-    # An edit in the wrong place may leave no valid YAML; the error below then says what to do.
+    # An edit in the wrong place may leave no valid YAML; the error below covers that case.
     with suppress(InvalidArgumentError):
         for _ in range(_EDITS_MAX):
             edit = next(_edits(edited, read_yaml(edited)[0], wanted), None)
@@ -134,7 +134,7 @@ def _children(node: SourceNode) -> list[SourceNode]:
 
 
 def _end(text: str, node: SourceNode) -> int:
-    """Return the offset after a node's last character; the parser includes what follows a block."""
+    """Return the offset after a node's last character; the parser's end of a block is later."""
     if node.is_plain and (children := _children(node)):
         return max(_end(text, each) for each in children)
     return node.start.offset + len(text[node.start.offset : node.end.offset].rstrip())
@@ -170,7 +170,7 @@ def _removed(text: str, node: SourceNode, name: str) -> _TextEdit:
 
 
 def _comments(text: str) -> list[str]:
-    """Return the comments, which are all that stands between two tokens."""
+    """Return the comments, which are the only text between two tokens."""
     found, at = [], 0
     for token in yaml.scan(text, yaml.SafeLoader):
         found += re.findall(r"#[^\r\n]*", text[at : token.start_mark.index])

@@ -60,7 +60,7 @@ def _change_options(function: Callable[P, T]) -> Callable[P, T]:
 
 @dataclass(slots=True)
 class _RuleChange:
-    """A planned change of one document, and what became of it."""
+    """A planned change of one document, and its result."""
 
     name: DocumentName
     action: str
@@ -102,7 +102,7 @@ def _texts(
 @_prune_option
 @client_command
 async def diff(target: Target, paths: tuple[str, ...], prune: bool) -> int:
-    """Show what `apply` would change. The exit code is 1 if there is a difference."""
+    """Show the changes that `apply` would make. The exit code is 1 if there are any."""
     local = read_documents(paths)
     async with connected(target) as registry:
         changes, stored = await _plan(RuleStore(registry, target.group_name), local, prune=prune)

@@ -350,7 +350,7 @@ Examples:
 def import_rules(tool: str, service: str, files: tuple[str, ...], as_json: bool) -> int:
     """Convert another tool's rules and print them as YAML. Nothing is published.
 
-    Whatever could not be carried over is listed on standard error, and as comments in the YAML.
+    Rules and fields that cannot be converted are listed on standard error, and in YAML comments.
     """
     texts = {}
     for file in files:

@@ -1,7 +1,7 @@
 """Changes rules: by a form or as YAML, always through a review, and by a switch's button.
 
-Invariants: what is published is the text that was reviewed, and only over the version that it was
-compared with; a form applies to the present version, unless its own rule has changed meanwhile.
+Invariants: only the reviewed text is published, and only over the version that it was compared
+with; a form applies to the present version, unless its own rule has changed meanwhile.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The forms for common rules, as conversions between a rule's plain data and texts. Pure.
 
-Invariant: a form changes only the fields whose texts the user has changed, so whatever else a rule
-says survives. Values are not judged here: the whole document is checked afterwards.
+Invariant: a form changes only the fields whose texts the user has changed, so the rule's other
+fields survive. Values are not judged here: the whole document is checked afterwards.
 """
 
 from __future__ import annotations
@@ -132,7 +132,7 @@ def _value(field: RuleField, given: str) -> Any:
 
 
 def _with(data: Any, path: DataPath, value: Any) -> Any:
-    """Return a copy with the value at a path. None removes it, and what that leaves empty."""
+    """Return a copy with the value at a path. None removes it, and any emptied parent."""
     if not path:
         return value
     step, rest = path[0], path[1:]

@@ -1,4 +1,4 @@
-"""What the rule pages ask the nodes (see `QueryCache`), and what the user may see of it.
+"""The queries of the rule pages (see `QueryCache`), and the user's rights to their results.
 
 Invariant: results are cached for all users alike, so each is filtered by rights afterwards.
 """
@@ -144,7 +144,7 @@ class RuleQueries:
         return await self._call.queries.fetch(("rules-followers", self.key), ask)
 
     def forget(self, name: DocumentName) -> None:
-        """Invalidate what a change of a document outdates, so that its author sees the change."""
+        """Invalidate the cached results for a document, so that its author sees a change."""
         item = self.item_of(name)
         for cache_key in (
             ("rules", self.key),

@@ -35,7 +35,7 @@ class RuleRow(NamedTuple):
 
     @property
     def effects(self) -> list[str]:
-        """The fields that say what the rule does."""
+        """The fields that state the rule's effect."""
         implied = {"members": {"lane": self.rule.name}} if self.stored.name.kind == "lane" else {}
         fields = [e for e in (implied | self.written).items() if e[0] not in _SHOWN_APART]
         return [phrase for name, value in fields for phrase in _phrases(name, value)]
@@ -122,7 +122,7 @@ def canary_rows(
 def follower_rows(
     followers: Iterable[RuleFollower], documents: Sequence[StoredDocument]
 ) -> list[FollowerRow]:
-    """Return the clients, those that do not obey first."""
+    """Return the clients, starting with the clients that do not obey."""
     present = {each.name.title: each.version.version for each in documents}
     needed = {name for each in documents if each.document for name in features_of(each.document)}
     rows = [

@@ -95,7 +95,7 @@ class RuleClient(Body):
 
 
 class RuleClients(Body):
-    """The clients of a service, those with a problem first."""
+    """The clients of a service. Clients with a problem come first."""
 
     total: int
     followers: list[RuleClient]

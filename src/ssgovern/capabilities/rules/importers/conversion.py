@@ -1,4 +1,4 @@
-"""What the importers share: reading foreign mappings, collecting rules, and writing YAML.
+"""Reads foreign mappings, collects converted rules and writes YAML, for all importers.
 
 Invariants: the result passes `rules check`; every foreign field that has a value is converted,
 declared meaningless, or named in a note; a rule whose condition cannot be converted is left out,
@@ -129,7 +129,7 @@ class Converted(NamedTuple):
 
 
 class Conversion:
-    """Collects converted rules, and notes on what was lost."""
+    """Collects converted rules, and notes on the losses."""
 
     def __init__(self, service: str) -> None:
         self.service = service
@@ -279,7 +279,7 @@ def exactly(text: str) -> str:
 
 
 def starting_with(text: str) -> str:
-    """Return the pattern that fits what starts with this text."""
+    """Return the pattern that fits any value that starts with this text."""
     return f"{text}*" if exactly(text) == text else f"~{re.escape(text)}.*"
 
 

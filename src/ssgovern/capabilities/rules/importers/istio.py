@@ -43,7 +43,7 @@ _PART = r"([0-9]{1,9}(?:\.[0-9]{1,9})?)(ms|h|m|s)"
 
 
 class _Destination(NamedTuple):
-    """What the DestinationRules say about a service."""
+    """A service's subsets and policy, from its DestinationRules."""
 
     subsets: dict[str, Plain]
     policy: Plain

@@ -1,4 +1,4 @@
-"""Tells which rules Sentinel and Dubbo do not receive, and why."""
+"""Lists the rules that Sentinel and Dubbo do not receive, with the reasons."""
 
 from __future__ import annotations
 

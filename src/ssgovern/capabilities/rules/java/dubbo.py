@@ -36,7 +36,7 @@ from ssgovern.capabilities.rules.language.model import (
 
 GROUP = "dubbo"
 MAPPING_GROUP = "mapping"
-"""Where providers publish, under the name of each interface, the applications that offer it."""
+"""The group with an item for each interface, which lists the applications that offer it."""
 CONDITIONS, TAGS, OVERRIDES = SUFFIXES = ".condition-router", ".tag-router", ".configurators"
 
 _WORD = r"[A-Za-z0-9_.:/@+-]"

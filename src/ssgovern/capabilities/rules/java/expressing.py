@@ -1,4 +1,4 @@
-"""What the translations for Sentinel and Dubbo share: obstacles, and reasoning about matches."""
+"""Obstacles and comparisons of matches, for the translations to Sentinel and Dubbo."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ T = TypeVar("T")
 
 
 class InexpressibleError(Exception):
-    """A library cannot express a rule. The message says why, and what would be expressible."""
+    """A library cannot express a rule. The message gives the reason and an alternative."""
 
 
 class Expression(NamedTuple, Generic[R, T]):

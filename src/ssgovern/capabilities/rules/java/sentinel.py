@@ -1,7 +1,7 @@
 """Translates limits, breakers and switches into the JSON that Sentinel's data sources read.
 
 A Sentinel application reads one list of each type. Its lists therefore hold the limits of its own
-service, and what it must obey as a caller of every other service.
+service, and the rules that it must obey as a caller of every other service.
 
 Resources are named after the route or RPC method at the callee, and after the service at a caller.
 """
@@ -61,7 +61,7 @@ class SentinelRule(NamedTuple):
 
 
 class Callee:
-    """What the callers of one service must obey, translated once for all of them."""
+    """The rules for the callers of one service, translated once for all of them."""
 
     def __init__(self, service: str, rules: RuleSet) -> None:
         self._all = [

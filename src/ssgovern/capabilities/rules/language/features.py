@@ -1,7 +1,7 @@
 """The names by which clients report, and documents require, parts of the language.
 
-Whoever extends the language names the addition here, so that publishing it can warn about the
-clients that predate it.
+Every addition to the language needs a name here, so that publishing it can warn about the clients
+that predate it.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _EXTRAS = {
 }
 
 KNOWN_FEATURES = ("lane", "switch", "limit", "breaker", "route", "call", *_EXTRAS)
-"""What this SDK honours. Alarms are missing because clients do not evaluate them."""
+"""The features that this SDK honours. Alarms are missing because clients do not evaluate them."""
 
 
 def features_of(document: RuleDocument) -> set[str]:

@@ -1,4 +1,4 @@
-"""Where rule documents are stored in the configuration centre, and who may read them.
+"""The configuration items that store rule documents, and the rights to read them.
 
 A document is the item `@SERVICE/ssg-rules.KIND[.PART].yaml` in the service's group, which puts it
 in the service's shard. Lanes and the documents for `*` belong to the reserved service `ssg-all` in

@@ -128,7 +128,7 @@ class RouteRule(Rule):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RetryPolicy:
-    """Which failed attempts are repeated."""
+    """The conditions for repeating a failed attempt."""
 
     on: tuple[str, ...] = ("connect", "refused", "reset", "timeout", "502", "503")
     """Any of `connect`, `refused`, `reset`, `timeout`, a status (`503`) or a class (`5xx`)."""
@@ -141,7 +141,7 @@ class RetryPolicy:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BalancePolicy:
-    """How one instance is chosen from those that the route allows."""
+    """The choice of one instance among the instances that the route allows."""
 
     by: Literal["least-loaded", "weighted-random", "round-robin", "hash"] = "least-loaded"
     key: Key = ""
@@ -208,7 +208,7 @@ class LimitRule(Rule):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FailureTest:
-    """Which outcomes a breaker counts as failures."""
+    """The outcomes that a breaker counts as failures."""
 
     status: tuple[str, ...] = ("5xx",)
     """Statuses (`503`) and classes (`5xx`)."""
@@ -218,7 +218,7 @@ class FailureTest:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OpenWhen:
-    """When a breaker opens. At least one of `ratio` and `in_a_row` is set, and either suffices."""
+    """A breaker's thresholds. At least one of `ratio` and `in_a_row` is set; either opens it."""
 
     ratio: float | None = None
     of_at_least: int = 20
@@ -237,7 +237,7 @@ class ProbePolicy:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BreakerRule(Rule):
-    """Stops calls to what fails. For each level, the first rule that matches decides."""
+    """Stops calls to a failing callee. For each level, the first rule that matches decides."""
 
     level: Literal["instance", "method", "service"] = "instance"
     failure: FailureTest = FailureTest()
@@ -293,7 +293,7 @@ class AlarmRule(Rule):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LaneEntrance:
-    """Where requests that have no lane enter one."""
+    """The services at which requests without a lane enter one, and the conditions."""
 
     at: Patterns
     """The names of the calling services that assign the lane, or `gateway`."""

@@ -1,6 +1,6 @@
 """The grammar of rule documents: converts plain data into the values of `model.py`.
 
-Nodes and commands call `parse_document`, which rejects what it does not know. Clients call
+Nodes and commands call `parse_document`, which rejects unknown fields and values. Clients call
 `read_canonical`, which leaves out such rules, because a newer node may have accepted them. The
 checks that need more than one value at a time are in `checking/`.
 """
@@ -48,7 +48,7 @@ _FRAMING = ("content-length", "transfer-encoding", "connection")
 
 
 class ReadDocument(NamedTuple):
-    """What a client understood of a document."""
+    """The part of a document that a client can read."""
 
     document: RuleDocument | None
     skipped: tuple[str, ...]

@@ -1,7 +1,7 @@
-"""What rules mean, stated plainly and without regard for speed.
+"""The meaning of rules, stated plainly and without regard for speed.
 
 `explain` prints these decisions, and property tests hold the compiled matcher and the data plane to
-them. Only what depends on rules, the request and the instances is decided here: counters, breaker
+them. Decisions here depend only on the rules, the request and the instances: counters, breaker
 states and load belong to each running process.
 """
 
@@ -87,14 +87,14 @@ def holds(match: Match, request: RequestFacts) -> bool:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Way:
-    """Where the calls of one side of a route go."""
+    """The instances that receive the calls of one side of a route."""
 
     share: float
     to: Labels
     instances: tuple[Instance, ...]
     """Empty if these calls fail."""
     is_widened: bool = False
-    """Whether the route's instances were missing, so that others are used."""
+    """Whether the route's instances were missing, so that other instances are used."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -113,7 +113,7 @@ class RuleDecision:
     scope: str
     """`lane`, `baseline` or `all`: the instances among which the route chooses."""
     in_scope: tuple[Instance, ...]
-    """The available ones; or, if the service has none, those that only lack health."""
+    """The available instances; or, if the service has none, the unhealthy instances."""
     route: RouteRule | None
     ways: tuple[Way, ...]
     """Several if chance decides between the sides of a split."""

@@ -1,4 +1,4 @@
-"""What rules may know about a request."""
+"""The properties of a request that rules can match."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Protocol
 class RequestFacts(Protocol):
     """A view of one request. An empty attribute is absent, and so fits only negated patterns.
 
-    Implementations may use plain attributes or parse lazily: a match reads only what it names.
+    Implementations may use plain attributes or parse lazily: a match reads only its own fields.
     """
 
     @property

@@ -1,4 +1,4 @@
-"""What Sentinel and Dubbo are shown. tests/compat runs the real libraries on it."""
+"""The items for Sentinel and Dubbo. tests/compat runs the real libraries on them."""
 
 from __future__ import annotations
 

@@ -8,7 +8,7 @@
       el.nextElementSibling.textContent = `${Number((100 * el.value / el.max).toFixed(2))}%`;
     }
   }
-  // The other sliders divide what is left as they did when the page was made, so a long drag adds no rounding errors.
+  // The other sliders divide the remainder as they did when the page was made, so a long drag adds no rounding errors.
   // A slider that the user has set counts with that value.
   function balance(moved) {
     moved.dataset.set = moved.value;
@@ -26,7 +26,7 @@
 
   document.addEventListener("input", (e) => {
     if (e.target.matches(".canary input[type=range]")) balance(e.target);
-    // The difference on show is no longer what the form says.
+    // The difference on show no longer matches the form.
     if (e.target.closest("#rule-editor")) document.getElementById("publish")?.setAttribute("disabled", "");
   });
   document.addEventListener("reset", (e) => {
