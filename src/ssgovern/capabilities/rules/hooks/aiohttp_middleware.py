@@ -29,14 +29,13 @@ from ssgovern.capabilities.rules.hooks.exchange import (
     SMALL_BODY_BYTES,
     AnyRegistry,
     AsyncExchange,
-    FailureKind,
     HeaderPairs,
 )
 from ssgovern.capabilities.rules.hooks.facts import joined
 from ssgovern.capabilities.rules.hooks.probe_tls import probe_context
 from ssgovern.capabilities.rules.language.model import CannedAnswer
 from ssgovern.capabilities.rules.sdk.balancing import Upstream
-from ssgovern.capabilities.rules.sdk.call import GovernedCall
+from ssgovern.capabilities.rules.sdk.call import AttemptError, GovernedCall
 from ssgovern.errors import DeadlineExceededError, SsGovernError
 
 _REPEATED = (aiohttp.ClientOSError, aiohttp.ServerDisconnectedError)
@@ -148,7 +147,7 @@ class _AiohttpExchange(AsyncExchange[ClientResponse]):
         self.status = response.status
         return response
 
-    def failure(self, error: Exception) -> FailureKind | None:
+    def failure(self, error: Exception) -> AttemptError | None:
         if isinstance(error, (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError)):
             return "connect"
         if isinstance(error, TimeoutError):

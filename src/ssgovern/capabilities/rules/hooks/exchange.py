@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, Generic, Literal, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, TypeAlias, TypeVar
 
 from ssgovern.capabilities.rules.hooks.declared.encoding import as_json
 from ssgovern.capabilities.rules.hooks.facts import LazyFacts
@@ -12,13 +12,12 @@ from ssgovern.capabilities.rules.language.model import CannedAnswer
 if TYPE_CHECKING:
     from ssgovern import blocking
     from ssgovern.capabilities.rules.sdk.balancing import Upstream
-    from ssgovern.capabilities.rules.sdk.call import GovernedCall
+    from ssgovern.capabilities.rules.sdk.call import AttemptError, GovernedCall
     from ssgovern.capabilities.rules.sdk.target import CallTarget
     from ssgovern.client.registry import Registry
     from ssgovern.errors import SsGovernError
 
 AnyRegistry: TypeAlias = "Registry | blocking.Registry"
-FailureKind: TypeAlias = Literal["connect", "refused", "reset", "timeout"]
 HeaderPairs: TypeAlias = Sequence[tuple[str, str]]
 Response = TypeVar("Response")
 
@@ -46,7 +45,7 @@ class Exchange(LazyFacts, Generic[Response]):
     target: CallTarget
     """Set before the first attempt."""
 
-    def failure(self, error: Exception) -> FailureKind | None:
+    def failure(self, error: Exception) -> AttemptError | None:
         """Classify an error of `send`; None if the callee is not to blame."""
         raise NotImplementedError
 

@@ -21,14 +21,13 @@ from ssgovern.capabilities.rules.hooks.exchange import (
     AsyncExchange,
     BlockingExchange,
     Exchange,
-    FailureKind,
     HeaderPairs,
 )
 from ssgovern.capabilities.rules.hooks.facts import raw_header
 from ssgovern.capabilities.rules.hooks.pools import DEFAULT_POLICY, InstancePool, InstancePools
 from ssgovern.capabilities.rules.language.model import CannedAnswer
 from ssgovern.capabilities.rules.sdk.balancing import Upstream
-from ssgovern.capabilities.rules.sdk.call import GovernedCall
+from ssgovern.capabilities.rules.sdk.call import AttemptError, GovernedCall
 from ssgovern.errors import DeadlineExceededError, SsGovernError
 
 ROUTE = "ssgovern.route"
@@ -36,7 +35,7 @@ ROUTE = "ssgovern.route"
 IDEMPOTENT = "ssgovern.idempotent"
 """The request extension that overrides whether the method is safe to repeat."""
 
-_FAILURES: dict[str, FailureKind | None] = {
+_FAILURES: dict[str, AttemptError | None] = {
     "ConnectError": "connect",
     "ConnectTimeout": "connect",
     "PoolTimeout": "timeout",
@@ -143,7 +142,7 @@ class _HttpxExchange(Exchange[Any]):
     def query_string(self) -> str:
         return str(self._request.url.query, "ascii")
 
-    def failure(self, error: Exception) -> FailureKind | None:
+    def failure(self, error: Exception) -> AttemptError | None:
         is_ours = isinstance(error, self._setup.family.library.TransportError)
         return _FAILURES.get(type(error).__name__) if is_ours else None
 

@@ -20,7 +20,6 @@ from ssgovern.capabilities.rules.hooks.exchange import (
     MIRROR_TIMEOUT_S,
     AnyRegistry,
     BlockingExchange,
-    FailureKind,
     HeaderPairs,
     sooner,
 )
@@ -29,7 +28,7 @@ from ssgovern.capabilities.rules.hooks.pools import DEFAULT_POLICY, InstancePool
 from ssgovern.capabilities.rules.hooks.probe_tls import probe_context
 from ssgovern.capabilities.rules.language.model import CannedAnswer, ConnectionPolicy
 from ssgovern.capabilities.rules.sdk.balancing import Upstream
-from ssgovern.capabilities.rules.sdk.call import GovernedCall
+from ssgovern.capabilities.rules.sdk.call import AttemptError, GovernedCall
 from ssgovern.errors import DeadlineExceededError, SsGovernError
 
 _LEAST_S = 0.001
@@ -139,7 +138,7 @@ class _RequestsExchange(BlockingExchange[requests.Response]):
         self.status = response.status_code
         return response
 
-    def failure(self, error: Exception) -> FailureKind | None:
+    def failure(self, error: Exception) -> AttemptError | None:
         cause = error.args[0] if error.args else None
         # NewConnectionError is a subclass of ConnectTimeoutError.
         if isinstance(getattr(cause, "reason", None), ConnectTimeoutError):

@@ -13,13 +13,13 @@ from typing import Any, Literal, TypeAlias
 
 import grpc
 
-from ssgovern.capabilities.rules.hooks.exchange import Exchange, FailureKind, HeaderPairs, sooner
+from ssgovern.capabilities.rules.hooks.exchange import Exchange, HeaderPairs, sooner
 from ssgovern.capabilities.rules.hooks.facts import joined
 from ssgovern.capabilities.rules.hooks.pools import InstancePool, InstancePools
 from ssgovern.capabilities.rules.hooks.rpc.statuses import code_of, status_of
 from ssgovern.capabilities.rules.language.model import CannedAnswer, ConnectionPolicy
 from ssgovern.capabilities.rules.sdk.balancing import Upstream
-from ssgovern.capabilities.rules.sdk.call import GovernedCall
+from ssgovern.capabilities.rules.sdk.call import AttemptError, GovernedCall
 from ssgovern.errors import DeadlineExceededError, SsGovernError
 
 Shape: TypeAlias = Literal["unary_unary", "unary_stream", "stream_unary", "stream_stream"]
@@ -135,7 +135,7 @@ class RpcExchange(Exchange[Any]):
         found = (value for key, value in self._metadata if key == name and isinstance(value, str))
         return joined(name, found)
 
-    def failure(self, error: Exception) -> FailureKind | None:
+    def failure(self, error: Exception) -> AttemptError | None:
         if self._is_unreachable:
             return "connect"
         is_late = isinstance(error, grpc.RpcError) and error.code() is _LATE
