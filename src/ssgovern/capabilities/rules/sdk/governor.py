@@ -318,11 +318,6 @@ def governor_of(registry: Registry | blocking.Registry | None = None) -> Governo
     return governor
 
 
-def all_governors() -> list[Governor]:
-    """Return the governors of this process, for draining their counts."""
-    return list(_governors)
-
-
 def _restart_all_in_child() -> None:
     for governor in _governors:
         governor._restart_in_child()
