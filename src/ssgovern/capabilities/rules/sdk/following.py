@@ -26,7 +26,7 @@ from ssgovern.client.values import Change
 from ssgovern.errors import ClosedError, SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.model.topics import SCHEMA, Usage
-from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.runtime.tasks import TaskGroup, cancelled
 
 _logger = logging.getLogger("ssgovern.rules")
 
@@ -93,12 +93,8 @@ class RuleFeed:
         self._release()
         if self._ending is not None:
             self._ending.cancel()
-        if self._task is not None and self._task.cancel():
-            try:
-                await self._task
-            except asyncio.CancelledError:
-                if (current := asyncio.current_task()) is not None and current.cancelling():
-                    raise
+        if self._task is not None and not self._task.done():
+            await cancelled(self._task)
 
     # --- subscriptions ---------------------------------------------------------------------
 
