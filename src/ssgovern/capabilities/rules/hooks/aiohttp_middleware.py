@@ -185,7 +185,7 @@ class _AiohttpExchange(AsyncExchange[ClientResponse]):
         response.content.feed_eof()
         return response
 
-    def substitute(self, value: Any) -> ClientResponse:
+    def substitute(self, value: object) -> ClientResponse:
         return value if isinstance(value, ClientResponse) else super().substitute(value)
 
     def translate(self, error: SsGovernError) -> Exception:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, Generic, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Generic, TypeAlias, TypeVar
 
 from ssgovern.capabilities.rules.hooks.declared.encoding import as_json
 from ssgovern.capabilities.rules.hooks.facts import LazyFacts
@@ -53,7 +53,7 @@ class Exchange(LazyFacts, Generic[Response]):
         """Return a rule's answer as the library's response."""
         raise NotImplementedError
 
-    def substitute(self, value: Any) -> Response:
+    def substitute(self, value: object) -> Response:
         """Return a fallback's result as the library's response."""
         return self.canned(
             CannedAnswer(

@@ -86,7 +86,7 @@ class HttpxSetup:
         family: HttpxFamily,
         plain: Any,
         pools: InstancePools[Any],
-        unset: object,
+        unset: Mapping[str, float | None] | None,
         probe_tls: SSLContext,
     ) -> None:
         self.family = family
@@ -153,7 +153,7 @@ class _HttpxExchange(Exchange[Any]):
             answer.status, headers=_encoded(headers), stream=library.ByteStream(answer.body)
         )
 
-    def substitute(self, value: Any) -> Any:
+    def substitute(self, value: object) -> Any:
         is_response = isinstance(value, self._setup.family.library.Response)
         return value if is_response else super().substitute(value)
 

@@ -15,6 +15,7 @@ from typing import Any, Generic, TypeVar
 from ssgovern.capabilities.rules.language.model import ConnectionPolicy
 from ssgovern.capabilities.rules.sdk.balancing import Upstream
 from ssgovern.capabilities.rules.sdk.target import CallTarget
+from ssgovern.model import Instance
 
 Pool = TypeVar("Pool")
 
@@ -38,7 +39,7 @@ class _ServicePools(Generic[Pool]):
     __slots__ = ("by_address", "instances")
 
     def __init__(self) -> None:
-        self.instances: object = None
+        self.instances: tuple[Instance, ...] | None = None
         self.by_address: dict[str, list[InstancePool[Pool]]] = {}
 
 

@@ -160,7 +160,7 @@ class _RequestsExchange(BlockingExchange[requests.Response]):
         )
         return self._adapter.build_response(self._request, raw)
 
-    def substitute(self, value: Any) -> requests.Response:
+    def substitute(self, value: object) -> requests.Response:
         return value if isinstance(value, requests.Response) else super().substitute(value)
 
     def translate(self, error: SsGovernError) -> Exception:
