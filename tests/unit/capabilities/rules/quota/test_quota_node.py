@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
 import pytest
 from foreign import GUARDED, Served, with_protocols
+from waiting import until
 
 import ssgovern
 from ssgovern import limits
@@ -45,11 +46,6 @@ async def limiter(registry: ssgovern.Registry, **fields: Any) -> AsyncIterator[S
         yield shared.limiter(LimitRule(shared=True, **fields))
     finally:
         await shared.close()
-
-
-async def until(condition: Callable[[], object]) -> None:
-    while not condition():
-        await asyncio.sleep(0.005)
 
 
 async def passes(found: SharedLimiter, key: str = "") -> bool:
@@ -87,7 +83,7 @@ def test_clients_share_the_counter_of_each_key(tmp_path: Path) -> None:
             assert not await passes(one)
             one.configure(LimitRule(shared=True, rate=Rate(1000, 1.0)))
             assert await passes(one)
-            await until(lambda: quota.answers["share"])
+            await until(lambda: quota.answers["share"] > 0)
         async with limiter(served.registry, rate=Rate(20, 1.0), burst=1, wait_s=30.0) as paced:
             assert [await passes(paced) for _ in range(3)] == [True] * 3
 
