@@ -1,4 +1,4 @@
-"""A governor and a real node: what it follows, when it waits, and what it does without the node."""
+"""A governor and a real node: subscriptions, first waits, and working without the node."""
 
 from __future__ import annotations
 

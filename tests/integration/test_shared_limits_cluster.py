@@ -40,7 +40,7 @@ while True:
 
 
 class Instance:
-    """A process that receives calls at a steady rate, and reports those that it admits."""
+    """A process that receives calls at a steady rate, and reports the admitted ones."""
 
     def __init__(self, process: asyncio.subprocess.Process) -> None:
         self.admitted: list[float] = []

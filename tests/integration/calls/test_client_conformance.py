@@ -114,7 +114,7 @@ def test_other_hosts_are_untouched(scene: Scene) -> None:
 
 
 def test_a_dead_instance_fails_no_call(scene: Scene) -> None:
-    """What could not connect has sent nothing, so even a streamed POST moves on, intact."""
+    """An attempt that cannot connect sends nothing, so even a streamed POST is retried intact."""
     alive = scene.callee("alive")
     scene.register(free_port())
     scene.rules(call=f"{{{IN_TURN}}}")
@@ -155,7 +155,7 @@ def test_the_library_adds_no_attempts(scene: Scene) -> None:
 
 
 def test_errors_are_the_librarys(scene: Scene) -> None:
-    """A failure to connect and a rule's refusal raise what the library's users already catch."""
+    """A failure to connect and a rule's refusal raise the library's own connection error."""
     scene.register(free_port(), "v1")
     scene.rules(route="{match: {path: /post}, to: {version: v9}, otherwise: fail}")
     with pytest.raises(scene.face.connection_error):

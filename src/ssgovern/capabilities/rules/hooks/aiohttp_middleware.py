@@ -44,7 +44,7 @@ _NEEDS_WRITER = "stream_writer" in inspect.signature(ClientResponse.__init__).pa
 
 
 class GoverningMiddleware:
-    """A client middleware. It must be the last, so that the others see one request per call."""
+    """A client middleware. It must be last, so that earlier ones see one request per call."""
 
     def __init__(self, registry: AnyRegistry | None, services: Mapping[str, str] | None) -> None:
         self._attempts = AsyncAttempts(registry, services)

@@ -1,7 +1,7 @@
 """Cancels tasks at their deadlines, with one timer for all the attempts of a client.
 
 `asyncio.timeout` would set and cancel a timer for each attempt, which costs as much as its rules.
-Here the timer moves only for a deadline that is earlier than all others.
+Here the timer moves only for a new earliest deadline.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What a library's hook provides so that `attempts` can run one request."""
+"""The interface that a library's hook implements so that `attempts` can run one request."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The part of `RequestFacts` that all hooks share. Parses only what a rule asks for."""
+"""The part of `RequestFacts` that all hooks share. Parses only the fields that rules read."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from urllib.parse import unquote_plus
 class LazyFacts:
     """A request whose subclass supplies `header`, and `query_string` if it has one.
 
-    The class attributes are defaults, so that a request pays only for what it sets. The governor
-    assigns `caller`, `caller_labels` and `lane`.
+    The class attributes are defaults, so that a request pays only for the fields it sets. The
+    governor assigns `caller`, `caller_labels` and `lane`.
     """
 
     method = ""

@@ -76,7 +76,7 @@ family_of = functools.cache(HttpxFamily)
 
 
 class HttpxSetup:
-    """What the requests of one client share. `plain` is the client for all other hosts.
+    """The shared state of one client's requests. `plain` is the client for all other hosts.
 
     `unset` are httpx's default time-outs if the user chose none; a rule may lengthen those.
     """

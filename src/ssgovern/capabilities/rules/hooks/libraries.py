@@ -1,4 +1,4 @@
-"""Imports the optional libraries, with an error that says what to install."""
+"""Imports the optional libraries, with an error that names the package to install."""
 
 from __future__ import annotations
 

@@ -68,7 +68,7 @@ class WsgiPresence:
             self._maybe_hold_signal()
 
     def on_request(self) -> None:
-        """Finish what could not be done before the server had set up this process."""
+        """Start the thread and hold the stop signal, now that the server has set up the process."""
         self.is_settled = True
         if self._thread is None or not self._thread.is_alive():
             self._start()

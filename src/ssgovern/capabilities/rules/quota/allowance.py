@@ -36,7 +36,7 @@ CLOSED = CallVerdict(admitted=False, delay_s=limits.QUOTA_LEASE_MS / 1000.0)
 
 
 class Demand(NamedTuple):
-    """What a client reports; see `ShareReport` in quota.proto."""
+    """A client's report; see `ShareReport` in quota.proto."""
 
     demand: int
     held: int
@@ -113,7 +113,7 @@ class Allowance:
 
     @property
     def is_hurried(self) -> bool:
-        """Whether to report early, because other clients are about to return what is due."""
+        """Whether to report early, because other clients are about to free this client's due."""
         return self._share < 0.75 * self._due
 
     @property

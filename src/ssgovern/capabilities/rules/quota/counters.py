@@ -2,7 +2,7 @@
 
 Pure. This is soft state: a primary that lacks a counter starts from the client's estimate, so that
 a failover does not give every key a new burst. For a while it then admits only the parts of the
-rate that belong to the clients that have asked, because the others still admit theirs alone.
+rate that belong to the clients that have asked, because the rest still admit theirs alone.
 """
 
 from __future__ import annotations
@@ -36,11 +36,11 @@ class Bucket(NamedTuple):
         return max(0.0, used - self.burst) / self.calls_per_s
 
     def drained(self, used: float, seconds: float) -> float:
-        """Return what remains of `used` after some time."""
+        """Return the remainder of `used` after some time."""
         return max(0.0, used - seconds * self.calls_per_s)
 
     def faded(self, asked: float, seconds: float) -> float:
-        """Return what remains of a count of recent requests after some time."""
+        """Return the remainder of a count of recent requests after some time."""
         return asked * math.exp(-seconds / max(_MEMORY_S, _MEMORY_CALLS / self.calls_per_s))
 
 
@@ -52,7 +52,7 @@ class Reading(NamedTuple):
 
 
 class CounterClaim(NamedTuple):
-    """What a client knows of a counter, and its part of the rate while it was alone."""
+    """A client's estimate of a counter, and its part of the rate while it was alone."""
 
     session: bytes = b""
     reading: Reading = Reading()

@@ -1,6 +1,6 @@
-"""What a client knows about the counters of one small limit, from the primary's last answers.
+"""A client's estimates of the counters of one small limit, from the primary's last answers.
 
-Pure, and not thread-safe. The knowledge has three uses: rejecting calls without asking while a
+Pure, and not thread-safe. The estimates have three uses: rejecting calls without asking while a
 counter is certainly full, deciding alone when no answer comes, and restoring a lost counter.
 """
 
@@ -68,7 +68,7 @@ class Estimates:
         return None if self.bucket.has_room(estimate.used) else self._rejection(estimate.used)
 
     def take_alone(self, estimate: Estimate) -> CallVerdict:
-        """Decide on one call by the rule's `alone`. The next answer replaces what this counts."""
+        """Decide on one call by the rule's `alone`. The next answer replaces this count."""
         if self._alone != "last-share":
             return ADMITTED if self._alone == "open" else CLOSED
         # Room is needed for one call of every client, or all would admit one at the same moment.

@@ -4,7 +4,7 @@ Pure. This is soft state: it is in no log, and a new primary rebuilds it from th
 Shares and demands are integers, in millionths of the limit. A report costs constant time.
 
 Invariant: the shares of a limit never add up to more than the whole. A client's share therefore
-grows only after other clients have been told that theirs shrank.
+grows only after other clients have been sent smaller shares.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from ssgovern import limits
 WHOLE = 1_000_000
 DEMAND_MAX = 1_000 * WHOLE
 _UNCLAIMED = WHOLE // 10
-"""What a recovering primary divides while no client has shown a share of its predecessor."""
+"""The part that a recovering primary divides until a client shows a share of its predecessor."""
 
 
 class GrantedShare(NamedTuple):
@@ -121,7 +121,7 @@ class ShareTable:
         due = division.due(demand, capacity)
         others = division.granted - holding.share
         share = min(due, capacity - others)
-        # A client that missed the last answer may miss this one too, and keep what it holds.
+        # A client that missed the last answer may miss this one too, and keep its old share.
         kept = 0 if held == holding.sent else min(held, capacity - others)
         holding.share, holding.sent = max(share, kept), share
         holding.reported_s, holding.demand = now_s, demand

@@ -1,4 +1,4 @@
-"""Chooses one instance from those that lanes and routes allow.
+"""Chooses one of the instances that lanes and routes allow.
 
 Pure: time and randomness are passed in. A pool is built when instances, rules or ejections change,
 so that a choice takes constant time.

@@ -68,7 +68,7 @@ _ROUNDING_MS = 0.01
 
 
 class CalledService(Protocol):
-    """What a call reads of its target; implemented by `CallTarget`."""
+    """The part of `CallTarget` that a call reads."""
 
     name: str
     surroundings: Surroundings
@@ -465,7 +465,7 @@ class GovernedCall(Passage):
             )
 
     def end(self) -> None:
-        """Free what the call holds and count it. Without an outcome, it was cancelled."""
+        """Free the call's places and count it. Without an outcome, it was cancelled."""
         surroundings = self._surroundings
         lock = surroundings.lock
         try:
@@ -501,7 +501,7 @@ class GovernedCall(Passage):
             self._is_loading = False
             self.upstream.in_flight -= 1
         if (circuit := self._circuit) is not None:
-            # A cancellation says nothing about the callee, unless the call was already too slow.
+            # A cancellation counts against the callee only if the call was already too slow.
             if now_s - self._attempt_s > circuit.group.slow_s:
                 circuit.record(self._permit, failed=True, now_s=now_s)
             circuit.abandon(self._permit)
@@ -552,7 +552,7 @@ class GovernedCall(Passage):
     def _is_cut_short(self, error: str, now_s: float) -> bool:
         """Return whether the served request's deadline caused the error.
 
-        One impatient caller up the chain must not open a breaker for all others.
+        One impatient caller up the chain must not open a breaker for all other callers.
         """
         return (
             error in ("timeout", "connect")

@@ -1,4 +1,4 @@
-"""What travels with a request: its trace, lane and deadline.
+"""The context of a request: its trace, lane and deadline.
 
 The context lives in one `ContextVar`, so tasks and `asyncio.to_thread` inherit it; threads and
 executors need `carry`. Headers are claims from another process: each is checked against a bound
@@ -182,7 +182,7 @@ def carry(function: Callable[P, T]) -> Callable[P, T]:
 
 @contextmanager
 def lane(name: str) -> Iterator[None]:
-    """Put the calls of a `with` block, and all that they cause, in a lane; "" leaves the lane."""
+    """Put a `with` block's calls, and the calls they cause, in a lane; "" leaves the lane."""
     if arguments.text("lane", name) and not _is_lane(name):
         raise InvalidArgumentError(
             f"lane {name!r}: use up to 64 letters, digits, '.', '_' and '-'", field="lane"

@@ -1,8 +1,8 @@
-"""Counts of who calls whom, as histograms of durations, and the sink for spans.
+"""Counts of calls between services, as histograms of durations, and the sink for spans.
 
 Cell `b` of a histogram counts the calls that took from 2^(b/16) to 2^((b+1)/16) seconds, which are
 the cells of an OTLP exponential histogram of scale 4. Invariants: every call is counted exactly
-once, whatever is sampled; the number of series is bounded, and calls beyond the bound are counted
+once, sampled or not; the number of series is bounded, and calls beyond the bound are counted
 under `OTHER`.
 """
 

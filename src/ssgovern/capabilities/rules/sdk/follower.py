@@ -2,7 +2,7 @@
 
 Invariants: a list reaches the target before the client acknowledges it, so a drain ends only when
 calls avoid the instance; a name becomes a service only together with its rules; `ready` is always
-set within a few seconds, whatever the nodes do.
+set within a few seconds, even if no node responds.
 """
 
 from __future__ import annotations
@@ -78,7 +78,7 @@ class ServiceFollower:
         self._link.soon(self._start)
 
     def stop(self) -> None:
-        """Stop following. The subject keeps what it has."""
+        """Stop following. The subject keeps its instances and rules."""
         self._link.soon(lambda: self._task and self._task.cancel())
 
     def _start(self) -> None:

@@ -1,4 +1,4 @@
-"""Follows the rules of one service: its own, those for `*`, and the lanes.
+"""Follows the rules of one service: its own, the rules for `*`, and the lanes.
 
 The configuration centre supplies trials, releases, the disk cache and acknowledgements. Invariants:
 a version is acknowledged only after `on_rules` has received it; a rule never overtakes a change of

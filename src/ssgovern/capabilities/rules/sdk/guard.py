@@ -85,7 +85,7 @@ class ServiceGuard:
             self.watches_lag = any(rule.adaptive and rule.adaptive.loop_lag_s for rule in own)
 
     def admit(self, facts: GovernedFacts, carried: Mapping[str, str]) -> Admission:
-        """Start a request. `carried` holds those of its headers that are in `context.CARRIED`."""
+        """Start a request. `carried` holds its headers that are in `context.CARRIED`."""
         return Admission(self, facts, carried)
 
 

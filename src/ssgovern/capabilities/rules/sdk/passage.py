@@ -1,7 +1,7 @@
 """A request's way through the limits, which is the same at the caller and at the callee.
 
-Invariant: whatever a request took is returned exactly once, whether it is rejected by a later rule,
-cancelled while it waits, or ends.
+Invariant: a request's tokens and places are returned exactly once, whether it is rejected by a
+later rule, cancelled while it waits, or ends.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ LOG_EVERY_S = 60.0
 
 
 class GovernedFacts(RequestFacts, Protocol):
-    """The facts of a request, of which the core fills in those that come from the context."""
+    """The facts of a request. The core fills in these three from the context."""
 
     lane: str
     caller: str
@@ -128,7 +128,7 @@ class Passage:
         self._give_back()
 
     def _give_back(self) -> None:
-        """Return all that a request took that was never made."""
+        """Return the tokens and places of a request that was never made."""
         if self.ticket is not None:
             self._end_wait()
         while self._taken:

@@ -253,7 +253,7 @@ def _key_reader(keys: Sequence[model.Key]) -> Callable[[RequestFacts], str]:
 
 
 def labels_read_by_callee(rules: Sequence[model.LimitRule]) -> tuple[str, ...]:
-    """Return the caller's labels that the callee's limits match on. No others are sent."""
+    """Return the caller's labels that the callee's limits match on. Only these are sent."""
 
     def names(match: model.Match) -> Iterator[str]:
         yield from (name for name, _ in match.caller_labels)

@@ -1,4 +1,4 @@
-"""Why a call was not sent or not served, and what its caller gets instead."""
+"""The reason for refusing a call, and the answer or error that its caller gets instead."""
 
 from __future__ import annotations
 

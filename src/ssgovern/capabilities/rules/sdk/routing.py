@@ -1,4 +1,4 @@
-"""Which instances may receive a call: lane first, then route, then health.
+"""Selects the instances that may receive a call: lane first, then route, then health.
 
 Pure. Invariants: an instance that is drained, disabled or has weight 0 is never a candidate; if any
 other instance exists, there is a candidate unless the lane or the route says `fail`.

@@ -1,4 +1,4 @@
-"""What is remembered of a call that has ended, and the span that can be built from it later."""
+"""The record of a call that has ended, and the span that can be built from it later."""
 
 from __future__ import annotations
 

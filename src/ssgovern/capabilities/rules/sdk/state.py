@@ -1,4 +1,4 @@
-"""A snapshot of what rules are doing in this process, for debugging pages and telemetry."""
+"""A snapshot of the breakers and limits of this process, for debugging pages and telemetry."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the core of governed calls is handed: time, randomness, a lock and a few services.
+"""The dependencies of the core of governed calls: time, randomness, a lock and a few services.
 
 Tests pass a simulated clock and a seeded generator; `Governor` passes the real ones.
 """

@@ -191,7 +191,7 @@ class CallTarget:
         self, lane: str, destination: Destination, plan: CallPlan, group: BreakerGroup, now_s: float
     ) -> Selection:
         """Return the instances for one kind of call, from the cache if possible."""
-        # Lanes come from headers, so those that mean nothing here must share one entry.
+        # Lanes come from headers, so all unknown lanes must share one entry.
         key = (lane if lane and lane in self.lanes.members else "", destination, plan, group)
         selection = self.selections.get(key)
         if selection is None or now_s >= selection.fresh_until_s:

@@ -116,7 +116,7 @@ def test_a_flood_of_keys_evicts_only_its_own_counters(monkeypatch: pytest.Monkey
 
 @pytest.mark.parametrize(("contended", "later"), [(True, 0), (False, 20)])
 def test_calls_before_the_first_share_are_repaid(contended: bool, later: int) -> None:
-    """They are admitted at once, and count against the share only if others need the limit."""
+    """The calls are admitted at once, and count against the share only under contention."""
     allowance = Allowance(rule(1000))
     assert admitted(allowance, 50, 0.0) == 50
     allowance.report(0.0)
@@ -169,7 +169,7 @@ def test_a_restored_counter_reserves_the_rate_of_absent_clients() -> None:
 
 
 def test_a_client_that_misses_answers_keeps_its_share_reserved() -> None:
-    """What it still holds is not given to another client."""
+    """Its old share is not given to another client."""
     table = ShareTable()
     table.on_report("l", b"a", WHOLE, 0, 0.0)
     table.on_report("l", b"b", WHOLE, 0, 0.0)

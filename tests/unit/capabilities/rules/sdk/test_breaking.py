@@ -26,7 +26,7 @@ RULE = (
 
 
 class PlainBreaker:
-    """What `RULE` promises. Time moves in whole seconds, so that the window's edge is exact."""
+    """A model of `RULE`. Time moves in whole seconds, so that the window's edge is exact."""
 
     def __init__(self) -> None:
         self.outcomes: list[tuple[float, bool]] = []
@@ -93,7 +93,7 @@ def walk(seed: int) -> None:
 
 
 def test_a_breaker_agrees_with_its_plain_model() -> None:
-    """Under overlapping, failing, lost and cancelled calls, it admits what the model admits."""
+    """Under overlapping, failing, lost and cancelled calls, it decides as the model does."""
     for seed in range(SEEDS):
         walk(seed)
 

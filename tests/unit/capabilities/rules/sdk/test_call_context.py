@@ -92,7 +92,7 @@ PIECES = st.sampled_from(
 @settings(max_examples=200, deadline=None)
 @given(st.dictionaries(st.sampled_from(sorted(CARRIED)), st.lists(PIECES, max_size=5).map("".join)))
 def test_no_header_fails_a_request_or_poisons_the_next(carried: dict[str, str]) -> None:
-    """Whatever arrives, the headers that go out are bounded and printable ASCII."""
+    """For any incoming headers, the outgoing ones are bounded and printable ASCII."""
     for value in passed_on(None, **carried).values():
         assert re.fullmatch(r"[!-~]([ -~]*[!-~])?", value)
         assert len(value) <= limits.BAGGAGE_CHARS_MAX

@@ -1,4 +1,4 @@
-"""One call: switches, time-outs, retries, and what it counts."""
+"""One call: switches, time-outs, retries, and its counts."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def test_time_outs_shrink_along_the_chain() -> None:
 
 
 def test_attempts_share_the_time_of_the_call() -> None:
-    """Each attempt gets its own time-out or what is left, and none starts after the deadline."""
+    """Each attempt gets its time-out or the remaining time, and none starts after the deadline."""
     rule = "{timeout: 800ms, attempt-timeout: 300ms, retry: {attempts: 9, backoff: 0ms}}"
     ruled = Ruled(call=rule)
     call, granted_s = ruled.begin(), []
@@ -176,7 +176,7 @@ def test_a_retry_does_not_retry() -> None:
 
 
 def test_the_callee_limits_by_the_labels_of_its_caller() -> None:
-    """A caller sends the labels that the callee's limits name, and no others."""
+    """A caller sends only the labels that the callee's limits name."""
     ruled = Ruled(limit="{match: {not: {caller-labels: {team: 'a b'}}}, rate: 1/h}")
     headers = dict(ruled.begin().headers())
     assert headers["ssg-labels"] == "team=a%20b"

@@ -92,7 +92,7 @@ def walk_places(seed: int) -> None:
 
 
 def test_rates_and_bulkheads_agree_with_their_plain_models() -> None:
-    """Through edits, cancellations and time-outs, they admit what the models admit."""
+    """Through edits, cancellations and time-outs, they admit the same calls as the models."""
     for seed in range(SEEDS):
         walk_rates(seed)
         walk_places(seed)
@@ -123,7 +123,7 @@ def test_a_planted_limit_bug_is_found(bug: str, monkeypatch: pytest.MonkeyPatch)
 
 
 def test_a_rate_with_wait_spaces_calls_out() -> None:
-    """Calls wait for their turn up to `wait`; later ones are told when to return."""
+    """Calls wait for their turn up to `wait`; later ones get `retry-after`."""
     ruled = Ruled(limit="{name: slow, at: caller, rate: 10/s, burst: 1, wait: 250ms}")
     calls = [ruled.begin() for _ in range(4)]
     waits_s = [call.ticket and call.ticket.wait_s for call in calls]

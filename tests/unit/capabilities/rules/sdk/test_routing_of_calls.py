@@ -60,7 +60,7 @@ def test_sticky_users_stay_and_only_move_forward() -> None:
 @pytest.mark.parametrize("by", ["least-loaded", "weighted-random", "round-robin"])
 @pytest.mark.parametrize("concurrency", [1, 2, 40])
 def test_weights_hold_at_any_load(by: str, concurrency: int) -> None:
-    """A light instance gets its small share, whether the others are idle or busy."""
+    """A light instance gets its small share, whether the heavy ones are idle or busy."""
     instances = [instance("a", weight=60), instance("b", weight=35), instance("c", weight=5)]
     shares = loaded(Ruled(instances, call=f"{{balance: {{by: {by}}}}}"), concurrency)
     assert shares == pytest.approx({"a": 0.6, "b": 0.35, "c": 0.05}, abs=0.12)

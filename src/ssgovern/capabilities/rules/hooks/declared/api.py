@@ -183,9 +183,9 @@ def _blocking(operation: DeclaredOperation) -> Callable[..., Any]:
 class _Verb:
     """A decorator that declares a method of an `Api` as a request to `path`.
 
-    `fallback` is called when the service is unavailable, with those of the method's arguments that
-    it names, and `error` if it names that. `idempotent` overrides whether a request that may have
-    arrived can be sent again.
+    `fallback` is called when the service is unavailable, and receives the method's arguments and
+    `error` by name. `idempotent` overrides whether a request that may have arrived can be sent
+    again.
     """
 
     def __init__(self, method: str) -> None:

@@ -232,7 +232,7 @@ class _AioRpc(aio.Call):
         self._is_cancelled = False
 
     def __del__(self) -> None:
-        # As in the library, a stream that nobody holds is cancelled.
+        # As in the library, an unreferenced stream is cancelled.
         if self._exchange.is_streaming and not self._task.done() and not self._loop.is_closed():
             self._loop.call_soon_threadsafe(self._task.cancel)
 

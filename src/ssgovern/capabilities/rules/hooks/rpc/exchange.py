@@ -1,4 +1,4 @@
-"""What the asynchronous and the blocking channel share: methods, facts, and answers of rules.
+"""The common part of the asynchronous and the blocking channel: methods, facts, rules' answers.
 
 An attempt first waits until the instance's channel is connected. A failure up to then is known
 to have sent nothing, which gRPC's UNAVAILABLE alone would not show.
