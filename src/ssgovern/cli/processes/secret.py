@@ -3,17 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-import secrets
 from pathlib import Path
 
-from ssgovern.cli.files.stopped import Stopped
+from ssgovern.cli.cluster.secret import new_secret
 from ssgovern.errors import ConfigError
 from ssgovern.node.config.keys import ServerConfig
 from ssgovern.node.membership.cluster_secrets import read_file
+from ssgovern.runtime.real import RealDisk
 from ssgovern.storage.files import create_durably
 
 FILE = "cluster.secret"
-_SECRET_BYTES = 32
 
 
 def with_secret(config: ServerConfig) -> ServerConfig:
@@ -26,12 +25,21 @@ def with_secret(config: ServerConfig) -> ServerConfig:
     path = Path(config.data_dir) / FILE
     try:
         if not path.exists():
-            with Stopped() as stopped:
-                text = secrets.token_urlsafe(_SECRET_BYTES) + "\n"
-                asyncio.run(create_durably(stopped.open(path.parent), FILE, [text.encode()]))
-            path.chmod(0o600)
+            asyncio.run(_create(config.data_dir))
         secret = read_file(str(path))
+    except BlockingIOError as error:
+        raise ConfigError(
+            f"{config.data_dir} is in use by another process: stop that node first"
+        ) from error
     except (OSError, ValueError) as error:
         raise ConfigError(f"cannot use {path}: {error}") from error
     cluster = config.cluster.model_copy(update={"secret": secret, "secret_file": str(path)})
     return config.model_copy(update={"cluster": cluster})
+
+
+async def _create(data_dir: str) -> None:
+    disk = RealDisk(data_dir, private=True)
+    try:
+        await create_durably(disk, FILE, [f"{new_secret()}\n".encode()])
+    finally:
+        await disk.close()
