@@ -39,7 +39,7 @@ static inline bool span_equals(Span a, Span b) {
     return a.size == b.size && (a.size == 0 || memcmp(a.at, b.at, a.size) == 0);
 }
 
-// Returns what has been consumed of a span that was once `start` and is now `rest`.
+// Returns the consumed part of a span that was once `start` and is now `rest`.
 static inline Span span_between(Span start, Span rest) {
     ASSERT(rest.size <= start.size);
     return (Span){start.at, start.size - rest.size};

@@ -22,7 +22,7 @@ static inline void release(PyObject **object) {
 
 #define OWNED __attribute__((cleanup(release))) PyObject *
 
-// --- what Python has handed in ---------------------------------------------------------------
+// --- values passed in by Python --------------------------------------------------------------
 
 enum { SLOTS_CAPACITY = 12 };
 
