@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from ssgovern.cli.cluster.secret import new_secret
+from ssgovern.cli.new_secret import new_secret
 from ssgovern.errors import ConfigError
 from ssgovern.node.config.keys import ServerConfig
 from ssgovern.node.config.load import load_config

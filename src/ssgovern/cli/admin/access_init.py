@@ -15,8 +15,8 @@ from pathlib import Path
 import click
 
 from ssgovern.cli.cluster.join import toml_of, write_new
-from ssgovern.cli.cluster.secret import new_secret
 from ssgovern.cli.exits import EXIT_OK
+from ssgovern.cli.new_secret import new_secret
 from ssgovern.cli.output import print_json
 from ssgovern.errors import ConfigError
 

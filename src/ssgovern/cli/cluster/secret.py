@@ -6,7 +6,6 @@ step only from the secrets that the nodes accept, so it is safe to run at any ti
 
 from __future__ import annotations
 
-import secrets
 import shlex
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -17,11 +16,11 @@ import click
 from ssgovern.cli.cluster.join import write_new
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_OK
+from ssgovern.cli.new_secret import new_secret
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import print_json, print_table
 from ssgovern.client.operating.access import AccessAdministration
 
-_SECRET_BYTES = 32
 _HELP = """\b
 Examples:
   ss-govern cluster secret --file cluster.secret   generate one for cluster.secret_file
@@ -78,11 +77,6 @@ async def secret(target: Target, file: Path | None, rotate: bool) -> int:
     write_new(file, text + "\n", mode=0o600)
     click.echo(f"{file}: copy it to every node, and set cluster.secret_file to its path")
     return EXIT_OK
-
-
-def new_secret() -> str:
-    """Return a cryptographically random secret."""
-    return secrets.token_urlsafe(_SECRET_BYTES)
 
 
 async def _rotate(target: Target) -> int:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from ssgovern.cli.cluster.secret import new_secret
+from ssgovern.cli.new_secret import new_secret
 from ssgovern.errors import ConfigError
 from ssgovern.node.config.keys import ServerConfig
 from ssgovern.node.membership.cluster_secrets import read_file
