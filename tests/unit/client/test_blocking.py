@@ -51,6 +51,10 @@ class NodeThread:
             self.address = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
             self._ready.set()
             await self._stop.wait()
+            # asyncio leaks a connection that is still being accepted when its server closes.
+            self._loop.remove_reader(server.sockets[0].fileno())
+            while accepting := asyncio.all_tasks() - {asyncio.current_task()}:
+                await asyncio.wait(accepting)
             server.close()
             for connection in list(self.node.connections):
                 connection.abort()
