@@ -78,6 +78,10 @@ def test_an_item_is_made_edited_compared_and_restored(
     page.locator("#difference-2").click()
     expect(page.locator("#config-content")).to_contain_text("From version 1 to version 2")
     expect(page.locator("#config-content del")).to_contain_text("pool: 3")
+    old, new = (page.locator(f"#config-content {tag}").bounding_box() for tag in ("del", "ins"))
+    assert old is not None
+    assert new is not None
+    assert (old["y"], old["x"] + old["width"] < new["x"]) == (new["y"], True)
     page.goto(page.url.partition("?")[0])
     page.locator("#restore-1").click()
     page.locator("#ask").get_by_role("button", name="Restore").click()
@@ -208,7 +212,7 @@ def test_a_zip_file_is_imported(
     page.locator("#zip").set_input_files(file)
     page.locator("#check").click()
     review = page.locator("#review")
-    expect(review.locator("ins")).to_have_text("    1 + pool: 2")
+    expect(review.locator("ins")).to_have_text("pool: 2")
     expect(review).to_contain_text("default / other.txt")
     page.locator("#publish").click()
     wait_until(lambda: registry.configuration.get("zipped.yaml").version == 2)

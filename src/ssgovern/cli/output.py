@@ -109,12 +109,12 @@ def _print_plain(
     columns: Sequence[str], rows: list[list[Cell]], right: Sequence[str], out: TextIO
 ) -> None:
     lines = [list(columns), *([visible(c.text) for c in row] for row in rows)]
-    widths = [max(_width(line[i]) for line in lines) for i in range(len(columns))]
+    widths = [max(columns_of(line[i]) for line in lines) for i in range(len(columns))]
     for line in lines:
         padded = (
-            " " * (widths[i] - _width(text)) + text
+            " " * (widths[i] - columns_of(text)) + text
             if columns[i] in right
-            else text + " " * (widths[i] - _width(text))
+            else text + " " * (widths[i] - columns_of(text))
             for i, text in enumerate(line)
         )
         out.write("  ".join(padded).rstrip() + "\n")
@@ -123,15 +123,15 @@ def _print_plain(
 def print_facts(facts: Mapping[str, str | Cell], *, stream: TextIO | None = None) -> None:
     """Write names and values, one pair a line."""
     out = sys.stdout if stream is None else stream
-    width = max(map(_width, facts), default=0)
+    width = max(map(columns_of, facts), default=0)
     for name, value in facts.items():
         cell = value if isinstance(value, Cell) else Cell(value)
-        label = toned(name + " " * (width - _width(name)), "dim", out)
+        label = toned(name + " " * (width - columns_of(name)), "dim", out)
         out.write(f"{label}  {toned(cell.text, cell.tone, out)}\n")
     out.flush()
 
 
-def _width(text: str) -> int:
+def columns_of(text: str) -> int:
     """Return how many columns a terminal needs for a text."""
     if text.isascii():
         return len(text)

@@ -183,7 +183,7 @@ def test_a_group_is_exported_and_imported(site: Guarded) -> None:
     )
     site.publish("pool: 5\n", KEY)
     page = send(site, review, {"file": file, "ns": "prod"})
-    assert "+ pool: 4" in page.text
+    assert "<ins>pool: 4</ins>" in page.text
     form = {"file": file, "ns": "prod"}
     form |= dict(re.findall(r'type="hidden" name="(seen)" value="(\w+)"', page.text))
     assert send(site, do, form, "config-reader").status_code == 403

@@ -1,11 +1,13 @@
-"""Text diffs in the console."""
+"""Text diffs in the console and on the command line."""
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ssgovern.capabilities.configuration.console.difference import difference
+from ssgovern.capabilities.configuration.commands.text import show_side_by_side
+from ssgovern.capabilities.configuration.difference import difference, side_by_side
 
 TEXTS = st.lists(st.sampled_from(["a\n", "b\n", "c\r\n", "\n", "d"]), max_size=30).map("".join)
 
@@ -53,3 +55,27 @@ def test_a_diff_is_complete(old: str, new: str, most: int) -> None:
     result = [made.get(number) or next(left) for number in range(1, len(there) + 1)]
     assert result == there
     assert next(left, None) is None
+
+
+@given(old=TEXTS, new=TEXTS)
+def test_each_column_holds_the_lines_of_its_text(old: str, new: str) -> None:
+    """The left column is the diff without additions, and the right one without removals."""
+    lines = difference(old, new)
+    rows = side_by_side(lines)
+    assert [left for left, _ in rows if left] == [each for each in lines if each.sign != "+"]
+    assert [right for _, right in rows if right] == [each for each in lines if each.sign != "-"]
+
+
+def test_columns_stay_aligned_in_a_terminal(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Wide characters and long lines keep the columns aligned, and control codes are escaped."""
+    monkeypatch.setenv("COLUMNS", "43")
+    show_side_by_side("a: 1\nb: 订单服务的名称\n", "a: 1\nb: \x1b\nc: 3\n", "x 1", "x 2")
+    assert capsys.readouterr().out.splitlines() == [
+        "x 1                  | x 2",
+        "    1  a: 1          |     1  a: 1",
+        "    2- b: 订单服务的 |     2+ b: \\x1b",
+        "       名称          |",
+        "                     |     3+ c: 3",
+    ]

@@ -25,7 +25,11 @@ from ssgovern.capabilities.configuration.commands.output import (
 from ssgovern.capabilities.configuration.commands.proposals import approve, proposals, refuse
 from ssgovern.capabilities.configuration.commands.release import release
 from ssgovern.capabilities.configuration.commands.render import render
-from ssgovern.capabilities.configuration.commands.text import checked_text, show_difference
+from ssgovern.capabilities.configuration.commands.text import (
+    checked_text,
+    show_difference,
+    show_side_by_side,
+)
 from ssgovern.capabilities.configuration.commands.transfer import copy, export_items, import_items
 from ssgovern.capabilities.configuration.sdk.content import type_of
 from ssgovern.capabilities.configuration.sdk.values import Audience, ConfigVersion
@@ -447,8 +451,9 @@ async def history(target: Target, name: str) -> int:
 @click.argument("name")
 @click.argument("older", type=click.IntRange(min=1))
 @click.argument("newer", type=click.IntRange(min=1), required=False)
+@click.option("-y", "--side-by-side", is_flag=True, help="Show the versions in two columns.")
 @client_command
-async def diff(target: Target, name: str, older: int, newer: int | None) -> int:
+async def diff(target: Target, name: str, older: int, newer: int | None, side_by_side: bool) -> int:
     """Show the diff from version OLDER to NEWER, or to the current version."""
     async with connected(target) as registry:
         configuration = registry.configuration
@@ -457,7 +462,10 @@ async def diff(target: Target, name: str, older: int, newer: int | None) -> int:
     if before.secret or after.secret:
         click.echo(f"{visible(name)} is secret: `ss-govern config get` shows a version", err=True)
         return EXIT_OK
-    show_difference(before.text, after.text, name, str(older), str(after.version))
+    if side_by_side:
+        show_side_by_side(before.text, after.text, f"{name} {older}", f"{name} {after.version}")
+    else:
+        show_difference(before.text, after.text, name, str(older), str(after.version))
     return EXIT_OK
 
 

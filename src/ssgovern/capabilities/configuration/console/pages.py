@@ -20,7 +20,6 @@ from ssgovern.api.http.console.rendering import Renderer, View, add_list, dom_id
 from ssgovern.api.http.console.site import Page, Site, action_response, html
 from ssgovern.api.http.problems import RefusedError
 from ssgovern.capabilities.configuration.console import queries
-from ssgovern.capabilities.configuration.console.difference import Diff, shown_difference
 from ssgovern.capabilities.configuration.console.proposals import (
     of_proposals,
     waiting_for,
@@ -35,6 +34,7 @@ from ssgovern.capabilities.configuration.console.queries import (
 )
 from ssgovern.capabilities.configuration.console.template_globals import audience_text
 from ssgovern.capabilities.configuration.console.transfer import Transfers
+from ssgovern.capabilities.configuration.difference import Diff, shown_difference
 from ssgovern.capabilities.configuration.http.items import (
     Condition,
     History,

@@ -84,6 +84,8 @@ TEXTS: dict[str, tuple[str, str]] = {
     "restore": ("Restore", "恢复"),
     "delete": ("Delete", "删除"),
     "difference": ("Difference", "差异"),
+    "difference_old": ("Before", "更改前"),
+    "difference_new": ("After", "更改后"),
     "present": ("present", "当前"),
     "on_trial": ("on trial", "试用中"),
     "trial_n": ("Version {n} is on trial", "版本 {n} 正在试用"),

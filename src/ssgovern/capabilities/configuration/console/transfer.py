@@ -19,7 +19,7 @@ from ssgovern import limits
 from ssgovern.api.http.console.calls import ConsoleCall, form_of
 from ssgovern.api.http.console.site import Site, action_response, html
 from ssgovern.api.http.problems import RefusedError
-from ssgovern.capabilities.configuration.console.difference import Diff, shown_difference
+from ssgovern.capabilities.configuration.difference import Diff, shown_difference
 from ssgovern.capabilities.configuration.http.bodies import ConfigItem
 from ssgovern.capabilities.configuration.http.items import (
     Condition,

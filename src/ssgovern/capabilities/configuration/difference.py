@@ -8,15 +8,15 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from difflib import SequenceMatcher
-from itertools import takewhile
+from itertools import groupby, takewhile, zip_longest
 from typing import NamedTuple
 
 _CONTEXT = 3
 """Lines shown before and after a change."""
 _COMPARED_MAX = 5_000
 """Maximum number of lines compared per text."""
-_LINES_MAX = 1_000
-"""Maximum number of diff lines shown."""
+_ROWS_MAX = 1_000
+"""Maximum number of rows shown."""
 _LINE_CHARS_MAX = 1_000
 
 
@@ -35,12 +35,16 @@ class DiffLine(NamedTuple):
     """Whether the line ends with a newline. Only the last line of a text may lack one."""
 
 
+DiffRow = tuple[DiffLine | None, DiffLine | None]
+"""The old and the new side of one row. A side is None if its text has no line there."""
+
+
 class Diff(NamedTuple):
     """A diff, truncated for display."""
 
-    lines: Sequence[DiffLine]
+    rows: Sequence[DiffRow]
     more: int
-    """Number of lines that are not shown."""
+    """Number of rows that are not shown."""
 
 
 _Step = tuple[str, int, int, int, int]
@@ -72,14 +76,28 @@ def difference(old: str, new: str, compared_max: int = _COMPARED_MAX) -> list[Di
     return found
 
 
+def side_by_side(lines: Iterable[DiffLine]) -> list[DiffRow]:
+    """Arrange a diff in two columns, with removed lines beside the lines that replace them."""
+    rows: list[DiffRow] = []
+    for is_change, group in groupby(lines, lambda line: line.sign in "+-"):
+        run = list(group)
+        if is_change:
+            removed, added = ([each for each in run if each.sign == sign] for sign in "-+")
+            rows += zip_longest(removed, added)
+        else:
+            rows += zip(run, run, strict=True)
+    return rows
+
+
 def shown_difference(old: str, new: str) -> Diff:
-    """Return a diff, truncated for display."""
-    lines, most = difference(old, new), _LINE_CHARS_MAX
-    shown = [
-        each if len(each.text) <= most else each._replace(text=each.text[:most] + "…")
-        for each in lines[:_LINES_MAX]
-    ]
-    return Diff(shown, len(lines) - len(shown))
+    """Return a side-by-side diff, truncated for display."""
+    rows = side_by_side(map(_shortened, difference(old, new)))
+    return Diff(rows[:_ROWS_MAX], len(rows[_ROWS_MAX:]))
+
+
+def _shortened(line: DiffLine) -> DiffLine:
+    most = _LINE_CHARS_MAX
+    return line if len(line.text) <= most else line._replace(text=line.text[:most] + "…")
 
 
 def _replaced(a: int, b: int, head: int, tail: int) -> list[_Step]:
