@@ -35,10 +35,16 @@ def decode_text(raw: bytes) -> str:
 
     Windows editors write UTF-8 with a mark, and PowerShell writes UTF-16.
     """
+    mark, encoding = marked_encoding(raw)
+    return raw[len(mark) :].decode(encoding or "utf-8")
+
+
+def marked_encoding(raw: bytes) -> tuple[bytes, str]:
+    """Return the byte order mark and its encoding; both are empty if there is no mark."""
     for mark, encoding in _MARKS:
         if raw.startswith(mark):
-            return raw[len(mark) :].decode(encoding)
-    return raw.decode()
+            return mark, encoding
+    return b"", ""
 
 
 def looks_like(raw: bytes) -> str:

@@ -266,3 +266,13 @@ def test_a_change_waits_for_approval(site: Guarded) -> None:
     assert send(site, approve, {}).status_code == 403
     assert send(site, approve, {}, "admin").json()["told"] == "orders.yaml is at version 3"
     assert "/approve?" not in site.ask(ITEM, headers=headers).text
+
+
+def test_bytes_in_another_encoding_are_shown_as_text(site: Guarded) -> None:
+    """Text that a program published as GBK is readable, and labelled with its encoding."""
+    site.publish("订单服务".encode("gbk"), KEY._replace(service="notes"), type_="text")
+    page = site.ask(
+        "/config/prod/default/notes", headers={"accept": "text/html", **bearer("admin")}
+    )
+    assert "订单服务" in page.text
+    assert '<span class="tag">GBK</span>' in page.text

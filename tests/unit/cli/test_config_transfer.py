@@ -23,6 +23,7 @@ IMPORT = {
     "layout": None,
     "environment": "",
     "invalid_as_text": False,
+    "encoding": "",
     "dry_run": False,
     "comment": "",
 }

@@ -28,7 +28,7 @@ def zipped(files: Mapping[str, bytes | str], **options: Any) -> io.BytesIO:
 
 
 def contents(archive: Archive) -> dict[str, bytes]:
-    return {f"{each.group}/{each.name}": archive.content(each) for each in archive.items}
+    return {f"{each.group}/{each.name}": archive.content(each).content for each in archive.items}
 
 
 def version(content: bytes, type_: str, **said: Any) -> ConfigVersion:
@@ -52,7 +52,7 @@ def test_export_and_import_round_trip() -> None:
     archive = Archive(file)
     for found in archive.items:
         wanted = items[found.name]
-        assert archive.content(found) == wanted.content
+        assert archive.content(found).content == wanted.content
         assert (found.group, found.type) == ("default", wanted.type)
         assert (found.description, found.labels) == (wanted.description, wanted.labels)
     assert len(archive.items) == len(items)
@@ -135,11 +135,28 @@ def test_files_of_an_older_apollo_are_known_by_their_names() -> None:
         Archive(zipped({"G/a.yml": ""}), environment="PRO")
 
 
-def test_a_file_in_another_encoding_is_named() -> None:
-    """A file in another encoding is reported with its likely encoding."""
-    archive = Archive(zipped({"G/a.yml": "名: 值\n".encode("gb18030")}))
-    with pytest.raises(InvalidArgumentError, match=r"G/a\.yml is not UTF-8, this looks like GBK"):
-        contents(archive)
+def test_files_zipped_by_hand_are_converted() -> None:
+    """Text files are converted like single files, and binary ones keep their bytes."""
+    files = {
+        "G/a.yml": "名: 值\r\n".encode("gb18030"),
+        "G/b.txt": "b\r\n".encode("utf-16"),
+        "G/c.png": b"\x89PNG\r\n\x1a\n\0",
+    }
+    archive = Archive(zipped(files))
+    assert [archive.content(each) for each in archive.items] == [
+        ("名: 值\n".encode(), "GBK, CRLF"),
+        (b"b\n", "UTF-16 with BOM, CRLF"),
+        (files["G/c.png"], ""),
+    ]
+
+
+def test_an_unclear_encoding_must_be_stated() -> None:
+    """A file in an encoding that is not recognised is named, and `encoding` reads it."""
+    files = {"G/a.yml": "имя: заказы\n".encode("cp1251")}
+    with pytest.raises(InvalidArgumentError, match=r"G/a\.yml: byte 1 is not UTF-8.*--encoding"):
+        contents(Archive(zipped(files)))
+    stated = Archive(zipped(files), encoding="windows-1251")
+    assert contents(stated) == {"G/a.yml": "имя: заказы\n".encode()}
 
 
 def test_one_of_apollos_environments_is_chosen() -> None:

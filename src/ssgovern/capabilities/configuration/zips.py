@@ -19,12 +19,13 @@ from typing import IO, Any, NamedTuple
 from zlib import error as DeflateError  # noqa: N812
 
 from ssgovern import limits
+from ssgovern.capabilities.configuration.saved_files import SavedFile, codec_of, read_saved
 from ssgovern.capabilities.configuration.sdk.content import type_of
 from ssgovern.capabilities.configuration.sdk.syntax import TYPES, plain_value
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
 from ssgovern.model.topics import SCHEMA
-from ssgovern.text import decode_text, looks_like
+from ssgovern.text import decode_text
 
 METADATA = ".metadata.yml"
 """The item metadata file of Nacos 2 and later."""
@@ -47,16 +48,28 @@ class Packed(NamedTuple):
     description: str
     labels: Mapping[str, str]
     entry: zipfile.ZipInfo
+    is_exported: bool = True
+    """False for a file that the archive's metadata does not list."""
+
+
+class PackedContent(NamedTuple):
+    """The content of an item in a zip file."""
+
+    content: bytes
+    form: str = ""
+    """How the file was saved, if it has been converted; see `SavedFile`."""
 
 
 class Archive:
     """An open zip file of items. The caller must `close` it."""
 
-    def __init__(self, file: IO[bytes], layout: str = "", environment: str = "") -> None:
+    def __init__(
+        self, file: IO[bytes], layout: str = "", environment: str = "", encoding: str = ""
+    ) -> None:
         """Open an archive.
 
         `layout` is "nacos" or "apollo"; if empty, it is detected. `environment` applies only to
-        Apollo archives.
+        Apollo archives. `encoding` has the meaning of `read_saved`.
         """
         _check_directory(file)
         try:
@@ -64,6 +77,7 @@ class Archive:
         except (zipfile.BadZipFile, NotImplementedError, ValueError) as error:
             raise InvalidArgumentError(f"this is not a readable zip file: {error}") from error
         self._read_bytes = 0
+        self._encoding = encoding and codec_of(encoding)
         entries = dict(self._entries())
         if not layout and any(map(_is_apollo_path, entries)):
             layout = "apollo"
@@ -126,6 +140,7 @@ class Archive:
                 str(about.get("desc") or ""),
                 _labels_of(str(about.get("configTags") or "")),
                 entry,
+                is_exported=bool(about),
             )
 
     def _of_apollo(
@@ -153,31 +168,34 @@ class Archive:
 
     # --- contents --------------------------------------------------------------------------
 
-    def content(self, item: Packed) -> bytes:
-        """Return an item's content. Structured types are converted to UTF-8."""
+    def content(self, item: Packed) -> PackedContent:
+        """Return an item's content.
+
+        An exported item keeps its bytes if a node would accept them. Any other file is converted
+        like a single file, unless it is binary.
+        """
         raw = self._read(item.entry)
         if self._is_apollo:
-            return _from_apollo(raw, item.type)
+            return PackedContent(_from_apollo(raw, item.type))
+        if item.is_exported and (item.type == "text" or _is_utf8(raw)):
+            return PackedContent(raw)
         try:
-            raw.decode()
-        except UnicodeDecodeError:
+            text, form = self._decoded(item.entry.filename, raw)
+        except InvalidArgumentError:
             if item.type != "text":
-                return self._decoded(item.entry.filename, raw).encode()
-        return raw
+                raise
+            return PackedContent(raw)
+        return PackedContent(text.encode(), form)
 
     def _text(self, entry: zipfile.ZipInfo) -> str:
         raw = self._read(entry, limits.CONFIG_ZIP_DIRECTORY_BYTES_MAX)
-        return self._decoded(entry.filename, raw)
+        return self._decoded(entry.filename, raw).text
 
-    def _decoded(self, name: str, raw: bytes) -> str:
+    def _decoded(self, name: str, raw: bytes) -> SavedFile:
         try:
-            return decode_text(raw)
-        except UnicodeDecodeError as error:
-            raise InvalidArgumentError(
-                f"byte {error.start + 1} of {name} is not UTF-8, this looks like {looks_like(raw)}:"
-                " save it as UTF-8",
-                field="content",
-            ) from error
+            return read_saved(raw, self._encoding)
+        except InvalidArgumentError as error:
+            raise InvalidArgumentError(f"{name}: {error.message}", field="content") from error
 
     def _read(
         self, entry: zipfile.ZipInfo, limit: int = 2 * limits.CONFIG_CONTENT_BYTES_MAX
@@ -200,6 +218,14 @@ class Archive:
         return content
 
 
+def _is_utf8(raw: bytes) -> bool:
+    try:
+        raw.decode()
+    except UnicodeDecodeError:
+        return False
+    return True
+
+
 def _is_apollo_path(path: str) -> bool:
     """Whether a path is specific to Apollo: `*.metadata` or `APP+CLUSTER+NAMESPACE`."""
     folders, _, name = path.rpartition("/")
@@ -215,6 +241,7 @@ class Unpacked(NamedTuple):
     description: str
     labels: tuple[tuple[str, str], ...]
     content: bytes
+    form: str = ""
 
 
 def unpack(raw: bytes, environment: str, bytes_max: int) -> list[Unpacked]:
@@ -223,7 +250,7 @@ def unpack(raw: bytes, environment: str, bytes_max: int) -> list[Unpacked]:
     found: list[Unpacked] = []
     size = 0
     for item in archive.items:
-        content = archive.content(item)
+        content, form = archive.content(item)
         size += len(content)
         if size > bytes_max or len(found) == limits.CONFIG_CONSOLE_ZIP_FILES_MAX:
             raise LimitExceededError(
@@ -232,7 +259,9 @@ def unpack(raw: bytes, environment: str, bytes_max: int) -> list[Unpacked]:
                 limit=bytes_max,
             )
         labels = tuple(sorted(item.labels.items()))
-        found.append(Unpacked(item.group, item.name, item.type, item.description, labels, content))
+        found.append(
+            Unpacked(item.group, item.name, item.type, item.description, labels, content, form)
+        )
     return found
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import click
 
 from ssgovern.capabilities.configuration.commands.sync import DesiredItem, ItemSync
-from ssgovern.capabilities.configuration.commands.text import checked_text
+from ssgovern.capabilities.configuration.commands.text import checked_text, encoding_option
 from ssgovern.capabilities.configuration.sdk.content import check_size, type_of
 from ssgovern.capabilities.configuration.validation import WITH_SCHEMA, Text, Validation, validate
 from ssgovern.cli.connection import connected
@@ -33,7 +33,7 @@ published.
 """
 
 
-def read_files(folder: Path) -> dict[str, str]:
+def read_files(folder: Path, encoding: str = "") -> dict[str, str]:
     """Return the text of every file under a folder, by item name."""
     found: dict[str, str] = {}
     for path in sorted(folder.rglob("*")):
@@ -44,7 +44,7 @@ def read_files(folder: Path) -> dict[str, str]:
             # Skip editor backup files.
             if name.endswith("~"):
                 continue
-            found[name] = checked_text(str(path), path.read_bytes(), type_of(name))
+            found[name] = checked_text(str(path), path.read_bytes(), type_of(name), encoding)
     _check_items(found)
     _check_schemas(found)
     return found
@@ -111,6 +111,7 @@ def wanted_of(files: Mapping[str, str]) -> dict[str, DesiredItem]:
     metavar="SECONDS",
     help="Wait this long per item for subscribers to apply it; exit code 1 on timeout.",
 )
+@encoding_option
 @client_command
 async def apply(
     target: Target,
@@ -120,9 +121,10 @@ async def apply(
     release: str | None,
     comment: str,
     wait_s: float | None,
+    encoding: str,
 ) -> int:
     """Synchronize a group's items with the files in DIR, for example from CI."""
-    files = read_files(Path(folder))
+    files = read_files(Path(folder), encoding)
     if not files:
         raise InvalidArgumentError(f"there are no files in {folder}", field="DIR")
     async with connected(target) as registry:

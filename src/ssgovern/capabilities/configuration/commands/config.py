@@ -27,6 +27,7 @@ from ssgovern.capabilities.configuration.commands.release import release
 from ssgovern.capabilities.configuration.commands.render import render
 from ssgovern.capabilities.configuration.commands.text import (
     checked_text,
+    encoding_option,
     show_difference,
     show_side_by_side,
 )
@@ -149,8 +150,8 @@ async def get(target: Target, name: str, version: int | None) -> int:
     if target.json:
         print_json(document(name, found) | {"content": found.text})
     else:
-        sys.stdout.write(found.text)
-        sys.stdout.flush()
+        # Write bytes, because an item of type text may have been published in any encoding.
+        click.echo(found.text if found.content is None else found.content, nl=False)
     return EXIT_OK
 
 
@@ -235,6 +236,7 @@ def audience_of(
     help="Wait until every subscriber has applied it; exit code 1 on timeout.",
 )
 @click.option("--force", is_flag=True, help="Publish a schema even if its item does not match it.")
+@encoding_option
 @client_command
 async def publish(
     target: Target,
@@ -252,6 +254,7 @@ async def publish(
     percent: int | None,
     wait_s: float | None,
     force: bool,
+    encoding: str,
 ) -> int:
     """Publish FILE as a new version; `-` reads standard input.
 
@@ -262,7 +265,7 @@ async def publish(
         raise InvalidArgumentError("standard input has no name: pass --as NAME", field="name")
     name = name or Path(file).name
     raw = sys.stdin.buffer.read() if file == "-" else Path(file).read_bytes()
-    text = checked_text(file, raw, type_ or type_of(name))
+    text = checked_text(file, raw, type_ or type_of(name), encoding)
     async with connected(target) as registry:
         before = await _present(registry, target, name)
         version = await registry.configuration.publish(

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 
-from ssgovern.capabilities.configuration.commands.text import checked_text
+from ssgovern.capabilities.configuration.commands.text import checked_text, encoding_option
 from ssgovern.capabilities.configuration.sdk.content import type_of
 from ssgovern.capabilities.configuration.sdk.values import ConfigRelease
 from ssgovern.cli.connection import connected
@@ -33,9 +33,15 @@ Programs that use several of the items see all of a release or none.
     help="Instead of FILES, restore the items of RELEASE to their state before it.",
 )
 @click.option("-c", "--comment", default="", help="Comment for the history.")
+@encoding_option
 @client_command
 async def release(
-    target: Target, name: str, files: tuple[str, ...], roll_back: str | None, comment: str
+    target: Target,
+    name: str,
+    files: tuple[str, ...],
+    roll_back: str | None,
+    comment: str,
+    encoding: str,
 ) -> int:
     """Publish FILES atomically as release NAME; without FILES, show that release."""
     if files and roll_back:
@@ -45,7 +51,7 @@ async def release(
         item = Path(file).name
         if item in contents:
             raise InvalidArgumentError(f"two files are called {item}", field="FILES")
-        contents[item] = checked_text(file, Path(file).read_bytes(), type_of(item))
+        contents[item] = checked_text(file, Path(file).read_bytes(), type_of(item), encoding)
     async with connected(target) as registry:
         configuration, group = registry.configuration, target.group_name
         if roll_back:

@@ -10,10 +10,10 @@ from itertools import zip_longest
 import click
 
 from ssgovern.capabilities.configuration.difference import DiffLine, difference, side_by_side
+from ssgovern.capabilities.configuration.saved_files import read_saved
 from ssgovern.capabilities.configuration.sdk.syntax import check_syntax
 from ssgovern.cli.output import columns_of, toned, visible
 from ssgovern.errors import InvalidArgumentError
-from ssgovern.text import decode_text, looks_like
 
 _TONES = {"+": "good", "-": "bad", "@": "dim"}
 _GUTTER = " | "
@@ -21,22 +21,29 @@ _MARGIN_COLUMNS = 7
 """The width of a line number and its sign."""
 
 
-def checked_text(file: str, raw: bytes, type_: str) -> str:
+encoding_option = click.option(
+    "--encoding",
+    default="",
+    metavar="NAME",
+    help="Encoding of files that are not Unicode, such as gbk or big5.  [default: detected]",
+)
+
+
+def checked_text(file: str, raw: bytes, type_: str, encoding: str = "") -> str:
     """Decode a file and normalize line endings; raise if it is invalid for its type."""
     try:
-        text = decode_text(raw)
-    except UnicodeDecodeError as error:
-        raise InvalidArgumentError(
-            f"{file}: byte {error.start + 1} is not UTF-8, this looks like {looks_like(raw)}: save"
-            " it as UTF-8",
-            field="content",
-        ) from error
-    text = text.replace("\r\n", "\n").replace("\r", "\n")
-    try:
+        text, form = read_saved(raw, encoding)
+        show_form(file, form)
         check_syntax(text.encode(), type_)
     except InvalidArgumentError as error:
         raise InvalidArgumentError(f"{file}: {error.message}", field="content") from error
     return text
+
+
+def show_form(file: str, form: str) -> None:
+    """Say how a file was saved, unless it is plain UTF-8."""
+    if form:
+        click.echo(f"{visible(file)}: converted from {form}", err=True)
 
 
 def show_difference(

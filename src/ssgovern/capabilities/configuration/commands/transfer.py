@@ -11,6 +11,7 @@ from pathlib import Path
 import click
 
 from ssgovern.capabilities.configuration.commands.sync import DesiredItem, ItemSync
+from ssgovern.capabilities.configuration.commands.text import encoding_option, show_form
 from ssgovern.capabilities.configuration.sdk.configuration import Configuration
 from ssgovern.capabilities.configuration.sdk.syntax import check_syntax
 from ssgovern.capabilities.configuration.sdk.values import ConfigItem
@@ -156,6 +157,7 @@ group APPLICATION+CLUSTER. With -g all items go to that group.
 )
 @click.option("--env", "environment", default="", help="The Apollo environment to import.")
 @click.option("--invalid-as-text", is_flag=True, help="Import items with invalid syntax as text.")
+@encoding_option
 @dry_run_option
 @comment_option
 @client_command
@@ -165,12 +167,13 @@ async def import_items(
     layout: str | None,
     environment: str,
     invalid_as_text: bool,
+    encoding: str,
     dry_run: bool,
     comment: str,
 ) -> int:
     """Import the items in the zip FILE, showing each diff first. Other items stay."""
     with file.open("rb") as opened:
-        archive = Archive(opened, layout or "", environment)
+        archive = Archive(opened, layout or "", environment, encoding)
         groups: dict[str, dict[str, DesiredItem]] = {}
         faults: list[str] = []
         for item in archive.items:
@@ -204,7 +207,9 @@ async def import_items(
 
 def _packed(archive: Archive, item: Packed, *, invalid_as_text: bool) -> DesiredItem:
     """Return an archive item's desired state; its content is read again on demand."""
-    content, type_ = archive.content(item), item.type
+    content, form = archive.content(item)
+    show_form(item.entry.filename, form)
+    type_ = item.type
     try:
         check_syntax(content, type_)
     except InvalidArgumentError:
@@ -213,7 +218,7 @@ def _packed(archive: Archive, item: Packed, *, invalid_as_text: bool) -> Desired
         type_ = "text"
 
     async def read() -> bytes:
-        return archive.content(item)
+        return archive.content(item).content
 
     checksum = hashlib.sha256(content).hexdigest()
     return DesiredItem(checksum, read, type_, item.description, item.labels)

@@ -46,6 +46,7 @@ from ssgovern.capabilities.configuration.http.items import (
     version_of,
 )
 from ssgovern.capabilities.configuration.http.proposals import decide, proposal_of
+from ssgovern.capabilities.configuration.saved_files import read_saved
 from ssgovern.capabilities.configuration.sdk.content import type_of
 from ssgovern.capabilities.configuration.sdk.syntax import TYPES
 from ssgovern.errors import (
@@ -79,6 +80,8 @@ class Content(NamedTuple):
     text: str | None
     """The text to display, or None if the content is binary."""
     is_cut: bool
+    form: str
+    """The encoding of content that was published as bytes other than UTF-8, else empty."""
 
 
 def add(site: Site) -> None:
@@ -458,4 +461,10 @@ def _number(text: str) -> int:
 def _content_of(version: pb.ConfigVersion) -> Content:
     """Return a version's content for display, truncated to keep live page updates small."""
     text, most = text_of(version), limits.CONFIG_PUSH_BYTES_MAX
-    return Content(None if text is None else text[:most], text is not None and len(text) > most)
+    form = ""
+    if text is None:
+        try:
+            text, form = read_saved(version.content)
+        except InvalidArgumentError:
+            return Content(None, is_cut=False, form="")
+    return Content(text[:most], len(text) > most, form)

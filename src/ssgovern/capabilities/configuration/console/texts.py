@@ -46,6 +46,7 @@ TEXTS: dict[str, tuple[str, str]] = {
         "该分组对控制台来说过大：请用 ss-govern config export 导出",
     ),
     "zip_same": ("All items are already up to date.", "所有配置项均已如此。"),
+    "converted_from": ("converted from {form}", "已从 {form} 转换"),
     "zip_new": ("new", "新"),
     "zip_publish": ("Publish all ({n})", "全部发布（{n}）"),
     "config_none": ("No items", "没有配置项"),

@@ -1,0 +1,137 @@
+"""Converts a configuration file, however an editor saved it, to UTF-8 with LF line endings. Pure.
+
+An encoding is recognised only if the bytes are typical of it and of no other common one. Callers
+show the result's `form`, so that no conversion is silent.
+"""
+
+from __future__ import annotations
+
+import codecs
+import re
+from typing import NamedTuple
+
+from ssgovern.errors import InvalidArgumentError
+from ssgovern.text import looks_like, marked_encoding
+
+_XML_ENCODING = r"""\A(<\?xml\s[^>]*?encoding\s*=\s*["'])([A-Za-z][\w.-]{0,40})"""
+_CONTROL = re.compile("[\0-\x08\x0e-\x1a\x1c-\x1f\x7f-\x9f]")
+_NON_ASCII = re.compile(rb"[\x80-\xff]+")
+_UTF8_SEQUENCE = re.compile(rb"[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}")
+_COMMON_CHINESE = re.compile(rb"[\xa1-\xa3\xb0-\xd7][\xa1-\xfe]")
+"""Punctuation and the 3,755 most common characters of GB 2312."""
+_COMMON_SHARE_MIN = 0.8
+_HANGUL_LEAD_MAX = 0xC8
+_HANGUL_CHARS_MIN = 8
+_ACCENTS_IN_A_ROW_MAX = 3
+_NAMES = {"gb18030": "GBK", "cp1252": "Windows-1252", "iso8859-1": "Latin-1"}
+
+
+class SavedFile(NamedTuple):
+    """The text of a file, and how it was saved."""
+
+    text: str
+    form: str
+    """For example "GBK, CRLF"; empty for plain UTF-8 with LF."""
+
+
+def read_saved(raw: bytes, encoding: str = "") -> SavedFile:
+    """Decode a file. Raises InvalidArgumentError if its encoding is unclear.
+
+    `encoding` applies only to files that neither start with a byte order mark nor are UTF-8, so
+    one value serves a directory of mixed files.
+    """
+    mark, marked = marked_encoding(raw)
+    codec = marked or _unmarked_encoding(raw, encoding)
+    name = _NAMES.get(codec) or re.sub("-[lb]e$", "", codec).upper()
+    try:
+        text = raw[len(mark) :].decode(codec)
+    except UnicodeDecodeError as error:
+        raise InvalidArgumentError(
+            f"byte {len(mark) + error.start + 1} is not {name}", field="content"
+        ) from None
+    form = [] if codec == "utf-8" and not mark else [f"{name} with BOM" if mark else name]
+    if codec != "utf-8":
+        # The declaration must describe the stored bytes, which programs write to files as they are.
+        text = re.sub(_XML_ENCODING, r"\1UTF-8", text)
+    if "\r" in text:
+        form.append("CRLF" if "\r\n" in text else "CR")
+    return SavedFile(text.replace("\r\n", "\n").replace("\r", "\n"), ", ".join(form))
+
+
+def codec_of(encoding: str) -> str:
+    """Return Python's name of a text encoding. Raises InvalidArgumentError."""
+    try:
+        b"\0\0\0\0".decode(encoding)
+    except (LookupError, ValueError):
+        raise InvalidArgumentError(
+            f"{encoding!r} is not a known encoding: try gbk, big5, shift_jis or windows-1252",
+            field="encoding",
+        ) from None
+    codec = codecs.lookup(encoding).name
+    # Files labelled GB 2312 or GBK often use characters of the later, larger standard.
+    return "gb18030" if codec in ("gb2312", "gbk") else codec
+
+
+def _unmarked_encoding(raw: bytes, stated: str) -> str:
+    if wide := _utf16_without_mark(raw):
+        return wide
+    try:
+        raw.decode()
+    except UnicodeDecodeError as error:
+        position = error.start + 1
+    else:
+        return "utf-8"
+    if declared := re.match(_XML_ENCODING.encode(), raw):
+        stated = stated or declared[2].decode()
+    if stated:
+        return codec_of(stated)
+    is_chinese = _is_chinese(raw)
+    if is_chinese != _is_western(raw):
+        return "gb18030" if is_chinese else "cp1252"
+    cause = f"this looks like {looks_like(raw)}" if b"\0" in raw else "and the encoding is unclear"
+    raise InvalidArgumentError(
+        f"byte {position} is not UTF-8, {cause}: save it as UTF-8, or pass --encoding on the"
+        " command line",
+        field="content",
+    )
+
+
+def _utf16_without_mark(raw: bytes) -> str:
+    """Recognise UTF-16 by its ASCII characters, each of which has one zero byte."""
+    head = raw[:200]
+    for codec, zeros, others in (
+        ("utf-16-le", head[1::2], head[::2]),
+        ("utf-16-be", head[::2], head[1::2]),
+    ):
+        if zeros.count(0) > len(head) // 4 > others.count(0) * 4 and _is_text(raw, codec):
+            return codec
+    return ""
+
+
+def _is_chinese(raw: bytes) -> bool:
+    if not _is_text(raw, "gb18030"):
+        return False
+    characters = [each.encode("gb18030") for each in set(raw.decode("gb18030")) if each > "\x7f"]
+    common = [each for each in characters if _COMMON_CHINESE.fullmatch(each)]
+    # Korean in EUC-KR looks like Chinese that uses only the first half of the common characters.
+    is_korean = len(common) >= _HANGUL_CHARS_MIN and max(common)[0] <= _HANGUL_LEAD_MAX
+    return len(common) >= _COMMON_SHARE_MIN * len(characters) and not is_korean
+
+
+def _is_western(raw: bytes) -> bool:
+    """Whether non-ASCII bytes stand alone or within words, and are not damaged UTF-8."""
+    if not _is_text(raw, "cp1252") or _UTF8_SEQUENCE.search(raw):
+        return False
+    for run in _NON_ASCII.finditer(raw):
+        start, end = run.span()
+        is_in_word = raw[start - 1 : start].isalpha() or raw[end : end + 1].isalpha()
+        if end - start > (_ACCENTS_IN_A_ROW_MAX if is_in_word else 1):
+            return False
+    return True
+
+
+def _is_text(raw: bytes, codec: str) -> bool:
+    try:
+        return not _CONTROL.search(raw.decode(codec))
+    except UnicodeDecodeError:
+        return False
