@@ -19,6 +19,7 @@ from ssgovern.api.native.services import changes_of, page_of_namespaces
 from ssgovern.api.remote_changes import RemoteChanges
 from ssgovern.capabilities.configuration.native import encoded_changes, step_response
 from ssgovern.capabilities.configuration.plain import published
+from ssgovern.capabilities.configuration.sdk.content import bytes_of
 from ssgovern.capabilities.configuration.service import ConfigService
 from ssgovern.capabilities.configuration.validation import validate
 from ssgovern.capabilities.telemetry.service import TelemetryService
@@ -426,9 +427,9 @@ class Site:
             self.rig.register(self._session, request, Answer())
         self.rig.commit()
 
-    def publish(self, content: str, key: ServiceKey = ORDERS, type_: str = "text") -> None:
+    def publish(self, content: str | bytes, key: ServiceKey = ORDERS, type_: str = "text") -> None:
         """Publish this content to a configuration item."""
-        version = configuration_pb2.ConfigVersion(type=type_, content=content.encode())
+        version = configuration_pb2.ConfigVersion(type=type_, content=bytes_of(content))
         request = configuration_pb2.PublishConfigRequest(item=key_to_wire(key), version=version)
         here, self.rig.registry.placement = self.rig.registry.placement, Places()
         configuration = self.rig.configuration

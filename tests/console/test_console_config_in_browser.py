@@ -220,6 +220,19 @@ def test_a_zip_file_is_imported(
     assert registry.configuration.get("other.txt").text == SCRIPT
 
 
+def test_an_item_is_copied(registry: ssgovern.blocking.Registry, open_page: Open) -> None:
+    """The copy button previews the change and then opens the destination."""
+    registry.configuration.publish("copied.yaml", "pool: 1\n")
+    page = open_page("/config/default/default/copied.yaml")
+    page.locator("#copy").click()
+    page.get_by_label("To namespace").fill("prod")
+    page.keyboard.press("Enter")
+    expect(page.locator("#review")).to_contain_text("default / copied.yaml")
+    page.locator("#publish").click()
+    expect(page.locator("#search input[name=ns]")).to_have_value("prod")
+    expect(page.locator("#config")).to_contain_text("copied from default/default")
+
+
 @dataclass
 class Pool:
     size: int

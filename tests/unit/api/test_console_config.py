@@ -194,6 +194,36 @@ def test_a_group_is_exported_and_imported(site: Guarded) -> None:
         assert send(site, review, {"file": wrong, "ns": "prod"}).status_code == 400
 
 
+def test_items_are_copied_to_another_namespace(site: Guarded) -> None:
+    """A copy publishes the previewed versions, leaves secrets out and needs the publish right."""
+    site.rig.configuration.keys = Keys("0a" * 32, random_bytes=os.urandom)
+    secret = reviewed(site, {"content": "hush\n", "type": "yaml", "version": "2"})
+    hidden = secret | {"at": "0", "secret": "yes"}
+    assert send(site, "/do/config/prod/default/db.yaml/publish", hidden).status_code == 200
+    site.publish("pool: 1\n", KEY._replace(namespace="test"))
+    site.publish("a: 1\n", KEY._replace(service="other.yaml"))
+    review, do = "/review/config/copy", "/do/config/copy"
+    form = {"from_ns": "prod", "from_group": "default", "ns": "test", "group": "default"}
+
+    def previewed(form: dict[str, str]) -> tuple[str, dict[str, str]]:
+        page = send(site, review, form).text
+        return page, form | dict(re.findall(r'name="(seen)" value="(\w+)"', page))
+
+    page, stale = previewed(form)
+    assert re.findall(r"<(?:ins|del)>(.*?)<", page) == ["pool: 1", "pool: 4"]
+    assert "Secret items left out: 1" in page
+    site.publish("pool: 5\n", KEY)
+    assert send(site, do, stale).status_code == 400
+    _, one = previewed(form | {"item": "orders.yaml"})
+    assert send(site, do, one, "config-reader").status_code == 403
+    assert send(site, do, one).json() == {"told": "Items published: 1"}
+    copied = site.ask(PUBLISHED.replace("prod", "test"), headers=bearer("admin")).json()
+    assert (copied["content"], copied["comment"]) == ("pool: 5\n", "copied from prod/default")
+    assert send(site, do, previewed(form)[1]).json() == {"told": "Items published: 1"}
+    assert send(site, review, form | {"ns": "prod"}).status_code == 400
+    assert send(site, review, form | {"item": "missing"}).status_code == 404
+
+
 def test_a_secret_is_shown_on_a_click(site: Guarded) -> None:
     """A secret is revealed only by an authorized, audited click, never in a page, form or diff."""
     site.rig.configuration.keys = Keys("0a" * 32, random_bytes=os.urandom)

@@ -32,6 +32,7 @@ for _method, _path, _word in (
     ("delete", f"{_INSTANCES}/{{id}}", "instance_remove"),
     ("post", f"{_INSTANCES}/{{id}}/drain", "instance_drain"),
     ("post", f"/do/config{_SERVICE}/{{action}}", "config_{action}"),
+    ("post", "/do/config/{action}", "config_{action}"),
     ("post", f"/review/config{_SERVICE}", "config_review"),
     ("post", f"/do/rules{_SERVICE}/{{action}}", "rules_{action}"),
     ("put", _ITEM, "config_publish"),

@@ -142,10 +142,7 @@ class ConfigPages:
 
     def of_items(self, call: ConsoleCall) -> dict[str, object]:
         """Return the extra template values of the list page."""
-        may_publish = self._access is None or not self._access.enforced
-        if not may_publish and call.who is not None:
-            may_publish = "config-publish" in (*call.who.everywhere, *call.who.somewhere)
-        return {"filters": listing_of(call), "may_publish": may_publish}
+        return {"filters": listing_of(call), "may_publish": self._may_edit_any(call)}
 
     # --- an item ---------------------------------------------------------------------------
 
@@ -179,7 +176,9 @@ class ConfigPages:
         number, against = (_number(call.query.get(name, "")) for name in ("version", "against"))
         by_number = {each.version: each for each in versions}
         shown = by_number.get(number) or by_number.get(found.present) or versions[0]
-        view.pieces["config-facts"] = renderer.piece("config_facts", key, shown, found, may_publish)
+        view.pieces["config-facts"] = renderer.piece(
+            "config_facts", key, shown, found, may_publish, self._may_edit_any(call)
+        )
         view.pieces["config-trial"] = await self._trial(call, key, found, may_publish)
         if against and against != shown.version:
             old, new = sorted((against, shown.version))
@@ -380,6 +379,12 @@ class ConfigPages:
 
     def _may_edit(self, call: ConsoleCall, key: ServiceKey) -> bool:
         return self._access is None or self._access.allows(call.who, "config-publish", key)
+
+    def _may_edit_any(self, call: ConsoleCall) -> bool:
+        if self._access is None or not self._access.enforced:
+            return True
+        who = call.who
+        return who is not None and "config-publish" in (*who.everywhere, *who.somewhere)
 
 
 # --- forms --------------------------------------------------------------------------------

@@ -24,7 +24,32 @@ TEXTS: dict[str, tuple[str, str]] = {
     "config_export": ("Export as zip", "导出为 zip"),
     "config_import": ("Import a zip", "导入 zip"),
     "config_imported": ("imported in the console", "在控制台导入"),
-    "did_config_import": ("Items published: {n}", "已发布的配置项：{n}"),
+    "did_config_batch": ("Items published: {n}", "已发布的配置项：{n}"),
+    "did_config_batch_proposed": (
+        "Items published: {n}; waiting for approval: {waiting}",
+        "已发布的配置项：{n}；等待批准：{waiting}",
+    ),
+    "config_copy": ("Copy to…", "复制到…"),
+    "config_copied": ("copied from {place}", "复制自 {place}"),
+    "done_config_copy": ("Copy configuration", "复制配置"),
+    "copy_one": ("Copy {name}", "复制 {name}"),
+    "copy_all": ("Copy all items of the group", "复制分组中的全部配置项"),
+    "copy_text": (
+        "Current versions are copied, without history. Other items are left unchanged.",
+        "复制当前版本，不含历史。其他配置项保持不变。",
+    ),
+    "copy_namespace": ("To namespace", "目标命名空间"),
+    "copy_group": ("To group", "目标分组"),
+    "copy_elsewhere": ("choose another namespace or group", "请选择其他命名空间或分组"),
+    "copy_nothing": ("there is nothing to copy in {place}", "{place} 中没有可复制的配置项"),
+    "copy_secrets": (
+        "Secret items left out: {n}. ss-govern config copy copies them.",
+        "已跳过密文配置：{n} 个。可用 ss-govern config copy 复制。",
+    ),
+    "copy_too_long": (
+        "the group is too large for the console: use ss-govern config copy",
+        "该分组对控制台来说过大：请用 ss-govern config copy 复制",
+    ),
     "done_config_import": ("Import configuration", "导入配置"),
     "zip_text": (
         (

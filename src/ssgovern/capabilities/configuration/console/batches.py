@@ -1,0 +1,220 @@
+"""Previews and publishes many items at once, for the import and copy pages.
+
+Invariant: exactly the previewed changes are published. If the source or the destination has
+changed since the preview, nothing is.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import NamedTuple
+
+from starlette.responses import Response
+
+from ssgovern import limits
+from ssgovern.api.http.console.calls import ConsoleCall, form_of
+from ssgovern.api.http.console.site import Site, action_response, html
+from ssgovern.api.http.problems import RefusedError
+from ssgovern.capabilities.configuration.console.queries import of_versions
+from ssgovern.capabilities.configuration.difference import Diff, shown_difference
+from ssgovern.capabilities.configuration.http.bodies import ConfigItem
+from ssgovern.capabilities.configuration.http.items import (
+    Condition,
+    change,
+    check,
+    page_of_items,
+    read_version,
+)
+from ssgovern.capabilities.configuration.zips import Unpacked
+from ssgovern.errors import InvalidArgumentError
+from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey, valid_key
+from ssgovern.model.topics import SCHEMA
+from ssgovern.wire.pb import configuration_pb2 as pb
+
+_ASKER = "console"
+_COMPARED_MAX = 20
+"""Maximum number of diffs shown; further changes are only listed."""
+
+
+Form = Mapping[str, str]
+
+
+class Batch(NamedTuple):
+    """Items to publish."""
+
+    items: Sequence[Unpacked]
+    comment: str
+    notice: str = ""
+    """A remark for the preview."""
+
+
+class PreviewedChange(NamedTuple):
+    """The change that a batch would make to one item."""
+
+    key: ServiceKey
+    item: Unpacked
+    present: int
+    """The version that the batch would replace; 0 for a new item."""
+    compared: Diff | None = None
+    fault: str = ""
+    is_secret: bool = False
+
+
+class Batches:
+    """Handles `/review/config/NAME` and `/do/config/NAME` for one source of items.
+
+    The form fields `ns` and `group` name the destination. Without `group`, items keep theirs.
+    """
+
+    def __init__(
+        self, site: Site, name: str, source: Callable[[ConsoleCall, Form], Awaitable[Batch]]
+    ) -> None:
+        self._site = site
+        self._backend = site.backend
+        self._access = site.access
+        self._name = name
+        self._source = source
+        site.on("POST", f"/review/config/{name}", self.review)
+        site.on("POST", f"/do/config/{name}", self.act)
+
+    async def review(self, call: ConsoleCall) -> Response:
+        """Return a preview of the changes, with the publish button."""
+        form = await _form(call)
+        batch = await self._source(call, form)
+        changes = await self._changes(call, form, batch.items)
+        keys = {each.key for each in changes}
+        shown: list[PreviewedChange] = []
+        for each in changes:
+            fault, compared = each.fault, None
+            try:
+                if not keys & {_schema_of(each.key), each.key._replace(service=SCHEMA)}:
+                    await check(self._backend, each.key, _version(each.item))
+            except InvalidArgumentError as error:
+                fault = error.message
+            if each.present and not each.is_secret and len(shown) < _COMPARED_MAX:
+                compared = await self._compare(each)
+            shown.append(each._replace(compared=compared, fault=fault))
+        is_wrong = any(each.fault for each in shown)
+        seen = "" if is_wrong else _fingerprint(changes)
+        return html(call.renderer.piece("config_batch", self._name, shown, batch.notice, seen))
+
+    async def act(self, call: ConsoleCall) -> Response:
+        """Publish the previewed changes."""
+        form = await _form(call)
+        batch = await self._source(call, form)
+        changes = await self._changes(call, form, batch.items)
+        if form.get("seen") != _fingerprint(changes) or any(each.fault for each in changes):
+            raise InvalidArgumentError(call.renderer.say("review_again"), field="file")
+        schemas = {_schema_of(each.key) for each in changes}
+        proposed = 0
+        for each in changes:
+            version = _version(each.item, batch.comment)
+            condition = Condition(each.present)
+            # Skip validating the existing item against a new schema if this batch also replaces
+            # that item.
+            force = each.key in schemas
+            try:
+                answer = await change(
+                    self._backend, call.scope, each.key, version, condition, force=force
+                )
+            except RefusedError as refused:
+                raise refused.error from None
+            call.queries.forget(of_versions(each.key))
+            proposed += not answer.version.version
+        told = "did_config_batch_proposed" if proposed else "did_config_batch"
+        return action_response(call.renderer.say(told, n=len(changes) - proposed, waiting=proposed))
+
+    async def _changes(
+        self, call: ConsoleCall, form: Form, items: Sequence[Unpacked]
+    ) -> list[PreviewedChange]:
+        """Return the items that would change, schemas first.
+
+        Raises unless the caller may read and publish all of them.
+        """
+        namespace, into = (
+            form.get("ns", "").strip() or DEFAULT_NAMESPACE,
+            form.get("group", "").strip(),
+        )
+        found: dict[ServiceKey, PreviewedChange] = {}
+        present: dict[str, dict[str, ConfigItem]] = {}
+        for each in sorted(items, key=lambda item: not item.name.endswith(SCHEMA)):
+            key = valid_key(namespace, into or each.group or DEFAULT_GROUP, each.name)
+            if self._access is not None:
+                for action in ("config-read", "config-publish"):
+                    self._access.check(call.who, action, *key)
+            if key.group not in present:
+                present[key.group] = await readable_items(self._site, call, namespace, key.group)
+            existing = present[key.group].get(each.name)
+            if existing is None or not _equals(each, existing):
+                found[key] = _shown(call, key, each, existing)
+        return list(found.values())
+
+    async def _compare(self, change_: PreviewedChange) -> Diff:
+        gateway = self._backend.gateway
+        [present] = (await read_version(gateway, change_.key, change_.present)).versions
+        old, new = (
+            each.decode("utf-8", "replace") for each in (present.content, change_.item.content)
+        )
+        return await self._site.worker_queue.do(_ASKER, shown_difference, old, new)
+
+
+async def readable_items(
+    site: Site, call: ConsoleCall, namespace: str, group: str
+) -> dict[str, ConfigItem]:
+    """Return the items of a group that the caller may read."""
+    reach = None if site.access is None else site.access.reach(call.who, "config-read")
+    request = pb.ListConfigRequest(namespace=namespace, group=group, page_size=limits.LIST_PAGE_MAX)
+    found: dict[str, ConfigItem] = {}
+    while True:
+        page = await page_of_items(site.backend.gateway, request, reach)
+        found.update((each.name, each) for each in page.items)
+        if page.next_page_token is None:
+            return found
+        request.page_token = page.next_page_token
+
+
+async def _form(call: ConsoleCall) -> Form:
+    form = await form_of(call, 8, limits.HTTP_CONFIG_BODY_BYTES_MAX)
+    return {name: values[0] for name, values in form.items()}
+
+
+def _schema_of(key: ServiceKey) -> ServiceKey:
+    return key._replace(service=key.service + SCHEMA)
+
+
+def _shown(
+    call: ConsoleCall, key: ServiceKey, item: Unpacked, existing: ConfigItem | None
+) -> PreviewedChange:
+    if existing is None:
+        return PreviewedChange(key, item, 0)
+    fault = (
+        ""
+        if not existing.trial
+        else call.renderer.say("trial_first", n=existing.trial, name=existing.name)
+    )
+    return PreviewedChange(key, item, existing.version, fault=fault, is_secret=existing.secret)
+
+
+def _equals(item: Unpacked, present: ConfigItem) -> bool:
+    return hashlib.sha256(item.content).hexdigest() == present.checksum and (
+        item.type,
+        item.description,
+        dict(item.labels),
+    ) == (present.type, present.description, present.labels)
+
+
+def _version(item: Unpacked, comment: str = "") -> pb.ConfigVersion:
+    return pb.ConfigVersion(
+        type=item.type,
+        content=item.content,
+        description=item.description,
+        labels=dict(item.labels),
+        comment=comment,
+    )
+
+
+def _fingerprint(changes: Sequence[PreviewedChange]) -> str:
+    """Hash the changes, to verify that the published ones are those previewed."""
+    values = [(each.key, each.present, each.item) for each in changes]
+    return hashlib.sha256(repr(values).encode()).hexdigest()
