@@ -14,7 +14,7 @@ from ssgovern.capabilities.configuration.sdk.prefix import ConfigPrefix
 from ssgovern.capabilities.configuration.sdk.values import Audience, ConfigVersion
 from ssgovern.capabilities.configuration.simulated.ledger import ItemsLedger
 from ssgovern.client.registry import connect
-from ssgovern.errors import ErrorCode, SsGovernError
+from ssgovern.errors import ErrorCode, RevisionConflictError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey, shard_of
 from ssgovern.model.topics import topic_of
 from ssgovern.sim.clients.raw import RawClient
@@ -104,9 +104,14 @@ class Publisher(RawClient):
         content = f"{self.plan.name}.{self.runtime.process.incarnation} {self._number}"
         condition = number if draw < 0.6 else None
         audience = TRIAL_AUDIENCE if draw > 0.8 and number else None
-        version = await configuration.publish(
-            name, content, if_version=condition, audience=audience
-        )
+        try:
+            version = await configuration.publish(
+                name, content, if_version=condition, audience=audience
+            )
+        except RevisionConflictError:
+            if losses == self.checker.ledger.losses:
+                self._check_conflict(name, condition)
+            raise
         self.acknowledged += 1
         self.checker.acknowledged += 1
         self.stage.counts["published"] += 1
@@ -202,6 +207,18 @@ class Publisher(RawClient):
             self.checker.fail(
                 f"D1: {self.plan.name} published {name} after version {condition} alone, and it "
                 f"became {version.version}"
+            )
+
+    def _check_conflict(self, name: str, condition: int | None) -> None:
+        """Check that a committed version explains a refusal.
+
+        Together with `_check_published`, this makes conditional publishes linearizable.
+        """
+        self.stage.counts["conflicts"] += 1
+        versions = self._items(name).items.get(_key(name), [])
+        if condition == len(versions) and (not versions or versions[-1].content is not None):
+            self.checker.fail(
+                f"D1: {self.plan.name} got a conflict, although {name} is at {condition}"
             )
 
     def _items(self, name: str) -> ItemsLedger:
