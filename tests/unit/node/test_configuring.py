@@ -180,6 +180,28 @@ def test_later_layers_override_earlier_ones() -> None:
     run_world(0, life)
 
 
+def test_layers_cannot_form_a_cycle() -> None:
+    """A layer that contains itself is refused, and one that is named twice is merged once.
+
+    Layers are a list in the program and do not include each other, so no other cycle exists.
+    """
+
+    async def life(runtime: SimRuntime) -> None:
+        async with (
+            serving(config_of(), runtime) as stage,
+            connect(runtime, stage.ready.port) as registry,
+        ):
+            publish = registry.configuration.publish
+            await publish("a.yaml", "pool: {size: 3}")
+            await publish("b.yaml", "pool: {size: 5, wait: 1}")
+            layers = await registry.config_layers(["a.yaml", "b.yaml", "a.yaml"])
+            assert layers.value == {"pool": {"size": 3, "wait": 1}}
+            with pytest.raises(InvalidArgumentError, match="alias"):
+                await publish("b.yaml", "pool: &pool {inner: *pool}")
+
+    run_world(0, life)
+
+
 def test_all_items_of_a_prefix_are_one_mapping() -> None:
     """A prefix reports added, changed and removed items; an invalid one keeps its last value."""
 

@@ -518,7 +518,12 @@ class ConfigCalls(RegistryBase):
         items = [("", group, arguments.text("name", name)) for name in names]
         if arguments.text("service", service):
             items = list(scoped_items(names, group, service, source_of(group).identity.key))
-        scopes = {client.topic(client.key(name, of)): scope for scope, of, name in items}
+        scopes: dict[ServiceKey, str] = {}
+        for scope, of, name in items:
+            topic = client.topic(client.key(name, of))
+            # An item that is named twice takes the later place, because later items win.
+            scopes.pop(topic, None)
+            scopes[topic] = scope
         layers = ConfigLayers(source_of, scopes, model)
         await layers.open(client.seconds(timeout))
         return layers
