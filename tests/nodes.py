@@ -24,6 +24,7 @@ from ssgovern.node.config.keys import (
     ServerConfig,
     SessionConfig,
     StorageConfig,
+    with_all_sections,
 )
 from ssgovern.node.node import Node, NodeReady
 from ssgovern.node.server import open_http, serve_protocols
@@ -263,7 +264,7 @@ def config_of(data_dir: str = "data", **sections: Any) -> ServerConfig:
         name: kinds[name](**section) if name in kinds else section
         for name, section in sections.items()
     }
-    return ServerConfig(data_dir=data_dir, listen=ListenConfig(port=0), **built)
+    return with_all_sections()(data_dir=data_dir, listen=ListenConfig(port=0), **built)
 
 
 @asynccontextmanager

@@ -10,13 +10,13 @@ from test_access_native import Raw, command, new_token, set_up
 
 import ssgovern
 from ssgovern import limits
+from ssgovern.capabilities.configuration.settings import ConfigurationSettings
 from ssgovern.errors import (
     LimitExceededError,
     NotFoundError,
     PermissionDeniedError,
     RevisionConflictError,
 )
-from ssgovern.node.config.keys import ConfigurationConfig
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.pb import access_pb2, native_pb2
 
@@ -186,7 +186,7 @@ def test_proposals_survive_restart_and_key_rotation() -> None:
     tokens: list[str] = []
 
     def having(*keys: str) -> Any:
-        return config_of("/data", config=ConfigurationConfig(keys=" ".join(keys)))
+        return config_of("/data", config=ConfigurationSettings(keys=" ".join(keys)))
 
     async def propose(runtime: SimRuntime) -> None:
         async with serving(having(old), runtime) as stage:

@@ -14,13 +14,14 @@ from waiting import until
 import ssgovern
 from ssgovern import limits
 from ssgovern.capabilities.configuration.secrets import id_of
+from ssgovern.capabilities.configuration.settings import ConfigurationSettings
 from ssgovern.errors import (
     ConfigError,
     InvalidArgumentError,
     PermissionDeniedError,
     UnavailableError,
 )
-from ssgovern.node.config.keys import ConfigurationConfig, ServerConfig
+from ssgovern.node.config.keys import ServerConfig
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.pb import access_pb2
 
@@ -30,7 +31,7 @@ SECRET = "the-password-of-orders"
 
 def having(*keys: str, file: str = "", **sections: Any) -> ServerConfig:
     return config_of(
-        "/data", config=ConfigurationConfig(keys=" ".join(keys), keys_file=file), **sections
+        "/data", config=ConfigurationSettings(keys=" ".join(keys), keys_file=file), **sections
     )
 
 

@@ -12,10 +12,10 @@ import pytest
 from nodes import config_of, run_world, serving
 
 from ssgovern.capabilities.configuration.commands.transfer import copy, export_items, import_items
+from ssgovern.capabilities.configuration.settings import ConfigurationSettings
 from ssgovern.cli.connection import connected
 from ssgovern.cli.options import Target
 from ssgovern.errors import InvalidArgumentError, NotFoundError
-from ssgovern.node.config.keys import ConfigurationConfig
 from ssgovern.sim.world.runtime import SimRuntime
 
 COPY = {"every": False, "to_namespace": None, "to_group": None, "dry_run": False, "comment": ""}
@@ -33,7 +33,7 @@ def run(body: Callable[[Target], Awaitable[None]]) -> None:
     """Run a test body with the address of a node that supports secrets."""
 
     async def life(runtime: SimRuntime) -> None:
-        config = config_of(config=ConfigurationConfig(keys="0a" * 32))
+        config = config_of(config=ConfigurationSettings(keys="0a" * 32))
         async with serving(config, runtime) as stage:
             address = f"127.0.0.1:{stage.ready.port}"
             await body(Target(address, "staging", None, 5.0, json=False, debug=False))

@@ -14,6 +14,7 @@ from nodes import config_of, run_world, serving
 
 import ssgovern
 from ssgovern.capabilities.configuration.positions import place_of
+from ssgovern.capabilities.configuration.settings import ConfigurationSettings
 from ssgovern.capabilities.configuration.validation import Text, Validation, validate
 from ssgovern.errors import (
     DeadlineExceededError,
@@ -25,7 +26,6 @@ from ssgovern.errors import (
 )
 from ssgovern.model import ServiceKey, shard_of
 from ssgovern.model.topics import topic_of
-from ssgovern.node.config.keys import ConfigurationConfig
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.sim.world.runtime import SimRuntime
 
@@ -252,7 +252,7 @@ def test_check_validates_without_publishing() -> None:
     """`check` validates without publishing, and cannot be used to guess a secret."""
 
     async def life(runtime: SimRuntime) -> None:
-        config = config_of(config=ConfigurationConfig(keys="0a" * 32))
+        config = config_of(config=ConfigurationSettings(keys="0a" * 32))
         async with (
             serving(config, runtime) as stage,
             ssgovern.connect(f"127.0.0.1:{stage.ready.port}", runtime=runtime) as registry,

@@ -63,7 +63,10 @@ def test_a_node_receives_its_configuration_whole() -> None:
     second = plan(configured(2, {**MEMBER, "config.keys": "ab" * 32}), FRESH)[1]
     received = with_all_sections().model_validate(values_of(second))
     assert received.model_dump() == second.model_dump()
-    assert (received.cluster.secret, received.config.keys) == (MEMBER["cluster.secret"], "ab" * 32)
+    assert (received.cluster.secret, received.section("config").keys) == (
+        MEMBER["cluster.secret"],
+        "ab" * 32,
+    )
 
 
 def test_the_id_of_a_process_that_left_is_not_used_again(tmp_path: Path) -> None:

@@ -14,6 +14,7 @@ CAPABILITY = Capability(
         "config-reader": ("config-read",),
         "config-publisher": ("config-read", "config-publish"),
     },
+    settings=f"{_HERE}.settings:ConfigurationSettings",
     part=f"{_HERE}.log:Items",
     metrics=f"{_HERE}.metrics:families",
     console=f"{_HERE}.console:CONSOLE",

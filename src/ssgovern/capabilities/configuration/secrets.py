@@ -16,9 +16,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from ssgovern.capabilities.configuration.log import Items
+from ssgovern.capabilities.configuration.settings import secret_keys
 from ssgovern.errors import ConfigError, InvalidArgumentError
 from ssgovern.model import ServiceKey
-from ssgovern.node.config.values import secret_keys
 from ssgovern.text import decode_text
 from ssgovern.wire.pb import configuration_pb2 as pb
 

@@ -30,6 +30,7 @@ from ssgovern.capabilities.configuration.plain import PlainText, plain_entry
 from ssgovern.capabilities.configuration.release_steps import ReleaseSteps
 from ssgovern.capabilities.configuration.requests import check_search, copy_checked
 from ssgovern.capabilities.configuration.secrets import Keys, used_keys
+from ssgovern.capabilities.configuration.settings import ConfigurationSettings
 from ssgovern.capabilities.configuration.validation import WITH_SCHEMA, Text, Validation
 from ssgovern.errors import (
     InvalidArgumentError,
@@ -606,7 +607,7 @@ def configure(
         return not is_own and access.is_granted("config-approve", key)
 
     service.is_protected = is_protected
-    settings = config.config
+    settings: ConfigurationSettings = config.section(CONFIG)
     service.versions_kept = settings.versions_kept
     if settings.days_kept:
         service.kept_after_ms = lambda: runtime.wall_ms() - settings.days_kept * _DAY_MS

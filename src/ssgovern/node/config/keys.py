@@ -37,7 +37,6 @@ HTTP_PORT = 7421
 
 COPIES_MAX = 7
 PROCESSES_MAX = 64
-KEYS_ALLOWED = "keys of 64 hexadecimal digits, one a line"
 SECRET_ALLOWED = "16 to 256 letters, digits and signs without spaces; two while it is changed"
 
 
@@ -293,43 +292,6 @@ class AccessConfig(Section):
     ] = ""
 
 
-class ConfigurationConfig(Section):
-    """`[config]`: the configuration centre."""
-
-    versions_kept: Annotated[
-        int, Field(ge=1, le=1_000, description="number of versions kept per item")
-    ] = 100
-    days_kept: Annotated[
-        int,
-        Field(
-            ge=0,
-            le=3_650,
-            description="also keep versions from the last N days, up to 1000 versions; 0: off",
-        ),
-    ] = 0
-    # Excluded from dumps and reprs, like `cluster.secret`.
-    keys: Annotated[
-        str,
-        AfterValidator(values.secret_keys),
-        Allowed(KEYS_ALLOWED),
-        Field(
-            exclude=True,
-            repr=False,
-            description="keys for secret items, the same on every node: the first encrypts, all"
-            " decrypt; as a flag, every user of the machine can read them: better config.keys_file",
-        ),
-    ] = ""
-    keys_file: Annotated[
-        str,
-        AfterValidator(values.path_or_nothing),
-        Allowed("the path of a file"),
-        Field(
-            description="file that holds the keys, one a line (`ss-govern config new-key` makes"
-            " it); read when it changes"
-        ),
-    ] = ""
-
-
 class SessionConfig(Section):
     """`[session]`: client heartbeats and expiry."""
 
@@ -446,7 +408,6 @@ class ServerConfig(Section):
         ),
     ] = 1
     access: AccessConfig = Field(default_factory=AccessConfig)
-    config: ConfigurationConfig = Field(default_factory=ConfigurationConfig)
     session: SessionConfig = Field(default_factory=SessionConfig)
     protection: ProtectionConfig = Field(default_factory=ProtectionConfig)
     persistent: PersistentConfig = Field(default_factory=PersistentConfig)

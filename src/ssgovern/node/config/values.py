@@ -21,7 +21,6 @@ from ssgovern.transport.handshake import SECRETS_MAX
 
 DURABILITY = re.compile(r"interval\(\s*([0-9]{1,6})\s*ms\s*\)")
 _SECRET = re.compile(r"[!-~]{16,256}")
-_SECRET_KEY = re.compile(r"[0-9a-f]{64}")
 _ADMIN_TOKEN = re.compile(r"[0-9a-z]{1,32}:[0-9a-f]{64}")
 _ACKS = re.compile(r"all|primary|[1-7]")
 _QUOTE = re.compile(r"[“”„‟«»‘’‚‛＂]")
@@ -199,15 +198,6 @@ def secret(text: str) -> str:
     """Check the cluster secret, or both secrets during a rotation."""
     each = dict.fromkeys(text.split())
     if text and not (0 < len(each) <= SECRETS_MAX and all(map(_SECRET.fullmatch, each))):
-        raise ValueError
-    return " ".join(each)
-
-
-def secret_keys(text: str) -> str:
-    """Check the encryption keys for secret items: 64 hex digits each. `#` starts a comment."""
-    lines = (line.partition("#")[0] for line in text.splitlines())
-    each = dict.fromkeys(" ".join(lines).replace(",", " ").lower().split())
-    if text and not (each and all(map(_SECRET_KEY.fullmatch, each))):
         raise ValueError
     return " ".join(each)
 

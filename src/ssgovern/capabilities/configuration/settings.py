@@ -1,0 +1,59 @@
+"""The section `[config]` of a node's configuration."""
+
+from __future__ import annotations
+
+import re
+from typing import Annotated
+
+from pydantic import AfterValidator, Field
+
+from ssgovern.node.config import values
+from ssgovern.node.config.keys import Allowed, Section
+
+_SECRET_KEY = re.compile(r"[0-9a-f]{64}")
+
+
+def secret_keys(text: str) -> str:
+    """Check the encryption keys for secret items: 64 hex digits each. `#` starts a comment."""
+    lines = (line.partition("#")[0] for line in text.splitlines())
+    each = dict.fromkeys(" ".join(lines).replace(",", " ").lower().split())
+    if text and not (each and all(map(_SECRET_KEY.fullmatch, each))):
+        raise ValueError
+    return " ".join(each)
+
+
+class ConfigurationSettings(Section):
+    """`[config]`: the configuration centre."""
+
+    versions_kept: Annotated[
+        int, Field(ge=1, le=1_000, description="number of versions kept per item")
+    ] = 100
+    days_kept: Annotated[
+        int,
+        Field(
+            ge=0,
+            le=3_650,
+            description="also keep versions from the last N days, up to 1000 versions; 0: off",
+        ),
+    ] = 0
+    # Excluded from dumps and reprs, like `cluster.secret`.
+    keys: Annotated[
+        str,
+        AfterValidator(secret_keys),
+        Allowed("keys of 64 hexadecimal digits, one a line"),
+        Field(
+            exclude=True,
+            repr=False,
+            description="keys for secret items, the same on every node: the first encrypts, all"
+            " decrypt; as a flag, every user of the machine can read them: better config.keys_file",
+        ),
+    ] = ""
+    keys_file: Annotated[
+        str,
+        AfterValidator(values.path_or_nothing),
+        Allowed("the path of a file"),
+        Field(
+            description="file that holds the keys, one a line (`ss-govern config new-key` makes"
+            " it); read when it changes"
+        ),
+    ] = ""
