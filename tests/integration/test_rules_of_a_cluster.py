@@ -15,8 +15,8 @@ from clusters import is_whole, until_status
 from test_access_of_a_cluster import Guarded, init, play
 from waiting import until
 
-from ssgovern.capabilities.rules.language.model import RuleSet
 from ssgovern.capabilities.rules.sdk.following import RuleFeed
+from ssgovern.capabilities.rules.sdk.governor import Governor
 from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.errors import PermissionDeniedError
 from ssgovern.model import ServiceKey
@@ -65,13 +65,7 @@ def test_rules_reach_a_reader_with_their_instances(tmp_path: Path) -> None:
                 reader.subscribe("orders") as orders,
             ):
                 await until(lambda: bool(orders.instances))
-                early: list[str] = []
-
-                def on_rules(rules: RuleSet) -> None:
-                    known = {each.version for each in orders.instances}
-                    early.extend(r.to[0][1][0] for r in rules.routes if r.to[0][1][0] not in known)
-
-                feed = RuleFeed(reader, ServiceKey("prod", "default", "orders"), on_rules)
+                feed = RuleFeed(reader, ServiceKey("prod", "default", "orders"), id)
                 await feed.start(30.0)
                 assert "orders.route: applied by 1 client" in await run(
                     f"rules apply {file} --wait"
@@ -101,6 +95,13 @@ def test_rules_reach_a_reader_with_their_instances(tmp_path: Path) -> None:
                 await until(lambda: not feed.rules.switches)
                 assert "closed  # for stocktaking\n  on: false" in await run("rules show orders")
 
+                target, early = await Governor(reader).find("orders"), []
+
+                def check_order() -> None:
+                    known = {each.version for each in target.instances}
+                    routed = (rule.to[0][1][0] for rule in target.rules.routes)
+                    early.extend(each for each in routed if each not in known)
+
                 for number in range(1, 31):
                     if number == 15:
                         cluster.nodes[1].kill(signal.SIGKILL)
@@ -111,6 +112,7 @@ def test_rules_reach_a_reader_with_their_instances(tmp_path: Path) -> None:
                     published = await admin.configuration.publish(
                         ROUTE, RULES.partition("---")[0].replace("v0", version)
                     )
+                    check_order()
                 await until(lambda: feed.versions[ROUTE].version == published.version, 60.0)
                 assert early == []
                 newest = max(each.revision for each in orders.instances)

@@ -37,6 +37,16 @@ class Described(NamedTuple):
 class Part(Topics[Topic[Any]]):
     """One capability's state in one shard."""
 
+    def __init__(self) -> None:
+        super().__init__()
+        self.companions: dict[ServiceKey, dict[ServiceKey, None]] = {}
+        """For a service, the topics that clients use together with it; for those, the service."""
+
+    def accompany(self, service: ServiceKey, topic: ServiceKey) -> None:
+        """Make the pushes of a service and of a topic name each other's revision."""
+        self.companions.setdefault(service, {})[topic] = None
+        self.companions[topic] = {service: None}
+
     def apply(self, at: LogPosition, time_ms: int, body: bytes) -> Outcome:
         """Apply the next entry of the capability. Reads no clock and no randomness."""
         raise NotImplementedError

@@ -34,6 +34,7 @@ from ssgovern.registry.state import ShardState
 from ssgovern.registry.subscriptions import MaskedPattern, SubscriptionTable, Target
 from ssgovern.registry.topics import CatchUp, Topic, TopicChange
 from ssgovern.service.applied import AppliedPositions, position_at
+from ssgovern.service.companions import companions_of
 from ssgovern.service.placement import ALL_SHARDS, check_holds
 from ssgovern.service.receiver import PushReceiver
 from ssgovern.service.registry import RegistryService
@@ -144,8 +145,10 @@ class PushService:
             # The change predates all remembered epochs, so use the epoch just before them. With
             # epoch 0, subscribers would discard the change as older than their own state.
             epoch = state.epoch_starts[0].epoch - 1
+        companions = companions_of(state, key)
         if change.whole:
-            return _snapshot_frames(key, epoch, change.revision, change.upserted.values())
+            documents = change.upserted.values()
+            return _snapshot_frames(key, epoch, change.revision, documents, 0, companions)
         body = raw_pb2.RawDelta(
             service=key_to_wire(key),
             epoch=epoch,
@@ -153,6 +156,7 @@ class PushService:
             revision=change.revision,
             upserted=change.upserted.values(),
             removed=change.removed,
+            companions=companions,
         ).SerializeToString()
         return encode_message(Kind.PUSH, MessageType.DELTA, 0, body)
 
@@ -331,6 +335,7 @@ class PushService:
             )
             return encode_message(Kind.PUSH, MessageType.CURRENT, 0, encode(current))
         changed_at = 0 if service is None else service.revision
+        companions = companions_of(state, key)
         if missing.kind == "delta":
             body = raw_pb2.RawDelta(
                 service=key_to_wire(key),
@@ -340,13 +345,16 @@ class PushService:
                 upserted=missing.upserted,
                 removed=missing.removed,
                 service_revision=changed_at,
+                companions=companions,
             ).SerializeToString()
             return encode_message(Kind.PUSH, MessageType.DELTA, 0, body)
-        cached = None if service is None else self._snapshots.get(service, epoch)
+        cached = None if service is None else self._snapshots.get(service, epoch, companions)
         if cached is None:
-            cached = _snapshot_frames(key, epoch, missing.revision, missing.upserted, changed_at)
+            cached = _snapshot_frames(
+                key, epoch, missing.revision, missing.upserted, changed_at, companions
+            )
             if service is not None:
-                self._snapshots.put(service, epoch, cached)
+                self._snapshots.put(service, epoch, cached, companions)
         return cached
 
 
@@ -358,23 +366,26 @@ class SnapshotCache:
     """
 
     def __init__(self) -> None:
-        self._kept: dict[Topic[Any], tuple[LogPosition, list[bytes]]] = {}
+        self._kept: dict[Topic[Any], tuple[object, list[bytes]]] = {}
         self._bytes = 0
 
-    def get(self, service: Topic[Any], epoch: int) -> list[bytes] | None:
-        """Return the frames of a topic's snapshot if its epoch and revision are still current."""
+    def get(self, service: Topic[Any], epoch: int, companions: object = None) -> list[bytes] | None:
+        """Return a topic's snapshot if its epoch, revision and companions are still current."""
         kept = self._kept.get(service)
-        return kept[1] if kept is not None and kept[0] == (epoch, service.revision) else None
+        current = (epoch, service.revision, companions)
+        return kept[1] if kept is not None and kept[0] == current else None
 
     def drop(self, state: ShardState) -> None:
         """Evict the snapshots of a shard whose state is being dropped or replaced."""
         for service in state.all_topics():
             self._drop(service)
 
-    def put(self, service: Topic[Any], epoch: int, frames: list[bytes]) -> None:
+    def put(
+        self, service: Topic[Any], epoch: int, frames: list[bytes], companions: object = None
+    ) -> None:
         """Cache a snapshot."""
         self._drop(service)
-        self._kept[service] = (LogPosition(epoch, service.revision), frames)
+        self._kept[service] = ((epoch, service.revision, companions), frames)
         self._bytes += sum(map(len, frames))
         while self._bytes > limits.SNAPSHOT_CACHE_BYTES:
             self._drop(next(iter(self._kept)))
@@ -386,7 +397,12 @@ class SnapshotCache:
 
 
 def _snapshot_frames(
-    key: ServiceKey, epoch: int, revision: int, encoded: Iterable[bytes], changed_at: int = 0
+    key: ServiceKey,
+    epoch: int,
+    revision: int,
+    encoded: Iterable[bytes],
+    changed_at: int = 0,
+    companions: native_pb2.Companions | None = None,
 ) -> list[bytes]:
     body = raw_pb2.RawSnapshot(
         service=key_to_wire(key),
@@ -394,5 +410,6 @@ def _snapshot_frames(
         revision=revision,
         instances=encoded,
         service_revision=changed_at,
+        companions=companions,
     ).SerializeToString()
     return encode_message(Kind.PUSH, MessageType.SNAPSHOT, 0, body)

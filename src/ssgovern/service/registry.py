@@ -40,6 +40,7 @@ from ssgovern.registry.topics import TopicChange
 from ssgovern.replication.primary import Proposal, Waiter
 from ssgovern.service import checks, sizes
 from ssgovern.service.checks import Sender
+from ssgovern.service.companions import companions_of
 from ssgovern.service.directories import Directories
 from ssgovern.service.health import CheckRunner, TargetPolicy, admit_checks
 from ssgovern.service.hosts import Hosts
@@ -644,6 +645,7 @@ class RegistryService:
             revision=state.position.revision,
             instances=[entry.encoded for entry in entries],
             service_revision=0 if service is None else service.revision,
+            companions=companions_of(state, key),
         ).SerializeToString()
 
     def list_services(

@@ -26,6 +26,7 @@ CHECK = model_pb2.Check(
     origin="10.0.0.1",
     revision=300,
 )
+COMPANIONS = native_pb2.Companions(topics=[{"name": "@orders/ssg-rules.route.yaml", "revision": 8}])
 DEFINITIONS = encode(model_pb2.Instance(checks=[CHECK]))
 
 RECORD = log_pb2.Record(
@@ -63,4 +64,7 @@ PARTS: dict[str, Message] = {
     ),
     "snapshot-service-revision": native_pb2.Snapshot(service=KEY, revision=9, service_revision=7),
     "delta-service-revision": native_pb2.Delta(service=KEY, revision=9, service_revision=7),
+    "snapshot-companions": native_pb2.Snapshot(service=KEY, revision=9, companions=COMPANIONS),
+    "delta-companions": native_pb2.Delta(service=KEY, revision=9, companions=COMPANIONS),
+    "get-response-companions": native_pb2.GetResponse(revision=9, companions=COMPANIONS),
 }

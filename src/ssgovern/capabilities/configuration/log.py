@@ -16,6 +16,7 @@ from ssgovern.capabilities.configuration.conflicts import (
     is_unchanged,
     version_conflict,
 )
+from ssgovern.capabilities.configuration.formats import claim_on
 from ssgovern.capabilities.configuration.item import (
     CONFIG,
     PREPARED,
@@ -48,7 +49,7 @@ from ssgovern.errors import (
     RevisionConflictError,
 )
 from ssgovern.model import DONE, LogPosition, Outcome, ServiceKey
-from ssgovern.model.topics import split_group, topic_of
+from ssgovern.model.topics import home_of, split_group, topic_of
 from ssgovern.registry.parts import Described, Part
 from ssgovern.registry.topics import Topic, TopicChange, Topics
 from ssgovern.wire.codec import encode, key_from_wire, key_to_wire
@@ -160,6 +161,8 @@ class Items(Part):
         item = self.topics.get(key)
         if item is None:
             item = self.topics[key] = Item(key)
+            if claim_on(key.service) is not None:
+                self.accompany(ServiceKey(*home_of(*key)), key)
         return item
 
     def _item(self, key: ServiceKey) -> Item | None:

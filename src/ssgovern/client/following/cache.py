@@ -5,7 +5,8 @@ per prefix that was once cached completely.
 
 Invariants: a damaged file is ignored and never raises to the caller; every cached list came from a
 node; writes are coalesced to at most one per service and `WRITE_INTERVAL_S`. Several clients may
-share a directory: one writes, the others only read.
+share a directory: one writes, the others only read. Topics that have companions are replaced as
+one batch, so a crash leaves the instances and the rules of a service at one revision.
 """
 
 from __future__ import annotations
@@ -16,7 +17,8 @@ import hashlib
 import logging
 import struct
 import zlib
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Container, Iterator
 from dataclasses import dataclass
 
 from ssgovern import limits
@@ -24,6 +26,7 @@ from ssgovern.client.following.documents import read_documents, write_document
 from ssgovern.client.following.view import ServiceView
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Instance, LogPosition, Pattern, ServiceKey
+from ssgovern.model.topics import home_of, is_service
 from ssgovern.runtime import Disk, Runtime
 from ssgovern.wire.codec import (
     decode,
@@ -46,6 +49,9 @@ _WHOLE = ".whole"
 _ENCODE_SLICE = 256
 """Instances to encode before yielding to the event loop."""
 _ASIDE = ".aside"
+_STAGED = ".staged"
+_COMMIT = "batch.commit"
+"""While this file exists, the staged files are complete and replace their predecessors."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,8 +77,13 @@ class Cache:
         self._bytes = 0
         self._dirty: dict[ServiceKey, tuple[ServiceView, bytes] | None] = {}
         """Views to write, each with its cluster id. None means that the file is to be deleted."""
+        self._holds: Counter[ServiceKey] = Counter()
+        """By service, the readers that wait for its instances and its rules to agree."""
+        self._is_batch_open = False
         self._whole: dict[str, bool] = {}
         """Markers of completely cached prefixes, by file name. False until they are written."""
+        self._of_services: dict[str, None] = {}
+        """The markers that are about instances."""
         self._lacks_any = False
         """Whether a list was skipped because the cache is full."""
         self._wakeup = asyncio.Event()
@@ -121,6 +132,27 @@ class Cache:
         """Schedule a view's list to be written."""
         self._note(view.key, (view, cluster_id))
 
+    def hold(self, service: ServiceKey) -> None:
+        """Write neither a service's list nor its companions until `release`."""
+        self._holds[service] += 1
+
+    def release(self, service: ServiceKey, *, agrees: bool) -> None:
+        """End a hold. Unless the list and its companions agree now, discard their changes."""
+        if not agrees:
+            for key in [key for key in self._dirty if self._is_held(key, {service})]:
+                del self._dirty[key]
+        self._holds[service] -= 1
+        if not self._holds[service]:
+            del self._holds[service]
+        if self._dirty:
+            self._wakeup.set()
+
+    def _is_held(self, key: ServiceKey, services: Container[ServiceKey]) -> bool:
+        listed = self._dirty[key]
+        return listed is not None and (
+            key in services or (listed[0].companions is not None and home_of(*key) in services)
+        )
+
     def forget(self, key: ServiceKey) -> None:
         """Schedule a service's cached list to be deleted."""
         self._note(key, None)
@@ -132,13 +164,17 @@ class Cache:
 
     def mark_all(self, pattern: Pattern) -> None:
         """Schedule a pattern's completeness marker, to be written after the pending lists."""
-        if not self._read_only and not self._whole.setdefault(_name_of_pattern(pattern), False):
+        name = _name_of_pattern(pattern)
+        if not self._read_only and not self._whole.setdefault(name, False):
+            if is_service(pattern.group):
+                self._of_services[name] = None
             self._wakeup.set()
 
     async def open(self) -> None:
         """Index the existing files, and delete temporary files left by an earlier run."""
         if self._read_only:
             return
+        await self._finish_batch()
         for name in self._disk.names():
             if name.endswith(_ASIDE):
                 await self._disk.remove(name)
@@ -169,35 +205,111 @@ class Cache:
         self._wakeup.set()
 
     async def _flush(self) -> None:
-        written = False
         whole = [name for name, is_noted in self._whole.items() if not is_noted]
+        # A copy of the keys, so that constant changes cannot prolong the flush.
+        keys = list(self._dirty)
         try:
-            # Iterate over a copy of the keys, so that constant changes cannot prolong the flush.
-            for key in list(self._dirty):
-                listed = self._dirty.pop(key)
-                try:
-                    if listed is None:
-                        await self._remove(_name_of(key))
-                    elif await self._write(*listed):
-                        written = True
-                    else:
-                        self._lacks_any = True
-                except OSError:
-                    # Put the service at the back of the queue, unless a newer change is already
-                    # queued.
-                    self._dirty.setdefault(key, listed)
-                    raise
-            if written:
-                await self._disk.sync_directory()
-                self._failing = False
-            for name in () if self._lacks_any else whole:
-                await self._disk.append(name, [b"\n"], sync=True)
-                self._whole[name] = True
+            await self._flush_singly(keys)
+            # A list on disk is usable only with the marker of its rules.
+            await self._flush_markers([each for each in whole if each not in self._of_services])
+            await self._flush_batch()
+            await self._flush_markers([each for each in whole if each in self._of_services])
         except OSError as error:
             # Not fatal: the lists in memory are authoritative. Schedule a retry, because the next
             # change, which would also trigger a flush, may be far off.
             self._wakeup.set()
             self._warn_once("lists cannot be kept on disk: %s", error)
+
+    async def _flush_singly(self, keys: list[ServiceKey]) -> None:
+        written = False
+        for key in keys:
+            if key not in self._dirty or (key in self._holds and self._dirty[key] is not None):
+                continue
+            listed = self._dirty[key]
+            if listed is not None and listed[0].companions is not None:
+                continue
+            del self._dirty[key]
+            try:
+                if listed is None:
+                    await self._remove(_name_of(key))
+                elif (size := await self._write(self._copy_of(*listed), _ASIDE)) is not None:
+                    await self._replace(_name_of(key), _ASIDE, size)
+                    written = True
+            except OSError:
+                # Put the service at the back of the queue, unless a newer change is already queued.
+                self._dirty.setdefault(key, listed)
+                raise
+        if written:
+            await self._sync_directory()
+
+    async def _flush_batch(self) -> None:
+        """Replace the files of all changed topics that have companions, or none of them."""
+        if self._is_batch_open:
+            await self._finish_batch()
+        batch = {
+            key: listed
+            for key, listed in self._dirty.items()
+            if listed and listed[0].companions is not None and not self._is_held(key, self._holds)
+        }
+        if not batch:
+            return
+        # Rules first, for the clients that read this directory meanwhile.
+        copies = [self._copy_of(*batch[key]) for key in sorted(batch, key=_is_list)]
+        for key in batch:
+            del self._dirty[key]
+        self._is_batch_open = True
+        try:
+            sizes: dict[str, int] = {}
+            for each in copies:
+                if (size := await self._write(each, _STAGED, sum(sizes.values()))) is not None:
+                    sizes[_name_of(each.key)] = size
+            if len(sizes) > 1:
+                await self._disk.sync_directory()
+                await self._disk.append(_COMMIT, [b"\n"], sync=True)
+                await self._disk.sync_directory()
+            for name, size in sizes.items():
+                await self._replace(name, _STAGED, size)
+            await self._sync_directory()
+            if len(sizes) > 1:
+                await self._end_commit()
+            self._is_batch_open = False
+        except OSError:
+            self._dirty = batch | self._dirty
+            raise
+
+    async def _finish_batch(self) -> None:
+        """Complete a batch that was committed, or remove the files of one that was not."""
+        names = self._disk.names()
+        staged = [name for name in names if name.endswith(_STAGED)]
+        for name in staged:
+            if _COMMIT in names:
+                await self._replace(name.removesuffix(_STAGED), _STAGED, self._disk.size(name))
+            else:
+                await self._disk.remove(name)
+        if staged:
+            await self._disk.sync_directory()
+        if _COMMIT in names:
+            await self._end_commit()
+        self._is_batch_open = False
+
+    async def _end_commit(self) -> None:
+        await self._disk.remove(_COMMIT)
+        await self._disk.sync_directory()
+
+    async def _flush_markers(self, names: list[str]) -> None:
+        if names and not self._lacks_any:
+            for name in names:
+                await self._disk.append(name, [b"\n"], sync=True)
+                self._whole[name] = True
+            await self._disk.sync_directory()
+
+    async def _sync_directory(self) -> None:
+        await self._disk.sync_directory()
+        self._failing = False
+
+    def _copy_of(self, view: ServiceView, cluster_id: bytes) -> CachedList:
+        now_ms = self._runtime.wall_ms()
+        return CachedList(view.key, cluster_id, view.position, view.instances, now_ms)
 
     def _warn_once(self, message: str, *args: object) -> None:
         if not self._failing:
@@ -209,11 +321,9 @@ class Cache:
             self._bytes -= self._sizes.pop(name)
             await self._disk.remove(name)
 
-    async def _write(self, view: ServiceView, cluster_id: bytes) -> bool:
-        name = _name_of(view.key)
-        kept = CachedList(
-            view.key, cluster_id, view.position, view.instances, self._runtime.wall_ms()
-        )
+    async def _write(self, kept: CachedList, suffix: str, staged_bytes: int = 0) -> int | None:
+        """Write a list beside its file. Return its size, or None if the cache is full."""
+        name = _name_of(kept.key)
         body = []
         for part in _encoded_parts(kept):
             body.append(part)
@@ -221,26 +331,39 @@ class Cache:
             await asyncio.sleep(0)
         content = _with_header(kept, b"".join(body))
         size_before = self._sizes.get(name, 0)
-        if self._bytes - size_before + len(content) > limits.CLIENT_CACHE_BYTES_MAX:
+        if self._bytes + staged_bytes - size_before + len(content) > limits.CLIENT_CACHE_BYTES_MAX:
             self._warn_once(
                 "lists on disk reached %d bytes: %s is not kept",
                 limits.CLIENT_CACHE_BYTES_MAX,
-                view.key,
+                kept.key,
             )
-            return False
-        aside = name + _ASIDE
+            self._lacks_any = True
+            return None
+        aside = name + suffix
         try:
             await self._disk.append(aside, [content], sync=True)
-            await self._disk.rename(aside, name)
         except OSError:
             # If the temporary file cannot be removed, the next write appends to it. Readers ignore
             # the result, because its checksum is wrong.
             with contextlib.suppress(OSError):
                 await self._disk.remove(aside)
             raise
-        self._sizes[name] = len(content)
-        self._bytes += len(content) - size_before
-        return True
+        return len(content)
+
+    async def _replace(self, name: str, suffix: str, size: int) -> None:
+        try:
+            await self._disk.rename(name + suffix, name)
+        except OSError:
+            if suffix == _ASIDE:
+                with contextlib.suppress(OSError):
+                    await self._disk.remove(name + suffix)
+            raise
+        self._bytes += size - self._sizes.get(name, 0)
+        self._sizes[name] = size
+
+
+def _is_list(key: ServiceKey) -> bool:
+    return is_service(key.group)
 
 
 def encode_list(kept: CachedList) -> bytes:

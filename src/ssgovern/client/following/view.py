@@ -14,9 +14,9 @@ apply once the view has reached that position from any source.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from enum import Enum
-from typing import cast
+from typing import NamedTuple, cast
 
 from ssgovern.client.following.documents import ReceivedDocument, read_documents
 from ssgovern.client.values import Change
@@ -33,10 +33,28 @@ class Gap(Enum):
 GAP = Gap.GAP
 
 
+class CompanionRevisions(NamedTuple):
+    """The state of other topics that a list must be used with; see `Companions` in native.proto."""
+
+    revision: int
+    """The revision of the list."""
+    needed: Mapping[str, int]
+    """By name, the revision that the client's copy of each companion must have reached."""
+
+
 class ServiceView:
     """The list of one service. `loaded` is False until the first list arrives."""
 
-    __slots__ = ("_by_id", "_gap", "_ordered", "key", "loaded", "position", "users")
+    __slots__ = (
+        "_by_id",
+        "_gap",
+        "_ordered",
+        "companions",
+        "key",
+        "loaded",
+        "position",
+        "users",
+    )
 
     def __init__(self, key: ServiceKey) -> None:
         self.key = key
@@ -45,6 +63,7 @@ class ServiceView:
         self.loaded = False
         self.users: tuple[Callable[[str], Usage | None], ...] = ()
         """Readers that may reject a version. Each is called with the topic's name; see `usage`."""
+        self.companions: CompanionRevisions | None = None
         self._by_id: dict[str, Instance] = {}
         self._ordered: tuple[Instance, ...] | None = ()
         self._gap = False
@@ -100,6 +119,13 @@ class ServiceView:
     def read(self, encoded: Iterable[bytes], service_revision: int) -> Iterable[Instance]:
         """Decode the documents of a push, given the revision of the service's last change."""
         return read_documents(self.key, encoded)
+
+    def on_companions(self, position: LogPosition, changed_at: Iterable[tuple[str, int]]) -> None:
+        """Record the companions of a message that has just been handled, unless it was ignored."""
+        if position == self.position:
+            # A node may name changes that came after the list, which the list does not need.
+            needed = {name: min(revision, position.revision) for name, revision in changed_at}
+            self.companions = CompanionRevisions(position.revision, needed)
 
     def on_snapshot(self, position: LogPosition, instances: Iterable[Instance]) -> Change | None:
         """Replace the list and return the difference. An older snapshot is ignored."""
@@ -183,6 +209,7 @@ class ServiceView:
     def forget_position(self) -> None:
         """Keep the list but discard its position, which belongs to another log."""
         self.position = ORIGIN
+        self.companions = None
         self._gap = False
 
     def _moved(

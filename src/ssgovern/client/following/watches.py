@@ -152,11 +152,6 @@ class Watches:
         watch.readers.append(reader)
         return watch
 
-    def position_of(self, key: ServiceKey) -> LogPosition | None:
-        """Return the position of a list, or None if it is not followed or has not arrived."""
-        entry = self._entries.get(key)
-        return entry.view.position if entry is not None and entry.view.loaded else None
-
     def is_outdated(self, watch: Watch) -> bool:
         """Return whether any list of a watch lacks one of this client's acknowledged writes."""
         return any(True for _ in self._outdated(watch))
@@ -469,7 +464,10 @@ class Watches:
         entry = self._entries.get(key)
         if entry is not None:
             instances = entry.view.read(answer.instances, answer.service_revision)
-            self._after_update(feeder, entry, entry.view.on_snapshot(position, instances), position)
+            outcome = entry.view.on_snapshot(position, instances)
+            if answer.HasField("companions"):
+                _note_companions(entry.view, position, answer.companions)
+            self._after_update(feeder, entry, outcome, position)
 
     def loaded_of(self, feed: Feed) -> list[ServiceKey]:
         """Return the feed's services that are loaded, or that this client has written to."""
@@ -520,6 +518,8 @@ class Watches:
             position = LogPosition(push.epoch, push.revision)
             instances = entry.view.read(push.instances, push.service_revision)
             outcome = entry.view.on_snapshot(position, instances)
+            if push.HasField("companions"):
+                _note_companions(entry.view, position, push.companions)
             self._after_update(feeder, entry, outcome, position)
 
     def _on_delta(self, feeder: Feeder, push: raw_pb2.RawDelta) -> None:
@@ -534,6 +534,8 @@ class Watches:
             return
         upserted = entry.view.read(push.upserted, push.service_revision)
         outcome = entry.view.on_delta(push.since, position, upserted, push.removed)
+        if push.HasField("companions"):
+            _note_companions(entry.view, position, push.companions)
         self._after_update(feeder, entry, outcome, position)
 
     def _on_current(self, feeder: Feeder, push: native_pb2.Current) -> None:
@@ -607,6 +609,10 @@ class Watches:
                 feed.stop()
                 feed.feeder.ask(feed)
             watch.became_stale(now_ms)
+
+
+def _note_companions(view: ServiceView, at: LogPosition, sent: native_pb2.Companions) -> None:
+    view.on_companions(at, ((each.name, each.revision) for each in sent.topics))
 
 
 def _waiting_for(feeder: Feeder, entry: _Entry) -> list[Feed]:

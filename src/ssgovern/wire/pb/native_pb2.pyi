@@ -381,16 +381,32 @@ class GetRequest(_message.Message):
     def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., replica_too: _Optional[bool] = ...) -> None: ...
 
 class GetResponse(_message.Message):
-    __slots__ = ("epoch", "revision", "instances", "service_revision")
+    __slots__ = ("epoch", "revision", "instances", "service_revision", "companions")
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
     INSTANCES_FIELD_NUMBER: _ClassVar[int]
     SERVICE_REVISION_FIELD_NUMBER: _ClassVar[int]
+    COMPANIONS_FIELD_NUMBER: _ClassVar[int]
     epoch: int
     revision: int
     instances: _containers.RepeatedCompositeFieldContainer[_model_pb2.Instance]
     service_revision: int
-    def __init__(self, epoch: _Optional[int] = ..., revision: _Optional[int] = ..., instances: _Optional[_Iterable[_Union[_model_pb2.Instance, _Mapping]]] = ..., service_revision: _Optional[int] = ...) -> None: ...
+    companions: Companions
+    def __init__(self, epoch: _Optional[int] = ..., revision: _Optional[int] = ..., instances: _Optional[_Iterable[_Union[_model_pb2.Instance, _Mapping]]] = ..., service_revision: _Optional[int] = ..., companions: _Optional[_Union[Companions, _Mapping]] = ...) -> None: ...
+
+class Companions(_message.Message):
+    __slots__ = ("topics",)
+    TOPICS_FIELD_NUMBER: _ClassVar[int]
+    topics: _containers.RepeatedCompositeFieldContainer[Companion]
+    def __init__(self, topics: _Optional[_Iterable[_Union[Companion, _Mapping]]] = ...) -> None: ...
+
+class Companion(_message.Message):
+    __slots__ = ("name", "revision")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    revision: int
+    def __init__(self, name: _Optional[str] = ..., revision: _Optional[int] = ...) -> None: ...
 
 class ListServicesRequest(_message.Message):
     __slots__ = ("namespace", "group", "prefix", "page_size", "page_token", "shards", "reach")
@@ -481,21 +497,23 @@ class UnsubscribeResponse(_message.Message):
     def __init__(self) -> None: ...
 
 class Snapshot(_message.Message):
-    __slots__ = ("service", "epoch", "revision", "instances", "service_revision")
+    __slots__ = ("service", "epoch", "revision", "instances", "service_revision", "companions")
     SERVICE_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
     INSTANCES_FIELD_NUMBER: _ClassVar[int]
     SERVICE_REVISION_FIELD_NUMBER: _ClassVar[int]
+    COMPANIONS_FIELD_NUMBER: _ClassVar[int]
     service: _model_pb2.ServiceKey
     epoch: int
     revision: int
     instances: _containers.RepeatedCompositeFieldContainer[_model_pb2.Instance]
     service_revision: int
-    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., epoch: _Optional[int] = ..., revision: _Optional[int] = ..., instances: _Optional[_Iterable[_Union[_model_pb2.Instance, _Mapping]]] = ..., service_revision: _Optional[int] = ...) -> None: ...
+    companions: Companions
+    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., epoch: _Optional[int] = ..., revision: _Optional[int] = ..., instances: _Optional[_Iterable[_Union[_model_pb2.Instance, _Mapping]]] = ..., service_revision: _Optional[int] = ..., companions: _Optional[_Union[Companions, _Mapping]] = ...) -> None: ...
 
 class Delta(_message.Message):
-    __slots__ = ("service", "epoch", "since", "revision", "upserted", "removed", "service_revision")
+    __slots__ = ("service", "epoch", "since", "revision", "upserted", "removed", "service_revision", "companions")
     SERVICE_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     SINCE_FIELD_NUMBER: _ClassVar[int]
@@ -503,6 +521,7 @@ class Delta(_message.Message):
     UPSERTED_FIELD_NUMBER: _ClassVar[int]
     REMOVED_FIELD_NUMBER: _ClassVar[int]
     SERVICE_REVISION_FIELD_NUMBER: _ClassVar[int]
+    COMPANIONS_FIELD_NUMBER: _ClassVar[int]
     service: _model_pb2.ServiceKey
     epoch: int
     since: int
@@ -510,7 +529,8 @@ class Delta(_message.Message):
     upserted: _containers.RepeatedCompositeFieldContainer[_model_pb2.Instance]
     removed: _containers.RepeatedScalarFieldContainer[str]
     service_revision: int
-    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., epoch: _Optional[int] = ..., since: _Optional[int] = ..., revision: _Optional[int] = ..., upserted: _Optional[_Iterable[_Union[_model_pb2.Instance, _Mapping]]] = ..., removed: _Optional[_Iterable[str]] = ..., service_revision: _Optional[int] = ...) -> None: ...
+    companions: Companions
+    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., epoch: _Optional[int] = ..., since: _Optional[int] = ..., revision: _Optional[int] = ..., upserted: _Optional[_Iterable[_Union[_model_pb2.Instance, _Mapping]]] = ..., removed: _Optional[_Iterable[str]] = ..., service_revision: _Optional[int] = ..., companions: _Optional[_Union[Companions, _Mapping]] = ...) -> None: ...
 
 class Current(_message.Message):
     __slots__ = ("service", "epoch", "revision")

@@ -26,25 +26,25 @@ from ssgovern.wire.pb import model_pb2 as ssgovern_dot_v1_dot_model__pb2
 from ssgovern.wire.pb import native_pb2 as ssgovern_dot_v1_dot_native__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x15ssgovern/v1/raw.proto\x12\x0bssgovern.v1\x1a\x17ssgovern/v1/model.proto\x1a\x18ssgovern/v1/native.proto\"^\n\x0eRawGetResponse\x12\r\n\x05\x65poch\x18\x01 \x01(\x04\x12\x10\n\x08revision\x18\x02 \x01(\x04\x12\x11\n\tinstances\x18\x03 \x03(\x0c\x12\x18\n\x10service_revision\x18\x04 \x01(\x04\"\x85\x01\n\x0bRawSnapshot\x12(\n\x07service\x18\x01 \x01(\x0b\x32\x17.ssgovern.v1.ServiceKey\x12\r\n\x05\x65poch\x18\x02 \x01(\x04\x12\x10\n\x08revision\x18\x03 \x01(\x04\x12\x11\n\tinstances\x18\x04 \x03(\x0c\x12\x18\n\x10service_revision\x18\x05 \x01(\x04\"\xa1\x01\n\x08RawDelta\x12(\n\x07service\x18\x01 \x01(\x0b\x32\x17.ssgovern.v1.ServiceKey\x12\r\n\x05\x65poch\x18\x02 \x01(\x04\x12\r\n\x05since\x18\x03 \x01(\x04\x12\x10\n\x08revision\x18\x04 \x01(\x04\x12\x10\n\x08upserted\x18\x05 \x03(\x0c\x12\x0f\n\x07removed\x18\x06 \x03(\t\x12\x18\n\x10service_revision\x18\x07 \x01(\x04\"\\\n\x12RawChangesResponse\x12%\n\x04told\x18\x01 \x03(\x0b\x32\x17.ssgovern.v1.KnownShard\x12\r\n\x05whole\x18\x02 \x03(\r\x12\x10\n\x08services\x18\x03 \x03(\x0c\"c\n\tRawRecord\x12\x0f\n\x07time_ms\x18\x01 \x01(\x03\x12\x36\n\nregistered\x18\x02 \x01(\x0b\x32\".ssgovern.v1.RawInstanceRegistered\x12\r\n\x05rules\x18\x07 \x01(\r\"y\n\x15RawInstanceRegistered\x12\x0f\n\x07service\x18\x01 \x01(\x0c\x12\x10\n\x08instance\x18\x02 \x01(\x0c\x12\x12\n\nsession_id\x18\x03 \x01(\x0c\x12)\n\tcondition\x18\x04 \x01(\x0b\x32\x16.ssgovern.v1.Condition\"\x84\x01\n\x0bRawInstance\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0e\n\x06weight\x18\x04 \x01(\x01\x12#\n\x06status\x18\x05 \x01(\x0e\x32\x13.ssgovern.v1.Status\x12\x12\n\npersistent\x18\t \x01(\x08\x12\x10\n\x08lease_ms\x18\x0e \x01(\r\x12\x0e\n\x06\x63hecks\x18\x13 \x03(\x0c\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x15ssgovern/v1/raw.proto\x12\x0bssgovern.v1\x1a\x17ssgovern/v1/model.proto\x1a\x18ssgovern/v1/native.proto\"\x8b\x01\n\x0eRawGetResponse\x12\r\n\x05\x65poch\x18\x01 \x01(\x04\x12\x10\n\x08revision\x18\x02 \x01(\x04\x12\x11\n\tinstances\x18\x03 \x03(\x0c\x12\x18\n\x10service_revision\x18\x04 \x01(\x04\x12+\n\ncompanions\x18\x05 \x01(\x0b\x32\x17.ssgovern.v1.Companions\"\xb2\x01\n\x0bRawSnapshot\x12(\n\x07service\x18\x01 \x01(\x0b\x32\x17.ssgovern.v1.ServiceKey\x12\r\n\x05\x65poch\x18\x02 \x01(\x04\x12\x10\n\x08revision\x18\x03 \x01(\x04\x12\x11\n\tinstances\x18\x04 \x03(\x0c\x12\x18\n\x10service_revision\x18\x05 \x01(\x04\x12+\n\ncompanions\x18\x06 \x01(\x0b\x32\x17.ssgovern.v1.Companions\"\xce\x01\n\x08RawDelta\x12(\n\x07service\x18\x01 \x01(\x0b\x32\x17.ssgovern.v1.ServiceKey\x12\r\n\x05\x65poch\x18\x02 \x01(\x04\x12\r\n\x05since\x18\x03 \x01(\x04\x12\x10\n\x08revision\x18\x04 \x01(\x04\x12\x10\n\x08upserted\x18\x05 \x03(\x0c\x12\x0f\n\x07removed\x18\x06 \x03(\t\x12\x18\n\x10service_revision\x18\x07 \x01(\x04\x12+\n\ncompanions\x18\x08 \x01(\x0b\x32\x17.ssgovern.v1.Companions\"\\\n\x12RawChangesResponse\x12%\n\x04told\x18\x01 \x03(\x0b\x32\x17.ssgovern.v1.KnownShard\x12\r\n\x05whole\x18\x02 \x03(\r\x12\x10\n\x08services\x18\x03 \x03(\x0c\"c\n\tRawRecord\x12\x0f\n\x07time_ms\x18\x01 \x01(\x03\x12\x36\n\nregistered\x18\x02 \x01(\x0b\x32\".ssgovern.v1.RawInstanceRegistered\x12\r\n\x05rules\x18\x07 \x01(\r\"y\n\x15RawInstanceRegistered\x12\x0f\n\x07service\x18\x01 \x01(\x0c\x12\x10\n\x08instance\x18\x02 \x01(\x0c\x12\x12\n\nsession_id\x18\x03 \x01(\x0c\x12)\n\tcondition\x18\x04 \x01(\x0b\x32\x16.ssgovern.v1.Condition\"\x84\x01\n\x0bRawInstance\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0e\n\x06weight\x18\x04 \x01(\x01\x12#\n\x06status\x18\x05 \x01(\x0e\x32\x13.ssgovern.v1.Status\x12\x12\n\npersistent\x18\t \x01(\x08\x12\x10\n\x08lease_ms\x18\x0e \x01(\r\x12\x0e\n\x06\x63hecks\x18\x13 \x03(\x0c\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'ssgovern.v1.raw_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_RAWGETRESPONSE']._serialized_start=89
-  _globals['_RAWGETRESPONSE']._serialized_end=183
-  _globals['_RAWSNAPSHOT']._serialized_start=186
-  _globals['_RAWSNAPSHOT']._serialized_end=319
-  _globals['_RAWDELTA']._serialized_start=322
-  _globals['_RAWDELTA']._serialized_end=483
-  _globals['_RAWCHANGESRESPONSE']._serialized_start=485
-  _globals['_RAWCHANGESRESPONSE']._serialized_end=577
-  _globals['_RAWRECORD']._serialized_start=579
-  _globals['_RAWRECORD']._serialized_end=678
-  _globals['_RAWINSTANCEREGISTERED']._serialized_start=680
-  _globals['_RAWINSTANCEREGISTERED']._serialized_end=801
-  _globals['_RAWINSTANCE']._serialized_start=804
-  _globals['_RAWINSTANCE']._serialized_end=936
+  _globals['_RAWGETRESPONSE']._serialized_start=90
+  _globals['_RAWGETRESPONSE']._serialized_end=229
+  _globals['_RAWSNAPSHOT']._serialized_start=232
+  _globals['_RAWSNAPSHOT']._serialized_end=410
+  _globals['_RAWDELTA']._serialized_start=413
+  _globals['_RAWDELTA']._serialized_end=619
+  _globals['_RAWCHANGESRESPONSE']._serialized_start=621
+  _globals['_RAWCHANGESRESPONSE']._serialized_end=713
+  _globals['_RAWRECORD']._serialized_start=715
+  _globals['_RAWRECORD']._serialized_end=814
+  _globals['_RAWINSTANCEREGISTERED']._serialized_start=816
+  _globals['_RAWINSTANCEREGISTERED']._serialized_end=937
+  _globals['_RAWINSTANCE']._serialized_start=940
+  _globals['_RAWINSTANCE']._serialized_end=1072
 # @@protoc_insertion_point(module_scope)

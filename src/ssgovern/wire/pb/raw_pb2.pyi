@@ -9,33 +9,37 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class RawGetResponse(_message.Message):
-    __slots__ = ("epoch", "revision", "instances", "service_revision")
+    __slots__ = ("epoch", "revision", "instances", "service_revision", "companions")
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
     INSTANCES_FIELD_NUMBER: _ClassVar[int]
     SERVICE_REVISION_FIELD_NUMBER: _ClassVar[int]
+    COMPANIONS_FIELD_NUMBER: _ClassVar[int]
     epoch: int
     revision: int
     instances: _containers.RepeatedScalarFieldContainer[bytes]
     service_revision: int
-    def __init__(self, epoch: _Optional[int] = ..., revision: _Optional[int] = ..., instances: _Optional[_Iterable[bytes]] = ..., service_revision: _Optional[int] = ...) -> None: ...
+    companions: _native_pb2.Companions
+    def __init__(self, epoch: _Optional[int] = ..., revision: _Optional[int] = ..., instances: _Optional[_Iterable[bytes]] = ..., service_revision: _Optional[int] = ..., companions: _Optional[_Union[_native_pb2.Companions, _Mapping]] = ...) -> None: ...
 
 class RawSnapshot(_message.Message):
-    __slots__ = ("service", "epoch", "revision", "instances", "service_revision")
+    __slots__ = ("service", "epoch", "revision", "instances", "service_revision", "companions")
     SERVICE_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
     INSTANCES_FIELD_NUMBER: _ClassVar[int]
     SERVICE_REVISION_FIELD_NUMBER: _ClassVar[int]
+    COMPANIONS_FIELD_NUMBER: _ClassVar[int]
     service: _model_pb2.ServiceKey
     epoch: int
     revision: int
     instances: _containers.RepeatedScalarFieldContainer[bytes]
     service_revision: int
-    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., epoch: _Optional[int] = ..., revision: _Optional[int] = ..., instances: _Optional[_Iterable[bytes]] = ..., service_revision: _Optional[int] = ...) -> None: ...
+    companions: _native_pb2.Companions
+    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., epoch: _Optional[int] = ..., revision: _Optional[int] = ..., instances: _Optional[_Iterable[bytes]] = ..., service_revision: _Optional[int] = ..., companions: _Optional[_Union[_native_pb2.Companions, _Mapping]] = ...) -> None: ...
 
 class RawDelta(_message.Message):
-    __slots__ = ("service", "epoch", "since", "revision", "upserted", "removed", "service_revision")
+    __slots__ = ("service", "epoch", "since", "revision", "upserted", "removed", "service_revision", "companions")
     SERVICE_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     SINCE_FIELD_NUMBER: _ClassVar[int]
@@ -43,6 +47,7 @@ class RawDelta(_message.Message):
     UPSERTED_FIELD_NUMBER: _ClassVar[int]
     REMOVED_FIELD_NUMBER: _ClassVar[int]
     SERVICE_REVISION_FIELD_NUMBER: _ClassVar[int]
+    COMPANIONS_FIELD_NUMBER: _ClassVar[int]
     service: _model_pb2.ServiceKey
     epoch: int
     since: int
@@ -50,7 +55,8 @@ class RawDelta(_message.Message):
     upserted: _containers.RepeatedScalarFieldContainer[bytes]
     removed: _containers.RepeatedScalarFieldContainer[str]
     service_revision: int
-    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., epoch: _Optional[int] = ..., since: _Optional[int] = ..., revision: _Optional[int] = ..., upserted: _Optional[_Iterable[bytes]] = ..., removed: _Optional[_Iterable[str]] = ..., service_revision: _Optional[int] = ...) -> None: ...
+    companions: _native_pb2.Companions
+    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., epoch: _Optional[int] = ..., since: _Optional[int] = ..., revision: _Optional[int] = ..., upserted: _Optional[_Iterable[bytes]] = ..., removed: _Optional[_Iterable[str]] = ..., service_revision: _Optional[int] = ..., companions: _Optional[_Union[_native_pb2.Companions, _Mapping]] = ...) -> None: ...
 
 class RawChangesResponse(_message.Message):
     __slots__ = ("told", "whole", "services")

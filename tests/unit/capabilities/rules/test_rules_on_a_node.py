@@ -17,12 +17,17 @@ from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.language.model import RuleSet
 from ssgovern.capabilities.rules.sdk import following
 from ssgovern.capabilities.rules.sdk.following import RuleFeed
+from ssgovern.capabilities.rules.sdk.governor import Governor
+from ssgovern.capabilities.rules.sdk.pairing import HOLD_S
+from ssgovern.capabilities.rules.sdk.target import CallTarget
 from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.client.following.watches import Watches
 from ssgovern.errors import InvalidArgumentError, OverloadedError
 from ssgovern.model import ServiceKey
+from ssgovern.service import push
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.transport.worker_queue import WorkerQueue
+from ssgovern.wire.pb import native_pb2
 
 ORDERS = ServiceKey("default", "default", "orders")
 ITEM = "@orders/ssg-rules.route.yaml"
@@ -136,26 +141,102 @@ def test_trials_and_the_disk() -> None:
     with_node(body)
 
 
-def test_a_rule_waits_for_the_instances_before_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    """If a rule's push overtakes that of an earlier registration, the rule is held back."""
+def routed_by(target: CallTarget) -> tuple[list[str], list[int]]:
+    return [rule.name for rule in target.rules.routes], [each.port for each in target.instances]
+
+
+def delay_pushes(monkeypatch: pytest.MonkeyPatch, name: str) -> Callable[[], None]:
+    """Keep back the pushes of one topic; return the function that delivers them."""
     late: list[tuple[Any, ...]] = []
-    on_delta = Watches._on_delta
+    on_push = Watches.on_push
+
+    def delayed(*given: Any) -> None:
+        is_late = native_pb2.Current.FromString(given[-1]).service.service == name
+        if is_late:
+            late.append(given)
+        else:
+            on_push(*given)
+
+    def deliver() -> None:
+        monkeypatch.setattr(Watches, "on_push", on_push)
+        for given in late:
+            on_push(*given)
+
+    monkeypatch.setattr(Watches, "on_push", delayed)
+    return deliver
+
+
+@pytest.mark.parametrize("deletes", [False, True])
+def test_a_rule_waits_for_earlier_instances(monkeypatch: pytest.MonkeyPatch, deletes: bool) -> None:
+    """A change of rules that overtakes a registration is held, but for half a second only."""
 
     async def body(_stage: Stage, connect: Connect, admin: ssgovern.Registry) -> None:
         await admin.register("orders", host="127.0.0.2", port=1)
-        async with connect() as caller, caller.subscribe("orders") as orders:
-            await until(lambda: bool(orders.instances))
-            seen: list[int] = []
-            feed = await followed(caller, lambda _: seen.append(len(orders.instances)))
-            monkeypatch.setattr(Watches, "_on_delta", lambda *push: late.append(push))
+        await admin.configuration.publish(ITEM, route("name: old"))
+        async with connect() as caller:
+            target = await Governor(caller).find("orders")
+            deliver = delay_pushes(monkeypatch, "orders")
             await admin.register("orders", host="127.0.0.2", port=2)
-            await admin.configuration.publish(ITEM, route("name: new"))
+            if deletes:
+                await admin.configuration.delete(ITEM)
+            else:
+                await admin.configuration.publish(ITEM, route("name: new"))
             await asyncio.sleep(0.2)
-            assert names(feed) == []
-            on_delta(*late.pop())
-            await asyncio.sleep(0.01)
-            assert (names(feed), seen) == (["new"], [1, 2])
-            await feed.close()
+            assert routed_by(target) == (["old"], [1])
+            await asyncio.sleep(HOLD_S)
+            assert routed_by(target) == ([] if deletes else ["new"], [1])
+            deliver()
+            assert routed_by(target)[1] == [1, 2]
+
+    with_node(body)
+
+
+def test_new_instances_wait_for_an_earlier_rule(monkeypatch: pytest.MonkeyPatch) -> None:
+    """They wait without limit. An instance that leaves meanwhile is dropped after half a second."""
+
+    async def body(_stage: Stage, connect: Connect, admin: ssgovern.Registry) -> None:
+        await admin.register("orders", host="127.0.0.2", port=1)
+        leaving = await admin.register("orders", host="127.0.0.2", port=2)
+        async with connect() as caller:
+            target = await Governor(caller).find("orders")
+            deliver = delay_pushes(monkeypatch, ITEM)
+            await admin.configuration.publish(ITEM, route("name: new"))
+            await admin.register("orders", host="127.0.0.2", port=3)
+            await leaving.deregister()
+            await asyncio.sleep(0.2)
+            assert routed_by(target) == ([], [1, 2])
+            await asyncio.sleep(20.0)
+            assert routed_by(target) == ([], [1])
+            deliver()
+            assert routed_by(target) == (["new"], [1, 3])
+
+    with_node(body)
+
+
+def test_a_list_does_not_wait_for_a_deleted_rule() -> None:
+    """The list of an earlier subscription names a document that no node will ever push."""
+
+    async def body(_stage: Stage, connect: Connect, admin: ssgovern.Registry) -> None:
+        await admin.configuration.publish(ITEM, route("name: old"))
+        await admin.register("orders", host="127.0.0.2", port=1)
+        async with connect() as caller, caller.subscribe("orders"):
+            await admin.configuration.delete(ITEM)
+            assert routed_by(await Governor(caller).find("orders")) == ([], [1])
+
+    with_node(body)
+
+
+def test_a_node_without_companions_is_followed(monkeypatch: pytest.MonkeyPatch) -> None:
+    """An older node names no revisions, so its lists take effect at once."""
+    monkeypatch.setattr(push, "companions_of", lambda *_: None)
+
+    async def body(_stage: Stage, connect: Connect, admin: ssgovern.Registry) -> None:
+        await admin.configuration.publish(ITEM, route("name: old"))
+        async with connect() as caller:
+            target = await Governor(caller).find("orders")
+            await admin.register("orders", host="127.0.0.2", port=1)
+            await asyncio.sleep(0.02)
+            assert routed_by(target) == (["old"], [1])
 
     with_node(body)
 

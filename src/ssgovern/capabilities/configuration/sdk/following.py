@@ -146,6 +146,25 @@ class ItemFollower:
             if (view := self._view_of(name)) is not None:
                 self._watches.report_again(view.key)
 
+    @property
+    def views(self) -> list[ServiceView]:
+        """The pushed state of each item, which may be ahead of `versions`."""
+        return [view for watch in self._opened for view in watch.views.values()]
+
+    def revision_of(self, name: str) -> int:
+        """Return the revision of an item's shard up to which `versions` reflects the item."""
+        view, used = self._view_of(name), self._used.get(name)
+        if view is not None and name not in self._pending and name not in self._unfetched:
+            return view.position.revision
+        return 0 if used is None else used.at.revision
+
+    async def look_for(self, name: str) -> None:
+        """Ask the primary about an item that was not pushed. Raises SsGovernError."""
+        if self._view_of(name) is None and (found := await self._find(name)) is not None:
+            # The item is deleted or unreadable, so a prefix subscription will not deliver it.
+            self._pending.setdefault(name, found)
+            self._apply_pending()
+
     def _usage(self, name: str) -> Usage | None:
         if not self._is_open or name in self._unfetched or name in self._pending:
             return None

@@ -116,6 +116,7 @@ class GovernedCall(Passage):
         "_plan",
         "_replayable",
         "_route",
+        "_routes",
         "_stalled",
         "_started_s",
         "_status",
@@ -235,7 +236,8 @@ class GovernedCall(Passage):
                 return
             if target.breaker_levels and not self._pass_breakers(now_s):
                 return
-            for route in target.routes:
+            self._routes = routes = target.routes
+            for route in routes:
                 if route.matches is always or route.matches(facts):
                     if route.rule.fault is not None and self._maybe_inject(route, now_s):
                         return
@@ -245,6 +247,8 @@ class GovernedCall(Passage):
         elif route.fault_refusal is not None:
             self._answer_with_fault(route.fault_refusal, now_s)
             return
+        elif self._routes is not target.routes:
+            route = self._present_route()
 
         for group in target.ejections:
             if group.matches(facts):
@@ -269,6 +273,11 @@ class GovernedCall(Passage):
             self._start_attempt(selection.pool.pick(facts), NO_PERMIT, now_s)
         if route is not None and route.mirror is not None:
             self._maybe_mirror(route, route.mirror, now_s)
+
+    def _present_route(self) -> RoutePlan | None:
+        """Match the routes again: instances that came after a new route must not get old calls."""
+        self._routes = routes = self._target.routes
+        return next((each for each in routes if each.matches(self._facts)), None)
 
     def _pass_breakers(self, now_s: float) -> bool:
         facts = self._facts
@@ -607,6 +616,11 @@ class GovernedCall(Passage):
         """Prefer the route's other instances. Leave the route only if its instances are silent."""
         target, lane, group = self._target, self._facts.lane, self._ejection
         tried = tried or self._tried
+        if self._routes is not target.routes:
+            route, random = self._present_route(), self._surroundings.rng.random
+            self._destination = (
+                ANYWHERE if route is None else route.only or route.side(self._facts, random)
+            )
         pool = target.select(lane, self._destination, self._plan, group, now_s).pool
         if isinstance(pool, CallRefusal):
             return pool

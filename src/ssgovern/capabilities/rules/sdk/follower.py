@@ -8,6 +8,7 @@ set within a few seconds, even if no node responds.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 from collections.abc import Mapping
 from concurrent.futures import Future
@@ -19,6 +20,7 @@ from ssgovern.capabilities.rules.sdk.following import RuleFeed
 from ssgovern.capabilities.rules.sdk.guard import ServiceGuard
 from ssgovern.capabilities.rules.sdk.limiting import Limiter
 from ssgovern.capabilities.rules.sdk.link import RegistryLink
+from ssgovern.capabilities.rules.sdk.pairing import RulePairing
 from ssgovern.capabilities.rules.sdk.probing import probe_until_closed
 from ssgovern.capabilities.rules.sdk.shared_limits import SharedLimits
 from ssgovern.capabilities.rules.sdk.target import CallTarget
@@ -37,6 +39,8 @@ FIRST_LIST_DOTTED_S = 1.0
 """The same for a name with a dot, which is most likely a host on the internet."""
 SILENCE_S = 10.0
 """While a lookup is unanswered, but at most this long, names with a dot do not wait at all."""
+FIRST_RULES_S = 1.0
+"""How much longer the first call waits if the list needs rules that have not arrived."""
 RESUBSCRIBE_S = 30.0
 _POLL_S = 0.05
 
@@ -67,8 +71,7 @@ class ServiceFollower:
         self._watch: Watch | None = None
         self._changed = asyncio.Event()
         self._shared: SharedLimits | None = None
-        self._has_rules = False
-        self._is_listed = False
+        self._pairing: RulePairing | None = None
 
     def __repr__(self) -> str:
         return f"<ServiceFollower {self.key} ready={self.ready.done()}>"
@@ -95,7 +98,7 @@ class ServiceFollower:
         try:
             if isinstance(subject, CallTarget):
                 subject.on_opened = partial(self._link.soon, self._probe, subject)
-                await self._follow_instances(feed)
+                await self._follow_instances(subject, feed)
             else:
                 await feed.start()
                 self._set_ready()
@@ -112,9 +115,11 @@ class ServiceFollower:
 
     def _on_rules(self, rules: RuleSet) -> None:
         subject = self.subject
-        subject.set_rules(rules, self._limiter_for)
-        self._has_rules = True
-        self._pass_instances()
+        # One lock for both, so that no thread's call sees only one of the two changes.
+        with subject.surroundings.lock:
+            subject.set_rules(rules, self._limiter_for)
+            if self._pairing is not None:
+                self._pairing.pass_list()
         if isinstance(subject, CallTarget) and _has_own(rules, self.key.service):
             # A switch or a fallback must work while the service has no instance.
             subject.is_external = False
@@ -134,10 +139,10 @@ class ServiceFollower:
 
     # --- instances -------------------------------------------------------------------------
 
-    async def _follow_instances(self, feed: RuleFeed) -> None:
+    async def _follow_instances(self, target: CallTarget, feed: RuleFeed) -> None:
         watches = self._registry._watches
         is_dotted = "." in self.key.service
-        watch = self._watch = watches.open(self.key, self)
+        watch = self._subscribe(target, feed)
         await self._await_first_list(watch, is_dotted)
         if not watch.views[self.key].instances and (is_dotted or not watch.is_current):
             # Probably an external host: follow no rules, and keep no file, until it has instances.
@@ -145,11 +150,18 @@ class ServiceFollower:
             if is_dotted and watches.cache is not None and len(watch.readers) == 1:
                 watches.cache.forget(self.key)
             while is_dotted and not watch.views[self.key].instances:
-                watch = await self._next_change(watch)
+                watch = await self._next_change(watch, target, feed)
         await feed.start()
+        self._step()
+        if self._pairing is not None and watch.views[self.key].instances:
+            # Calls must fail, and not go to a host of that name, while the list is held.
+            target.is_external = False
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(FIRST_RULES_S):
+                    await self._pairing.has_passed.wait()
         self._set_ready()
         while True:
-            watch = await self._next_change(watch)
+            watch = await self._next_change(watch, target, feed)
 
     async def _await_first_list(self, watch: Watch, is_dotted: bool) -> None:
         loop = asyncio.get_running_loop()
@@ -176,7 +188,7 @@ class ServiceFollower:
             except TimeoutError:
                 continue
 
-    async def _next_change(self, watch: Watch) -> Watch:
+    async def _next_change(self, watch: Watch, target: CallTarget, feed: RuleFeed) -> Watch:
         """Wait for a change. Subscribe again if a node refused, as until a role is granted."""
         if watch.error is None:
             await self._changed.wait()
@@ -184,31 +196,36 @@ class ServiceFollower:
             return watch
         if isinstance(watch.error, ClosedError):
             raise watch.error
-        if not self._is_listed:
+        if target.is_external:
             _logger.warning("%s is treated as an external host: %s", self.key.service, watch.error)
         self._unsubscribe()
         await asyncio.sleep(RESUBSCRIBE_S)
-        watch = self._watch = self._registry._watches.open(self.key, self)
+        watch = self._subscribe(target, feed)
         await watch.settled.wait()
-        self._pass_instances()
+        self._step()
+        return watch
+
+    def _subscribe(self, target: CallTarget, feed: RuleFeed) -> Watch:
+        watches = self._registry._watches
+        watch = self._watch = watches.open(self.key, self)
+        self._pairing = RulePairing(watches, watch.views[self.key], feed, target.set_instances)
         return watch
 
     def _unsubscribe(self) -> None:
         watch, self._watch = self._watch, None
+        pairing, self._pairing = self._pairing, None
+        if pairing is not None:
+            pairing.close()
         if watch is not None:
             self._registry._watches.release(watch, self)
 
-    def _pass_instances(self) -> None:
-        target, watch = self.subject, self._watch
-        if self._has_rules and watch is not None and isinstance(target, CallTarget):
-            view = watch.views[self.key]
-            if view.loaded and not (self._is_listed and view.instances is target.instances):
-                self._is_listed = True
-                target.set_instances(view.instances)
+    def _step(self) -> None:
+        if self._pairing is not None:
+            self._pairing.step()
 
     def on_change(self, _change: Change) -> None:
-        """Pass the new list on at once: the client acknowledges it when this returns."""
-        self._pass_instances()
+        """Pass the new list on, or hold it and its acknowledgement until its rules arrive."""
+        self._step()
         self._changed.set()
 
     def on_ended(self) -> None:

@@ -1,9 +1,8 @@
 """Follows the rules of one service: its own, the rules for `*`, and the lanes.
 
 The configuration centre supplies trials, releases, the disk cache and acknowledgements. Invariants:
-a version is acknowledged only after `on_rules` has received it; a rule never overtakes a change of
-instances that was committed before it, unless that change is `_HOLD_S` late; failures leave the
-last rules in place.
+a version is acknowledged only after `on_rules` has received it; failures leave the last rules in
+place. `pairing` orders a caller's rules with its instances.
 """
 
 from __future__ import annotations
@@ -21,16 +20,15 @@ from ssgovern.capabilities.rules.language.items import item_group, item_prefix
 from ssgovern.capabilities.rules.language.model import EVERY_SERVICE, NO_RULES, RuleSet
 from ssgovern.capabilities.rules.language.parsing import ReadDocument, read_canonical
 from ssgovern.client.capability import CapabilityClient
-from ssgovern.client.following.watch import ShardPattern, Watch
-from ssgovern.client.values import Change
-from ssgovern.errors import ClosedError, SsGovernError
+from ssgovern.client.following.view import CompanionRevisions
+from ssgovern.client.following.watch import ShardPattern
+from ssgovern.errors import ClosedError, SsGovernError, UnavailableError
 from ssgovern.model import ServiceKey
 from ssgovern.model.topics import SCHEMA, Usage
 from ssgovern.runtime.tasks import TaskGroup, cancelled
 
 _logger = logging.getLogger("ssgovern.rules")
 
-_HOLD_S = 0.5
 _REOPEN_S = 5.0
 _OPEN_S = 60.0
 _START_S = 2.0
@@ -56,6 +54,9 @@ class RuleFeed:
         self.rules = NO_RULES
         self.versions: Mapping[str, ConfigVersion] = {}
         """The versions that `rules` come from, by item name."""
+        self.on_received: Callable[[], object] = self.apply
+        """Called when versions arrive or the subscription is rejected. It must lead to `apply`."""
+        self.has_unapplied = False
         self._registry = registry
         self._client = CapabilityClient("config", registry)
         self._on_rules = on_rules
@@ -64,10 +65,11 @@ class RuleFeed:
         """The open followers, by the service whose documents they follow."""
         self._tried = {each: asyncio.Event() for each in (service.service, EVERY_SERVICE)}
         self._read: dict[str, ReadDocument] = {}
-        self._is_started = False
+        self.is_started = False
         self._task: asyncio.Task[None] | None = None
         self._ending: asyncio.TimerHandle | None = None
-        self._held: tuple[Watch, asyncio.TimerHandle] | None = None
+        self._is_rejected = False
+        """Whether nodes deny this client the service's own rules."""
 
     def __repr__(self) -> str:
         return f"<RuleFeed {self.service} documents={len(self.versions)}>"
@@ -86,11 +88,10 @@ class RuleFeed:
                     await tried.wait()
         except TimeoutError:
             _logger.warning("the rules of %s have not arrived: starting without", self.service)
-        self._apply()
+        self.apply()
 
     async def close(self) -> None:
         """Stop following. `rules` stays readable."""
-        self._release()
         if self._ending is not None:
             self._ending.cancel()
         if self._task is not None and not self._task.done():
@@ -116,6 +117,9 @@ class RuleFeed:
                 return
             except SsGovernError as error:
                 reason = error.message
+                if service != EVERY_SERVICE and not isinstance(error, UnavailableError):
+                    self._is_rejected = True
+                    self._on_versions()
             finally:
                 self._tried[service].set()
             if reason != reported:
@@ -136,6 +140,7 @@ class RuleFeed:
         await follower.open(_OPEN_S)
         try:
             self._followers[service] = follower
+            self._is_rejected &= service == EVERY_SERVICE
             self._tried[service].set()
             self._on_versions()
             return await failures.get()
@@ -143,7 +148,7 @@ class RuleFeed:
             follower.close()
 
     def _usage_of(self, name: str) -> Usage | None:
-        if self._held is not None or not self._is_started:
+        if self.has_unapplied or not self.is_started:
             return None
         version, read = self.versions.get(name), self._read.get(name)
         if read is not None and read.skipped:
@@ -153,43 +158,44 @@ class RuleFeed:
     # --- versions --------------------------------------------------------------------------
 
     def _on_versions(self) -> None:
-        if not self._is_started:
-            return
-        if not self._are_instances_behind():
-            self._apply()
-        elif self._held is None:
-            timer = asyncio.get_running_loop().call_later(_HOLD_S, self._apply)
-            self._held = self._client.watches.open(self.service, self), timer
+        if self.is_started:
+            self.has_unapplied = True
+            self.on_received()
 
-    def _are_instances_behind(self) -> bool:
+    def needed_revision(self) -> int:
+        """Return the revision of the last change of instances before the received rules."""
         follower = self._followers.get(self.service.service)
-        at = self._client.watches.position_of(self.service)
-        return (
-            follower is not None
-            and at is not None
-            and any(each.service_revision > at.revision for each in follower.versions.values())
-        )
+        if follower is None:
+            return 0
+        # An older node sends no companions, and a deletion has no version.
+        needed = [each.service_revision for each in follower.versions.values()]
+        for view in follower.views:
+            needed += () if view.companions is None else view.companions.needed.values()
+        return max(needed, default=0)
 
-    def on_change(self, _change: Change) -> None:
-        """Apply the held rules once the instances have caught up."""
-        # Wait for the next turn of the loop, so that the other readers see the instances first.
-        asyncio.get_running_loop().call_soon(self._retry_held)
+    def missing(self, companions: CompanionRevisions) -> list[str]:
+        """Return the items of which a change before a list of instances has not been received."""
+        follower = self._followers.get(self.service.service)
+        if self._is_rejected:
+            return []
+        if follower is None:
+            return list(companions.needed)
+        # An item that the list does not name was deleted before it, or created after it.
+        needed = {
+            name: companions.revision for name in follower.versions if not name.endswith(SCHEMA)
+        }
+        needed.update(companions.needed)
+        return [name for name, revision in needed.items() if follower.revision_of(name) < revision]
 
-    def _retry_held(self) -> None:
-        if self._held is not None:
-            self._on_versions()
+    async def look_for(self, names: list[str]) -> None:
+        """Ask whether missing items have been deleted since. Raises SsGovernError."""
+        if (follower := self._followers.get(self.service.service)) is not None:
+            for name in names:
+                await follower.look_for(name)
 
-    def on_ended(self) -> None:
-        """Leave the held rules to their timer."""
-
-    def _release(self) -> None:
-        if self._held is not None:
-            (watch, timer), self._held = self._held, None
-            timer.cancel()
-            self._client.watches.release(watch, self)
-
-    def _apply(self) -> None:
-        self._release()
+    def apply(self) -> None:
+        """Put the received versions in force."""
+        self.has_unapplied = False
         before = self.versions
         self.versions = {
             name: version
@@ -213,8 +219,8 @@ class RuleFeed:
         if rules.ends_s is not None:
             pause_s = min(rules.ends_s - now_s + 0.001, _CLOCK_CHECK_S)
             self._ending = asyncio.get_running_loop().call_later(pause_s, self._rebuild)
-        if rules != self.rules or not self._is_started:
-            self.rules, self._is_started = rules, True
+        if rules != self.rules or not self.is_started:
+            self.rules, self.is_started = rules, True
             self._on_rules(rules)
 
 

@@ -1,0 +1,170 @@
+"""Gives a caller the instances and the rules of a service at one revision of their shard.
+
+The two are separate topics, so either can arrive first. Each push names the revisions of the other
+topic that came before it, and is held until those have arrived; then both take effect together.
+
+After `HOLD_S`, rules and the departure of instances take effect alone, because a switch or a drain
+must not hang. Invariant: a new or changed instance never takes effect before an earlier rule.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+
+from ssgovern.capabilities.rules.sdk.following import RuleFeed
+from ssgovern.client.following.view import ServiceView
+from ssgovern.client.following.watches import Watches
+from ssgovern.errors import SsGovernError
+from ssgovern.model import Instance
+from ssgovern.model.topics import UNVERSIONED, Usage
+
+_logger = logging.getLogger("ssgovern.calls")
+
+HOLD_S = 0.5
+_LOOK_FIRST_S = 0.05
+_LOOK_MOST_S = 2.0
+
+
+class RulePairing:
+    """Decides when the changes of one list and one feed take effect."""
+
+    def __init__(
+        self,
+        watches: Watches,
+        view: ServiceView,
+        feed: RuleFeed,
+        on_list: Callable[[tuple[Instance, ...]], object],
+    ) -> None:
+        """The feed's `on_rules` must call `pass_list`, under the same lock as it sets the rules."""
+        self.has_passed = asyncio.Event()
+        """Set once a whole list has taken effect."""
+        self._watches = watches
+        self._view = view
+        self._feed = feed
+        self._on_list = on_list
+        self._passed: tuple[Instance, ...] | None = None
+        """The last whole list that took effect."""
+        self._in_force: tuple[Instance, ...] = ()
+        self._waiting: asyncio.Task[None] | None = None
+        self._overdue: asyncio.TimerHandle | None = None
+        self._is_overdue = False
+        self._is_holding = False
+        """Whether the disk cache is kept from writing the service."""
+        # The first list arrives before its rules are requested.
+        self._set_holding(is_holding=True)
+        view.users += (self._usage,)
+        feed.on_received = self.step
+
+    def __repr__(self) -> str:
+        return f"<RulePairing {self._view.key} waiting={self._waiting is not None}>"
+
+    def close(self) -> None:
+        """Stop waiting. A list that is held never takes effect."""
+        self._stop_waiting()
+        self._view.users = tuple(each for each in self._view.users if each != self._usage)
+        self._feed.on_received = self._feed.apply
+        self._set_holding(is_holding=False, agrees=False)
+        if self._feed.has_unapplied:
+            self._feed.apply()
+
+    def step(self) -> None:
+        """Put the received changes in force, as far as their companions have arrived."""
+        feed = self._feed
+        if not feed.is_started:
+            return
+        lacks_rules = bool(self._missing())
+        if not (lacks_rules or self._lacks_instances()):
+            self._stop_waiting()
+        elif self._waiting is None:
+            self._waiting = asyncio.create_task(self._look(), name=f"ssgovern {self!r}")
+            self._overdue = asyncio.get_running_loop().call_later(HOLD_S, self._on_overdue)
+        if self._waiting is not None and not self._is_overdue:
+            self._set_holding(is_holding=True)
+            return
+        if feed.has_unapplied:
+            feed.apply()
+        self.pass_list()
+        self._set_holding(is_holding=lacks_rules)
+        if not lacks_rules:
+            self._stop_waiting()
+
+    def pass_list(self) -> None:
+        """Pass on as much of the list as may be used with the rules in force."""
+        view = self._view
+        if not view.loaded or view.instances is self._passed or self._feed.has_unapplied:
+            return
+        if self._missing():
+            if self._is_overdue and self._in_force:
+                self._in_force = _without_departed(self._in_force, view.instances)
+                self._on_list(self._in_force)
+        elif self._is_overdue or not self._lacks_instances():
+            self._passed = self._in_force = view.instances
+            self._on_list(view.instances)
+            self.has_passed.set()
+
+    def _lacks_instances(self) -> bool:
+        feed, view = self._feed, self._view
+        is_new = feed.has_unapplied or self._passed is None
+        return is_new and view.loaded and feed.needed_revision() > view.position.revision
+
+    def _missing(self) -> list[str]:
+        view = self._view
+        if view.companions is None or view.instances is self._passed:
+            return []
+        return self._feed.missing(view.companions)
+
+    def _usage(self, _name: str) -> Usage | None:
+        # A drain ends when the list is acknowledged.
+        return None if self._waiting is not None and not self._is_overdue else UNVERSIONED
+
+    def _set_holding(self, *, is_holding: bool, agrees: bool = True) -> None:
+        cache = self._watches.cache
+        if cache is not None and is_holding != self._is_holding:
+            self._is_holding = is_holding
+            if is_holding:
+                cache.hold(self._view.key)
+            else:
+                cache.release(self._view.key, agrees=agrees)
+
+    def _on_overdue(self) -> None:
+        self._is_overdue = True
+        if missing := self._missing():
+            _logger.warning("new instances of %s wait for %s", self._view.key, ", ".join(missing))
+        self.step()
+        self._watches.report_again(self._view.key)
+
+    def _stop_waiting(self) -> None:
+        if self._waiting is not None and self._overdue is not None:
+            self._waiting.cancel()
+            self._overdue.cancel()
+            self._waiting = self._overdue = None
+            self._is_overdue = False
+            self._watches.report_again(self._view.key)
+
+    async def _look(self) -> None:
+        """Poll, because a topic can advance without a change, and a deleted one is not pushed."""
+        pause_s = _LOOK_FIRST_S
+        while True:
+            await asyncio.sleep(pause_s)
+            try:
+                await self._feed.look_for(self._missing())
+            except SsGovernError as error:
+                _logger.debug("the rules of %s cannot be read: %s", self._view.key, error)
+            self.step()
+            pause_s = min(2 * pause_s, _LOOK_MOST_S)
+
+
+def _without_departed(
+    before: tuple[Instance, ...], now: tuple[Instance, ...]
+) -> tuple[Instance, ...]:
+    """Return the earlier list without the instances that have left, moved or become unavailable."""
+    present = {each.id: each for each in now}
+    return tuple(
+        old
+        for old in before
+        if (new := present.get(old.id)) is not None
+        and (new.address, new.version, new.metadata) == (old.address, old.version, old.metadata)
+        and (new.available or not old.available)
+    )
