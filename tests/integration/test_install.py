@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 import pytest
+from archives import extract
 from processes import free_port
 from waiting import wait_until
 
@@ -167,8 +168,7 @@ def test_the_client_comes_from_a_git_url_with_protobuf_alone(
     released: Released, node: Serving, tmp_path: Path
 ) -> None:
     """A client-only install registers and subscribes; its command names the missing extra."""
-    with tarfile.open(released.dist / f"{NAME}.tar.gz") as package:
-        package.extractall(tmp_path, filter="data")
+    extract(released.dist / f"{NAME}.tar.gz", tmp_path)
     repository = tmp_path / NAME
     for arguments in (
         ("init", "--quiet"),

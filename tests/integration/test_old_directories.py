@@ -5,13 +5,13 @@ from __future__ import annotations
 import asyncio
 import json
 import signal
-import tarfile
 import time
 import urllib.request
 from pathlib import Path
 from typing import Any
 
 import pytest
+from archives import extract
 from clusters import Cluster, is_whole, until_status
 from processes import NodeProcess, free_port
 
@@ -26,8 +26,7 @@ PROCESSES_PORT = 17680
 
 
 def unpack(version: str, name: str, target: Path) -> None:
-    with tarfile.open(FORMATS / version / f"{name}.tar.xz") as archive:
-        archive.extractall(target, filter="data")
+    extract(FORMATS / version / f"{name}.tar.xz", target)
 
 
 async def check_content(registry: ssgovern.Registry, version: str) -> None:

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import signal
-import tarfile
 from pathlib import Path
 
 import pytest
+from archives import extract
 from clusters import Cluster, Load, is_whole, until_status
 
 import ssgovern
@@ -20,8 +20,7 @@ CHECKS = [ssgovern.HealthCheck.ttl(60)]
 @pytest.mark.timeout(240)
 def test_a_cluster_upgrades_from_the_first_release(tmp_path: Path) -> None:
     """An upgrade loses no write or call; new features are rejected until all nodes are new."""
-    with tarfile.open(FIRST) as archive:
-        archive.extractall(tmp_path / "first", filter="data")
+    extract(FIRST, tmp_path / "first")
     cluster = Cluster(tmp_path, 3)
     for node in cluster.nodes.values():
         # The first release rejects the settings with which all tests keep telemetry off.

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import os
-import tarfile
 from contextlib import closing
 from pathlib import Path
 
 import pytest
+from archives import extract
 from telemetry import NOW_MS, Stores, calls, report
 
 from ssgovern.capabilities.telemetry import queries as q
@@ -24,8 +24,7 @@ def test_a_directory_is_kept() -> None:
 @pytest.mark.parametrize("archive", ARCHIVES, ids=lambda each: each.parent.name)
 def test_a_collector_opens_what_an_older_version_wrote(archive: Path, tmp_path: Path) -> None:
     """Its calls, records and samples can be read and added to, at the time of their writing."""
-    with tarfile.open(archive) as packed:
-        packed.extractall(tmp_path, filter="data")
+    extract(archive, tmp_path)
     path = tmp_path / "telemetry"
     identity = (path / "collector.json").read_text()
     with closing(CollectorDirectory(path, os.urandom)) as directory:
