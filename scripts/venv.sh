@@ -18,10 +18,30 @@ is_supported() {
     "$1" -c "import sys; sys.exit(sys.version_info < (3, $oldest_minor))" >/dev/null 2>&1
 }
 
+# Whether an interpreter has profile-guided optimization, and all that the setup needs. Debian and
+# Ubuntu optimise their static interpreter, but report the flags of the shared library.
+is_optimised() {
+    "$1" -c 'import ensurepip, os, sys, sysconfig
+flags = sysconfig.get_config_var("CONFIG_ARGS") or ""
+optimised = "--enable-optimizations" in flags or "deb_system" in sysconfig.get_scheme_names()
+sys.exit(not (optimised and os.path.exists(sysconfig.get_path("include") + "/Python.h")))' 2>/dev/null
+}
+
+# Of the programs of one name on the PATH, prefer an optimised one: pyenv's builds are much slower.
+fastest() {
+    while read -r program; do
+        if is_supported "$program" && is_optimised "$program"; then
+            echo "$program"
+            return
+        fi
+    done < <(type -ap "$1")
+    echo "$1"
+}
+
 find_python() {
     for name in ${PYTHON:-} python3.14 python3.13 python3.12 python3.11 python3 python; do
         if command -v "$name" >/dev/null 2>&1 && is_supported "$name"; then
-            echo "$name"
+            if [ "$name" = "${PYTHON:-}" ]; then echo "$name"; else fastest "$name"; fi
             return
         fi
     done
