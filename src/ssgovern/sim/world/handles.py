@@ -1,7 +1,4 @@
-"""asyncio's callback handles, without the overhead of debug mode.
-
-Creating and running handles is more than half of a simulation's work.
-"""
+"""asyncio's callback handles, without the overhead of debug mode."""
 
 from __future__ import annotations
 
@@ -50,21 +47,11 @@ class SimHandle(Handle):
 
 
 class SimTimer(SimHandle, TimerHandle):
-    """A callback scheduled for a deadline."""
+    """A callback scheduled for a deadline, which its loop assigns to `_when`."""
 
     __slots__ = ()
 
-    def __init__(
-        self,
-        when: float,
-        callback: Callable[..., object],
-        args: tuple[object, ...],
-        loop: HandleLoop,
-        context: Context | None,
-    ) -> None:
-        SimHandle.__init__(self, callback, args, loop, context)
-        self._when = when
-        self._scheduled = False
+    _when: float
 
     def cancel(self) -> None:
         if not self._cancelled:

@@ -23,7 +23,6 @@ from typing import Any, Final, TypeVar, TypeVarTuple
 from ssgovern.sim.world.cleanup import finalize_coroutine
 from ssgovern.sim.world.handles import SimHandle, SimTimer
 from ssgovern.sim.world.loop_network import LoopNetwork, LoopProcess
-from ssgovern.sim.world.trace import TraceKind
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
@@ -130,13 +129,7 @@ class SimLoop(LoopNetwork):
         *args: *Ts,
         context: Context | None = None,
     ) -> SimTimer:
-        if delay < 0.0:
-            delay = 0.0
-        handle = SimTimer(self.time() + delay, callback, args, self, context)
-        if not self._dead:
-            world = self._world
-            world.at(world.now + delay / self.process.clock_rate, self._on_timer, handle)
-        return handle
+        return self._add_timer(delay, callback, args, context)
 
     def call_at(
         self,
@@ -145,7 +138,23 @@ class SimLoop(LoopNetwork):
         *args: *Ts,
         context: Context | None = None,
     ) -> SimTimer:
-        return self.call_later(when - self.time(), callback, *args, context=context)
+        return self._add_timer(when - self.time(), callback, args, context)
+
+    def _add_timer(
+        self,
+        delay: float,
+        callback: Callable[..., object],
+        args: tuple[object, ...],
+        context: Context | None,
+    ) -> SimTimer:
+        if delay < 0.0:
+            delay = 0.0
+        handle = SimTimer(callback, args, self, context)
+        handle._when = self.time() + delay
+        if not self._dead:
+            world = self._world
+            world.push(world.now + delay / self.process.clock_rate, self._on_timer, (handle,))
+        return handle
 
     def _on_timer(self, handle: SimTimer) -> None:
         if handle._cancelled or self._dead:
@@ -170,7 +179,7 @@ class SimLoop(LoopNetwork):
 
     def _schedule(self) -> None:
         self._scheduled = True
-        self._world.at(self._next_wakeup(), self._run)
+        self._world.push(self._next_wakeup(), self._run, ())
 
     def _next_wakeup(self) -> float:
         """Return the virtual time at which this runnable process next gets the CPU."""
@@ -191,7 +200,7 @@ class SimLoop(LoopNetwork):
                 return
             when = self._next_wakeup()
             if not world.try_advance(when):
-                world.at(when, self._run)
+                world.push(when, self._run, ())
                 return
 
     def _run_batch(self) -> None:
@@ -207,7 +216,10 @@ class SimLoop(LoopNetwork):
                 if handle._cancelled:
                     continue
                 try:
-                    handle._context.run(handle._callback, *handle._args)
+                    if handle._args:
+                        handle._context.run(handle._callback, *handle._args)
+                    else:
+                        handle._context.run(handle._callback)
                 except (SystemExit, KeyboardInterrupt):
                     raise
                 except BaseException as error:  # noqa: BLE001 - as asyncio does
@@ -220,7 +232,7 @@ class SimLoop(LoopNetwork):
         finally:
             _set_running_loop(None)
         world.callbacks += ran
-        world.trace.add(world.now, TraceKind.BATCH, process.number, ran)
+        world.trace.add_batch(world.now, process.number, ran)
         self._busy_until = world.now + ran * world.callback_cost * process.slowness
 
     def _callback_failed(self, handle: SimHandle, error: BaseException) -> None:

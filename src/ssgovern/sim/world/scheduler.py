@@ -81,13 +81,17 @@ class Scheduler:
 
     def at(self, when: float, function: Callable[[*Ts], object], *args: *Ts) -> None:
         """Call `function(*args)` at virtual time `when`, outside of any process."""
+        self.push(when, function, args)
+
+    def push(self, when: float, function: Callable[[*Ts], object], args: tuple[*Ts]) -> None:
+        """Like `at`, for hot paths: Python calls a function with fixed arguments much faster."""
         assert when >= self.now, f"an event at {when} would turn time back from {self.now}"
         self._sequence = sequence = self._sequence + 1
         heapq.heappush(self._heap, (when, sequence, function, args))
 
     def after(self, delay: float, function: Callable[[*Ts], object], *args: *Ts) -> None:
         """Call `function(*args)` in `delay` virtual seconds, outside of any process."""
-        self.at(self.now + delay, function, *args)
+        self.push(self.now + delay, function, args)
 
     def stop(self) -> None:
         """Make the current `run()` return after this event."""
@@ -99,7 +103,13 @@ class Scheduler:
         while heap and heap[0][0] <= until:
             self.now, _, function, args = pop(heap)
             self.events += 1
-            function(*args)
+            # Spelling out the usual numbers of arguments avoids a call through C.
+            if not args:
+                function()
+            elif len(args) == 1:
+                function(args[0])
+            else:
+                function(*args)
             if observers:
                 for observer in observers:
                     observer()

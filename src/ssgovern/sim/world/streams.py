@@ -7,7 +7,8 @@ completes the handshake, data starts at 1, and the FIN consumes one more number.
 from __future__ import annotations
 
 import collections
-from typing import Final, NamedTuple, TypeAlias
+from dataclasses import dataclass
+from typing import Final, TypeAlias
 
 Bytes: TypeAlias = bytes | bytearray | memoryview
 
@@ -17,7 +18,8 @@ RECEIVE_BUFFER_BYTES: Final = 256 * 1024
 SEGMENT_BYTES_MAX: Final = 64 * 1024
 
 
-class TcpSegment(NamedTuple):
+@dataclass(slots=True)
+class TcpSegment:
     """The sequence range `[start, end)` of a stream. Retransmissions never re-split it."""
 
     start: int
@@ -62,6 +64,17 @@ class SendStream:
     def is_outstanding(self) -> bool:
         """Whether a timer is needed, for a retransmission or a window probe."""
         return bool(self.unacked) or bool(self._unsent)
+
+    def write_through(self, payload: Bytes) -> TcpSegment | None:
+        """Send the payload as one segment, unless it must be buffered with `write`."""
+        start = self._next
+        end = start + len(payload)
+        if self._unsent or not 0 < start < end <= self._limit or end - start > SEGMENT_BYTES_MAX:
+            return None
+        segment = TcpSegment(start, end, bytes(payload))
+        self._next = end
+        self.unacked.append(segment)
+        return segment
 
     def write(self, payload: Bytes) -> None:
         assert not self._last_queued, "nothing is written after the last segment"

@@ -32,6 +32,11 @@ from ssgovern.sim.world.trace import TraceKind
 RETRANSMIT_SECONDS: Final = 0.2
 RETRANSMIT_SECONDS_MAX: Final = 120.0
 USER_TIMEOUT_SECONDS: Final = 924.0
+_BACKOFF_MAX: Final = 10
+_TIMEOUTS: Final = tuple(
+    min(RETRANSMIT_SECONDS * (1 << backoff), RETRANSMIT_SECONDS_MAX)
+    for backoff in range(_BACKOFF_MAX + 1)
+)
 # The minimum gap between segments in one direction, so that no two arrive at the same instant.
 _SPACING_SECONDS: Final = 1e-7
 _FIRST_EPHEMERAL_PORT: Final = 32768
@@ -174,17 +179,23 @@ class Endpoint:
 
     def send(self, payload: Bytes) -> int:
         """Buffer as many bytes as fit and return the count, or raise like `socket.send`."""
-        self._raise_error()
-        if self._gone or self._closed or self._send.is_finishing:
+        send = self._send
+        if self._gone or self._closed or send.is_finishing:
+            self._raise_error()
             raise os_error(errno.EPIPE)
-        room = self._send.room
+        room = send.room
         if room <= 0:
             raise os_error(errno.EAGAIN)
         self._start_clock()
-        taken = min(len(payload), room)
-        self._send.write(payload if taken == len(payload) else memoryview(payload)[:taken])
-        self._flush()
-        return taken
+        if len(payload) > room:
+            payload = memoryview(payload)[:room]
+        if self._established and (segment := send.write_through(payload)) is not None:
+            self._transmit(segment)
+            self._arm()
+        else:
+            send.write(payload)
+            self._flush()
+        return len(payload)
 
     def receive(self, count: int) -> bytes:
         """Return up to `count` bytes, sometimes fewer than are available. Return b"" at EOF."""
@@ -318,9 +329,11 @@ class Endpoint:
         world = self._world
         arrival = self._network.transit_or_lose(self.link, len(segment.payload))
         if arrival is not None:
-            self._last_arrival = max(arrival, self._last_arrival + _SPACING_SECONDS)
-            world.at(self._last_arrival, self._on_segment_at_remote, segment)
-        self._due = max(self._due, self._retransmit_deadline())
+            earliest = self._last_arrival + _SPACING_SECONDS
+            self._last_arrival = arrival if arrival > earliest else earliest
+            world.push(self._last_arrival, self._on_segment_at_remote, (segment,))
+        if (deadline := self._retransmit_deadline()) > self._due:
+            self._due = deadline
         return not self.link.cut
 
     def hold_back(self, delay_s: float) -> None:
@@ -335,14 +348,13 @@ class Endpoint:
         """
         back = self.return_link
         expected = max(self._world.now, self._last_arrival, back.free_at)
-        timeout = min(RETRANSMIT_SECONDS * (1 << self._backoff), RETRANSMIT_SECONDS_MAX)
-        return expected + back.latency + back.jitter + timeout
+        return expected + back.latency + back.jitter + _TIMEOUTS[self._backoff]
 
     def _arm(self) -> None:
         when = max(min(self._due, self._progress_at + self._user_timeout), self._world.now)
         if when < self._timer_at:
             self._timer_at = when
-            self._world.at(when, self._on_timer, when)
+            self._world.push(when, self._on_timer, (when,))
 
     def _on_timer(self, when: float) -> None:
         """Retransmit with back-off, probe the window, or time out."""
@@ -357,7 +369,7 @@ class Endpoint:
             self.fail(errno.ETIMEDOUT)
             return
         if now >= self._due:
-            self._backoff = min(self._backoff + 1, 10)
+            self._backoff = min(self._backoff + 1, _BACKOFF_MAX)
             if self._send.unacked:
                 self._retransmit()
             else:
@@ -388,7 +400,8 @@ class Endpoint:
         self._flush()
         if advanced and self.owner is not None:
             self.owner.on_writable()
-        self._vanish_if_done()
+        if self._closed:
+            self._vanish_if_done()
 
     def _send_reset(self) -> None:
         arrival = self._network.transit_or_lose(self.link)
@@ -429,9 +442,7 @@ class Endpoint:
     def _on_segment(self, segment: TcpSegment) -> None:
         receive, world = self._receive, self._world
         self._network.segments += 1
-        world.trace.add(
-            world.now, TraceKind.SEGMENT, self.number, segment.start, zlib.crc32(segment.payload)
-        )
+        world.trace.add_segment(world.now, self.number, segment.start, zlib.crc32(segment.payload))
         if self._gone:
             self._send_reset()
             return
@@ -447,7 +458,8 @@ class Endpoint:
             self._on_accepted()
         elif self.owner is not None:
             self.owner.on_readable()
-        self._vanish_if_done()
+        if self._closed:
+            self._vanish_if_done()
 
     def _on_probe(self) -> None:
         if self._gone:
@@ -462,7 +474,7 @@ class Endpoint:
         if arrival is not None:
             self._ack_on_wire = True
             receive = self._receive
-            self._world.at(arrival, self._on_ack_at_remote, receive.next, receive.limit)
+            self._world.push(arrival, self._on_ack_at_remote, (receive.next, receive.limit))
 
     def _window_grew(self) -> bool:
         return self._receive.limit - self._limit_advertised >= streams.RECEIVE_BUFFER_BYTES // 2
@@ -474,5 +486,5 @@ class Endpoint:
         self.fail(errno.EPIPE if self._receive.is_last_received else errno.ECONNRESET)
 
     def _vanish_if_done(self) -> None:
-        if self._closed and self._send.is_finished and self._receive.is_last_received:
+        if self._send.is_finished and self._receive.is_last_received:
             self.vanish()

@@ -50,6 +50,10 @@ class TraceLine:
 
 _FLUSH_BYTES: Final = 1 << 16
 _PACKERS: Final = tuple(struct.Struct(f"<dB{count}q").pack for count in range(8))
+_PACK_BATCH: Final = _PACKERS[2]
+_PACK_SEGMENT: Final = _PACKERS[3]
+_BATCH: Final = TraceKind.BATCH
+_SEGMENT: Final = TraceKind.SEGMENT
 
 
 class Trace:
@@ -71,6 +75,22 @@ class Trace:
         if len(buffer) > _FLUSH_BYTES:
             self._hash.update(buffer)
             buffer.clear()
+
+    # Nine in ten events are of these two kinds, and variable arguments would triple their cost.
+
+    def add_batch(self, when: float, process: int, callbacks: int) -> None:
+        """Record a batch of callbacks, exactly as `add` would."""
+        if self.entries is None and len(self._buffer) < _FLUSH_BYTES:
+            self._buffer += _PACK_BATCH(when, _BATCH, process, callbacks)
+        else:
+            self.add(when, _BATCH, process, callbacks)
+
+    def add_segment(self, when: float, endpoint: int, start: int, checksum: int) -> None:
+        """Record the arrival of a segment, exactly as `add` would."""
+        if self.entries is None and len(self._buffer) < _FLUSH_BYTES:
+            self._buffer += _PACK_SEGMENT(when, _SEGMENT, endpoint, start, checksum)
+        else:
+            self.add(when, _SEGMENT, endpoint, start, checksum)
 
     def digest(self) -> str:
         """Return the digest so far, in hexadecimal."""
