@@ -17,16 +17,16 @@ from ssgovern.sim.world.handles import HandleLoop, SimHandle
 from ssgovern.sim.world.streams import Bytes
 from ssgovern.sim.world.system import Address, os_error
 from ssgovern.sim.world.tcp import Endpoint, Listener
+from ssgovern.transport.keepalive import LAST_RECEIVED, TCP_INFO, TCP_KEEPIDLE, TCP_KEEPINTVL
 
-# Socket options that are stored but have no effect. Keep-alive probes are not simulated, because
-# their period is hours. Code that must detect a dead peer sooner sends its own pings.
+# Socket options that are only stored. Keepalive reads its times when it is switched on.
 _HARMLESS_OPTIONS: Final = frozenset(
     {
         (socket.IPPROTO_TCP, socket.TCP_NODELAY),
         (socket.SOL_SOCKET, socket.SO_KEEPALIVE),
         (socket.SOL_SOCKET, socket.SO_REUSEADDR),
-        (socket.IPPROTO_TCP, getattr(socket, "TCP_KEEPIDLE", -1)),
-        (socket.IPPROTO_TCP, getattr(socket, "TCP_KEEPINTVL", -1)),
+        (socket.IPPROTO_TCP, TCP_KEEPIDLE),
+        (socket.IPPROTO_TCP, TCP_KEEPINTVL),
         (socket.IPPROTO_TCP, getattr(socket, "TCP_KEEPCNT", -1)),
     }
 )
@@ -52,6 +52,7 @@ class Descriptor:
     family: Final = socket.AF_INET
     type: Final = socket.SOCK_STREAM
     proto: Final = socket.IPPROTO_TCP
+    platform: Final = "linux"
 
     def __init__(self, loop: DescriptorLoop) -> None:
         self._loop = loop
@@ -134,7 +135,7 @@ class Descriptor:
             raise os_error(errno.ENOPROTOOPT)
         self._options[level, option] = value
 
-    def getsockopt(self, level: int, option: int) -> int:
+    def getsockopt(self, level: int, option: int, size: int = 0) -> int | bytes:
         return self._options.get((level, option), 0)
 
 
@@ -200,6 +201,18 @@ class StreamSocket(Descriptor):
             self._endpoint.set_user_timeout(value / 1000)
         else:
             super().setsockopt(level, option, value)
+        if (level, option) == (socket.SOL_SOCKET, socket.SO_KEEPALIVE) and value:
+            # The defaults are Linux's.
+            self._endpoint.keep_alive(
+                self._options.get((socket.IPPROTO_TCP, TCP_KEEPIDLE), 7200),
+                self._options.get((socket.IPPROTO_TCP, TCP_KEEPINTVL), 75),
+            )
+
+    def getsockopt(self, level: int, option: int, size: int = 0) -> int | bytes:
+        if (level, option) == (socket.IPPROTO_TCP, TCP_INFO):
+            age_ms = int(self._endpoint.since_last_packet_s() * 1000.0)
+            return LAST_RECEIVED.pack(age_ms, age_ms)
+        return super().getsockopt(level, option, size)
 
 
 class ListeningSocket(Descriptor):

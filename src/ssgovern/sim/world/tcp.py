@@ -1,8 +1,9 @@
 """The TCP stack of a simulated machine: ports, listeners and connection endpoints.
 
 Simulated: the handshake with retries; acknowledgement, loss, retransmission with back-off and the
-user timeout; buffers and windows; half close, close and reset; endpoints lost in a power cut. Not
-simulated: congestion control, keep-alive probes, selective retransmission.
+user timeout; buffers and windows; keepalive probes; half close, close and reset; endpoints lost in
+a power cut. Not simulated: congestion control, selective retransmission, and the timeout after
+unanswered keepalive probes.
 
 Independent of loops and processes: an endpoint notifies its owner of readiness, and still completes
 the close after its process has closed the socket or died.
@@ -153,6 +154,7 @@ class Endpoint:
         self._backoff = 0
         self._progress_at = 0.0
         self._user_timeout = USER_TIMEOUT_SECONDS
+        self._last_packet_at = world.now
         self._last_arrival = 0.0
         # Acknowledgements are cumulative, so it is enough to have one in flight at a time.
         self._ack_on_wire = False
@@ -231,6 +233,22 @@ class Endpoint:
     def set_user_timeout(self, seconds: float) -> None:
         """Set how long data may stay unacknowledged; 0 selects the system default."""
         self._user_timeout = seconds or USER_TIMEOUT_SECONDS
+
+    def keep_alive(self, idle_s: float, interval_s: float) -> None:
+        """Probe the peer every `interval_s` once it has sent nothing for `idle_s`."""
+        if self._gone or self._closed:
+            return
+        due = self._last_packet_at + idle_s
+        if due <= self._world.now:
+            due = self._world.now + interval_s
+            # As in Linux, retransmissions take the place of probes.
+            if not self._send.is_outstanding:
+                self._send_probe()
+        self._world.at(due, self.keep_alive, idle_s, interval_s)
+
+    def since_last_packet_s(self) -> float:
+        """Return the time since data or an acknowledgement arrived."""
+        return self._world.now - self._last_packet_at
 
     def close(self) -> None:
         """Close like `socket.close`: flush buffered data, or reset if there are unread bytes."""
@@ -382,14 +400,18 @@ class Endpoint:
                 break
 
     def _probe_window(self) -> None:
+        self._send_probe()
+        self._due = self._retransmit_deadline()
+
+    def _send_probe(self) -> None:
         arrival = self._network.transit_or_lose(self.link)
         if arrival is not None:
             self._world.at(arrival, self._on_probe_at_remote)
-        self._due = self._retransmit_deadline()
 
     def _on_ack(self, upto: int, limit: int) -> None:
         if self._gone:
             return
+        self._last_packet_at = self._world.now
         advanced = self._send.on_ack(upto, limit)
         if advanced:
             self._backoff = 0
@@ -454,6 +476,7 @@ class Endpoint:
         self._acknowledge()
         if not moved:
             return
+        self._last_packet_at = world.now
         if not self._established:
             self._on_accepted()
         elif self.owner is not None:
