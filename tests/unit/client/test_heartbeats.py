@@ -84,6 +84,23 @@ def test_a_quiet_time_ends_when_the_connection_is_used() -> None:
     assert beats.next_beat(1.0, only_follows=False) is Beat.REQUEST
 
 
+def test_a_missing_acknowledgement_ends_the_quiet_time() -> None:
+    """A quiet connection wakes when its keepalive probe is overdue, and then sends one request."""
+    beats = schedule()
+    beats.on_response(0.0, QUIET)
+    assert beats.next_beat(2.0, only_follows=True, last_packet_s=2.0) is Beat.NOTHING
+    assert beats.pause_s(Beat.NOTHING, 2.0) == 0.5
+    assert beats.next_beat(2.5, only_follows=True, last_packet_s=2.5) is Beat.REQUEST
+    beats.on_timeout(received=False, last_packet_s=3.5)
+    assert beats.is_silent
+
+
+@pytest.mark.parametrize(("ttl_s", "keepalive_s"), [(2, 0), (3, 0), (4, 1), (5, 2), (60, 2)])
+def test_keepalive_fits_into_the_time_to_live(ttl_s: int, keepalive_s: int) -> None:
+    """Probes start early enough to precede the end of a drain, or slow heartbeats are ruled out."""
+    assert schedule(ttl_s * 1000).keepalive_s == keepalive_s
+
+
 def test_a_probe_outlasts_an_earlier_grant() -> None:
     """A withdrawal counts even if it is handled before the response that it withdraws."""
     beats = schedule()

@@ -4,8 +4,12 @@ Pure. `next_beat` is called once per heartbeat interval. Most beats are one-way,
 response costs a node more than reading the beat. A connection that only follows is *quiet*: with
 the node's permission it sends one request per follower interval and nothing in between.
 
+Between requests, the acknowledgements of the node's kernel stand in for responses: `last_packet_s`
+is the time since its last packet, which TCP keepalive keeps short while the path works.
+
 Invariants: a silent node is detected early enough to reconnect before the session expires, if the
-time to live allows it; a connection is quiet only while the node's latest response permits it.
+time to live allows it; a connection is quiet only while the node's latest response permits it, and
+only if a broken path is detected before the node may drop the subscriber.
 """
 
 from __future__ import annotations
@@ -19,6 +23,8 @@ SILENT_BEATS_MAX = 2
 """Consecutive requests without any message from the node before the connection is dropped."""
 _BEATS_PER_REQUEST_MAX = 5
 _INTERVAL_MS_MIN = 10
+_ACKNOWLEDGEMENT_S = 0.5
+"""The time allowed for the acknowledgement of a keepalive probe."""
 
 
 class Beat(Enum):
@@ -36,7 +42,14 @@ class HeartbeatSchedule:
     the socket buffer, and one more beat gives time to read them.
     """
 
-    __slots__ = ("_beats_per_request", "_one_way_left", "_quiet_until_s", "interval_s", "silent")
+    __slots__ = (
+        "_beats_per_request",
+        "_one_way_left",
+        "_quiet_until_s",
+        "interval_s",
+        "keepalive_s",
+        "silent",
+    )
 
     def __init__(self, hello: native_pb2.HelloResponse) -> None:
         interval_ms = max(hello.heartbeat_interval_ms, _INTERVAL_MS_MIN)
@@ -46,6 +59,11 @@ class HeartbeatSchedule:
         fitting = hello.session_ttl_ms // interval_ms - SILENT_BEATS_MAX - 1
         most = _BEATS_PER_REQUEST_MAX if hello.one_way_heartbeats else 1
         self._beats_per_request = max(1, min(fitting, most))
+        # A node that waits for a quiet subscriber allows it one interval less than the time to live.
+        # The probe, its acknowledgement and one request must fit into that.
+        room_s = hello.session_ttl_ms / 1000.0 - 2 * self.interval_s - _ACKNOWLEDGEMENT_S
+        self.keepalive_s = max(0, min(math.ceil(2 * self.interval_s), math.floor(room_s)))
+        """The idle time before a keepalive probe. With 0, the connection must never be quiet."""
         self._one_way_left = 0
         self._quiet_until_s: float | None = None
         """When the next request is due, if not by counting beats; minus infinity after `probe`."""
@@ -60,8 +78,10 @@ class HeartbeatSchedule:
         """Whether the connection must be dropped."""
         return self.silent >= SILENT_BEATS_MAX
 
-    def next_beat(self, now_s: float, *, only_follows: bool) -> Beat:
+    def next_beat(self, now_s: float, *, only_follows: bool, last_packet_s: float = 0.0) -> Beat:
         """Return the beat to send now. Report a request's outcome before the next call."""
+        if self._until_overdue_s(last_packet_s) <= 0.0:
+            self.probe()
         if self._quiet_until_s is not None:
             if only_follows and now_s < self._quiet_until_s:
                 return Beat.NOTHING
@@ -72,15 +92,28 @@ class HeartbeatSchedule:
         self._quiet_until_s = None
         return Beat.REQUEST
 
+    def pause_s(self, beat: Beat, last_packet_s: float) -> float:
+        """Return the time from this beat to the next; a quiet connection rechecks when overdue."""
+        if beat is not Beat.NOTHING:
+            return self.interval_s
+        overdue_s = max(self._until_overdue_s(last_packet_s), _INTERVAL_MS_MIN / 1000.0)
+        return min(self.interval_s, overdue_s)
+
+    def _until_overdue_s(self, last_packet_s: float) -> float:
+        return self.keepalive_s + _ACKNOWLEDGEMENT_S - last_packet_s
+
     def on_response(self, sent_s: float, response: native_pb2.HeartbeatResponse) -> None:
         """Handle the response to the request sent at `sent_s`."""
         self.silent = 0
         if response.quiet_ms and self._quiet_until_s is None:
             self._quiet_until_s = sent_s + response.quiet_ms / 1000.0
 
-    def on_timeout(self, *, received: bool) -> None:
+    def on_timeout(self, *, received: bool, last_packet_s: float = 0.0) -> None:
         """Handle an unanswered request; `received` is whether the node sent anything else."""
         self.silent = 0 if received else self.silent + 1
+        if self.silent and self._until_overdue_s(last_packet_s) <= 0.0:
+            # A second request would only spare a stalled node, whose kernel still acknowledges.
+            self.silent = SILENT_BEATS_MAX
         self.probe()
 
     def probe(self) -> None:

@@ -36,6 +36,7 @@ from ssgovern.model import NodeId
 from ssgovern.runtime import Runtime
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.transport.channel import Channel, open_channel
+from ssgovern.transport.keepalive import since_last_packet_s, start_keepalive
 from ssgovern.transport.signal import Signal
 from ssgovern.transport.tls import TlsDialler
 from ssgovern.wire.codec import decode, encode
@@ -518,11 +519,14 @@ class NodeLinks:
     async def _keep_alive(self, link: NodeLink, channel: Channel, beats: HeartbeatSchedule) -> None:
         """Send heartbeats until the connection is lost, silent or idle; raise the reason."""
         loop = asyncio.get_running_loop()
+        if beats.keepalive_s and not start_keepalive(channel.transport, beats.keepalive_s):
+            beats.keepalive_s = 0
         while not self._closing.is_set():
-            now_s = loop.time()
-            due = now_s + beats.interval_s
-            only_follows = self._owner.only_follows(link) and not (link.used or channel.in_flight)
-            beat = beats.next_beat(now_s, only_follows=only_follows)
+            now_s, last_packet_s = loop.time(), _last_packet_s(channel, beats)
+            may_be_quiet = beats.keepalive_s > 0 and not (link.used or channel.in_flight)
+            only_follows = may_be_quiet and self._owner.only_follows(link)
+            beat = beats.next_beat(now_s, only_follows=only_follows, last_packet_s=last_packet_s)
+            due = now_s + beats.pause_s(beat, last_packet_s)
             applied = link.feeder.applied.next_frame(now_s)
             if beat is Beat.REQUEST:
                 body = encode(native_pb2.HeartbeatRequest(only_follows=only_follows))
@@ -550,7 +554,10 @@ class NodeLinks:
         try:
             response = decode_or_fail(channel, native_pb2.HeartbeatResponse, await answer)
         except DeadlineExceededError:
-            beats.on_timeout(received=channel.messages_received != received)
+            beats.on_timeout(
+                received=channel.messages_received != received,
+                last_packet_s=_last_packet_s(channel, beats),
+            )
             if beats.is_silent:
                 raise UnavailableError(
                     f"{channel.peer} has been silent for {beats.silent} heartbeats"
@@ -590,6 +597,11 @@ def decode_or_fail(channel: Channel, kind: type[M], body: bytes) -> M:
         fault = RemoteProtocolError(f"{channel.peer}: {error.message}")
         channel.fail(fault)
         raise fault from None
+
+
+def _last_packet_s(channel: Channel, beats: HeartbeatSchedule) -> float:
+    """Return the time since the last packet of the node's machine, or 0 without keepalive."""
+    return since_last_packet_s(channel.transport) if beats.keepalive_s else 0.0
 
 
 def _first_of(errors: ExceptionGroup[SsGovernError]) -> SsGovernError:

@@ -398,8 +398,8 @@ def _vanishes_under_idlers(d: Director) -> Steps:
     node = _first(filter(quiet_followers, d.others(gone)))
     client = quiet_followers(node)[0]
     d.cut(node, [client])
-    # The follower interval, one heartbeat interval to notice that it is over, and two requests.
-    yield until(lambda: not d.relies_on(client, node), 23.5)
+    # A keepalive probe, the time for its acknowledgement, and one request.
+    yield until(lambda: not d.relies_on(client, node), 3.6)
 
 
 def _cut_off_under_idlers(d: Director) -> Steps:
