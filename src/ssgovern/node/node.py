@@ -481,6 +481,7 @@ class Node:
         return SessionTable(
             SessionTiming(
                 ttl_ms=config.session.ttl_ms,
+                heartbeat_interval_ms=config.session.heartbeat_interval_ms,
                 quiet_ms=config.session.follower_interval_ms,
                 close_grace_ms=config.session.close_grace_ms,
                 tick_ms=SESSION_TICK_MS,

@@ -9,7 +9,8 @@ A lease is a session without a connection. It has its own TTL and is renewed by 
 its secret.
 
 A session that owns nothing on this node may be *quiet*: it has `quiet_ms` more between heartbeats.
-That ends as soon as it may own an instance here, so no instance outlives the TTL.
+That ends as soon as it may own an instance here, so no instance outlives the TTL. It is cut short
+when a request waits for the client, so no wait for a vanished subscriber outlasts the TTL either.
 
 Three rules keep live sessions from expiring: stalls of this node's event loop do not count; a
 disconnected client has `close_grace_ms` to reconnect; and `Protection` delays mass expiry. This
@@ -123,6 +124,7 @@ class SessionTiming:
     """TTL of client sessions; each lease has its own."""
     close_grace_ms: float = 1000
     tick_ms: float = 250
+    heartbeat_interval_ms: float = 1000
     quiet_ms: int = 0
     """The heartbeat interval granted to sessions that only follow."""
 
@@ -299,6 +301,15 @@ class SessionTable:
             session.quiet_ms = quiet_ms
             self._reschedule(session)
         return quiet_ms
+
+    def rouse(self, session: ServerSession, now_ms: float) -> None:
+        """Ask a quiet client for a heartbeat; expire it as if its last was one interval ago."""
+        silent_ms = self.age_ms(session.last_heard_ms, now_ms)
+        quiet_ms = max(0, math.ceil(silent_ms - self._timing.heartbeat_interval_ms))
+        if quiet_ms < session.quiet_ms:
+            session.quiet_ms = quiet_ms
+            self._reschedule(session)
+            self._roused[session] = None
 
     def take_roused(self) -> list[ServerSession]:
         """Return the sessions whose clients must be asked to resume normal heartbeats."""

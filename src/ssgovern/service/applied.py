@@ -33,6 +33,8 @@ from ssgovern.wire.pb import applied_pb2
 
 _REPUSH_S = 0.5
 """Seconds to wait for a requested report before pushing the service to the subscriber again."""
+_ROUSE_S = 0.25
+"""Seconds that subscribers may lag before the quiet ones must prove that they are alive."""
 _UINT32_MAX = (1 << 32) - 1
 """The largest lag that fits into the `behind_ms` field: about 50 days."""
 _REPORT_REQUEST = encode_frame(Kind.PUSH, MessageType.APPLIED, 0, b"")
@@ -86,6 +88,7 @@ class Wait:
         "is_over",
         "key",
         "laggards",
+        "lagging_since_s",
         "position",
         "reported",
         "target",
@@ -104,6 +107,8 @@ class Wait:
         """The position subscribers must reach, or None until this node has applied `position`."""
         self.laggards: _Laggards | None = None
         """The subscribers that lagged at the last check, or None if there has been no check yet."""
+        self.lagging_since_s = math.inf
+        """When a check first found lagging subscribers."""
         self.asked: dict[PushReceiver, float] = {}
         """When each subscriber was asked to report.
 
@@ -321,6 +326,7 @@ class AppliedPositions:
             laggards = wait.laggards = self._lacking(wait, now_s)
         if laggards:
             self._prompt(wait, laggards, now_s)
+            self._rouse(wait, laggards, now_s)
         return not laggards
 
     def _target(self, key: ServiceKey, position: LogPosition) -> LogPosition | None:
@@ -409,6 +415,16 @@ class AppliedPositions:
             asked[subscriber] = math.inf
             push.resend(subscriber, key, known or ORIGIN)
             self._asking[subscriber] = None
+
+    def _rouse(self, wait: Wait, laggards: _Laggards, now_s: float) -> None:
+        """End the quiet time of lagging subscribers, so that a vanished one expires as usual."""
+        wait.lagging_since_s = min(wait.lagging_since_s, now_s)
+        if now_s - wait.lagging_since_s < _ROUSE_S:
+            return
+        sessions = self._registry.sessions
+        for subscriber in laggards.connected:
+            if (session := sessions.find(subscriber.who.session_id)) is not None:
+                sessions.rouse(session, now_s * 1000.0)
 
     def request_reports(self) -> bool:
         """Send one batch of report requests; return whether more may remain."""

@@ -35,8 +35,8 @@ class SessionsJudge:
         self._last_seen: dict[bytes, float] = {}
         self._closed: dict[bytes, float] = {}
         self._held: dict[bytes, float] = {}
-        self._quiet: dict[bytes, None] = {}
-        """Sessions whose client asked for slow heartbeats while it owned nothing on this node."""
+        self._quiet: dict[bytes, float] = {}
+        """The extra time of sessions that asked for slow heartbeats while they owned nothing."""
         self.expired = 0
 
     def running_ms(self) -> float:
@@ -78,9 +78,15 @@ class SessionsJudge:
 
     def on_quiet(self, session: ServerSession, *, wanted: bool) -> None:
         if wanted and not session.shards:
-            self._quiet[session.id] = None
+            self._quiet[session.id] = self._session.follower_interval_ms
         else:
             self._quiet.pop(session.id, None)
+
+    def on_roused(self, session: ServerSession) -> None:
+        if session.id in self._quiet:
+            silent_ms = self.running_ms() - self._last_seen[session.id]
+            extra_ms = max(0.0, silent_ms - self._session.heartbeat_interval_ms)
+            self._quiet[session.id] = min(self._quiet[session.id], extra_ms)
 
     def on_detached(self, session: ServerSession) -> None:
         self._closed[session.id] = self.running_ms()
@@ -117,7 +123,7 @@ class SessionsJudge:
 
     def _ttl_ms(self, session: ServerSession) -> float:
         if session.id in self._quiet and not session.shards:
-            return self._session.ttl_ms + self._session.follower_interval_ms
+            return self._session.ttl_ms + self._quiet[session.id]
         return session.ttl_ms if session.is_lease else self._session.ttl_ms
 
     # --- overdue sessions ------------------------------------------------------------------
