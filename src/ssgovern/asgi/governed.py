@@ -17,11 +17,11 @@ from typing import Any, Unpack
 from ssgovern.asgi.stopping import Stopping
 from ssgovern.capabilities.rules.hooks.asgi_middleware import (
     Application,
+    GuardedApplication,
     Message,
     Receive,
     Scope,
     Send,
-    serve,
 )
 from ssgovern.capabilities.rules.hooks.serving import Options, ServedService
 from ssgovern.capabilities.telemetry.sdk.reporter import flush_reports_soon
@@ -71,7 +71,7 @@ def govern(
     return Governed(app, registry, served, port, listen, drain_timeout, grace)
 
 
-class Governed:
+class Governed(GuardedApplication):
     """The wrapped application. Forwards unknown attributes, such as `state`, to the original."""
 
     def __init__(
@@ -84,19 +84,17 @@ class Governed:
         drain_s: float,
         grace_s: float,
     ) -> None:
-        self._app = app
+        super().__init__(app, served)
         self._registry = registry
-        self._served = served
         self._port = port
         self._listen = listen
         self._drain_s = drain_s
         self._grace_s = grace_s
-        self._is_named = True
         try:
             served.identify(port)
         except SsGovernError:
             # The lifespan's startup fails with the same error.
-            self._is_named = False
+            self._guarded = frozenset()
 
     def __repr__(self) -> str:
         return f"<Governed {self._served.name}:{self._port} {self._app!r}>"
@@ -107,13 +105,8 @@ class Governed:
             raise AttributeError(name)
         return getattr(self._app, name)
 
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Handle a request, or the lifespan protocol."""
-        kind, served = scope["type"], self._served
-        if kind in ("http", "websocket") and self._is_named:
-            guard = served.governor.guard(served.name, group=served.group)
-            await serve(guard, self._app, scope, receive, send)
-        elif kind == "lifespan":
+    async def _pass_on(self, scope: Scope, receive: Receive, send: Send) -> None:
+        if scope["type"] == "lifespan":
             await self._live(scope, receive, send)
         else:
             await self._app(scope, receive, send)

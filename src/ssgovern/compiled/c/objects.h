@@ -24,7 +24,7 @@ static inline void release(PyObject **object) {
 
 // --- values passed in by Python --------------------------------------------------------------
 
-enum { SLOTS_CAPACITY = 12 };
+enum { SLOTS_CAPACITY = 16 };
 
 // The offset of a slot in an instance.
 typedef Py_ssize_t Slot;

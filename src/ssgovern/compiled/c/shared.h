@@ -5,11 +5,18 @@
 // Classes whose slots are read or written directly, by offset.
 // X(class, whether C creates instances and so must know every slot, its slots)
 #define CLASSES(X) \
+    X(Admission, true, \
+      S(_guard) S(_surroundings) S(_facts) S(_started_s) S(_is_ended) S(has_other_span) S(_taken) \
+      S(ticket) S(refusal) S(context) S(_deadline_s) S(_limits) S(_admitted_s) S(_awaited)) \
+    X(CallContext, true, \
+      S(identity) S(_carried) S(_seed) S(_span) S(is_sampled) S(lane) S(baggage) S(attempt) \
+      S(calls) S(deadline)) \
     X(FrameReader, false, S(_buffer) S(_offset) S(body_bytes_max)) \
     X(InstanceToRegister, true, \
       S(key) S(instance_id) S(instance) S(session_id) S(time_ms) S(persistent) S(in_traffic) \
       S(lease_ms) S(condition) S(rules) S(has_checks)) \
     X(Item, false, S(documents) S(history) S(stored) S(last) S(checksum) S(is_secret)) \
+    X(LimitPlan, false, S(key_of) S(limiter) S(matches)) \
     X(LogDriver, false, \
       S(_closing) S(_epoch_starts) S(_epochs_refused) S(_primaries) S(_queue) S(_uncommitted) \
       S(_uncommitted_bytes)) \
@@ -24,12 +31,14 @@
       S(shard) S(epoch) S(tail) S(deposed) S(_waiting) S(_log) S(_settings)) \
     X(ServerSession, false, S(connection) S(quiet_ms)) \
     X(Service, false, S(key) S(instances) S(available) S(size_bytes) S(decisions)) \
+    X(ServiceGuard, false, S(entrances) S(identity) S(limits) S(surroundings) S(watches_lag)) \
     X(ShardLog, false, S(_entries)) \
     X(ShardState, false, \
       S(position) S(services) S(owned) S(instances) S(events) S(parts) S(_rules)) \
     X(SingleRegisterReply, true, S(_connection) S(_request_id) S(_tell_before)) \
     X(StoredInstance, true, \
       S(key) S(id) S(encoded) S(session_id) S(persistent) S(available) S(lease_ms)) \
+    X(Surroundings, false, S(clock) S(counts) S(lock) S(rng)) \
     X(Topic, false, S(key) S(documents) S(revision) S(history)) \
     X(TopicChange, true, \
       S(topic) S(since) S(revision) S(upserted) S(removed) S(whole) S(offered_s)) \
@@ -37,6 +46,7 @@
 
 // Constants, classes without slots, and functions. `limits` is the dict of that module.
 #define OBJECTS(X) \
+    X(NO_LABELS) X(always) X(read_caller) \
     X(DONE) X(ENTRY) X(NO_WAITER) X(PRESENT) X(REGISTERED) X(limits) \
     X(LogEntry) X(LogPosition) X(PushedVersion) X(SsGovernError) \
     X(decode_record) X(encode_record) X(key_of) X(place_of) X(run_limits) X(service_field) \
@@ -44,6 +54,8 @@
 
 // Names of limits, and of attributes and methods that are looked up at each use.
 #define NAMES(X) \
+    X(_hold_up) X(acquire) X(caller) X(caller_labels) X(getrandbits) X(lane) X(random) X(release) \
+    X(sample_share) X(take) \
     X(CONFIG_PUSH_BYTES_MAX) X(FRAME_CHUNK_BYTES) X(HISTORY_CHANGES_PER_SHARD) X(HOST_BYTES_MAX) \
     X(INSTANCES_PER_SERVICE_MAX) X(INSTANCES_PER_SESSION_MAX) X(INSTANCE_BYTES_MAX) \
     X(INSTANCE_ID_CHARS_MAX) X(IN_FLIGHT_PER_CONNECTION_MAX) X(METADATA_KEY_BYTES_MAX) \

@@ -16,6 +16,8 @@ enum { ENTRY_SHARD, ENTRY_EPOCH, ENTRY_REVISION, ENTRY_BODY, ENTRY_KIND, ENTRY_I
 
 // X(C function, the reference's qualified name, its arguments, what Python must hand in)
 #define TWINS(X) \
+    X(admit_request, "admit_request", 3, \
+      "Admission CallContext LimitPlan NO_LABELS ServiceGuard Surroundings always read_caller") \
     X(handle_frames, "NativeConnection._handle_frames", 0, \
       "FrameReader InstanceToRegister NativeConnection Service SingleRegisterReply " \
       "ShardState SsGovernError limits place_of") \

@@ -6,15 +6,28 @@ response, so background tasks keep its lane and trace but neither its places nor
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, MutableMapping
+from collections.abc import Awaitable, Callable, Iterable, MutableMapping
 from typing import Any, TypeAlias
 
 from ssgovern.capabilities.rules.hooks.facts import LazyFacts, raw_header
 from ssgovern.capabilities.rules.hooks.routes import asgi_route
-from ssgovern.capabilities.rules.sdk.context import CARRIED_RAW, CURRENT, note_raised
+from ssgovern.capabilities.rules.hooks.serving import ServedService
+from ssgovern.capabilities.rules.language.matching import always
+from ssgovern.capabilities.rules.sdk.context import (
+    CARRIED_RAW,
+    CURRENT,
+    NO_LABELS,
+    CallContext,
+    note_raised,
+    read_caller,
+)
 from ssgovern.capabilities.rules.sdk.guard import Admission, ServiceGuard
+from ssgovern.capabilities.rules.sdk.passage import GovernedFacts
+from ssgovern.capabilities.rules.sdk.plans import LimitPlan
 from ssgovern.capabilities.rules.sdk.refusal import CallRefusal
+from ssgovern.capabilities.rules.sdk.surroundings import Surroundings
 from ssgovern.capabilities.rules.sdk.waiting import wait
+from ssgovern.compiled import twin
 
 Scope: TypeAlias = MutableMapping[str, Any]
 Message: TypeAlias = MutableMapping[str, Any]
@@ -82,34 +95,71 @@ class _AsgiRequest(LazyFacts):
             self.admission.end(status, asgi_route(self._scope, self._root_path))
 
 
-async def serve(
-    guard: ServiceGuard, app: Application, scope: Scope, receive: Receive, send: Send
-) -> None:
-    """Serve an HTTP request or a websocket, of which only the handshake is limited and counted."""
+@twin(
+    Admission,
+    CallContext,
+    LimitPlan,
+    ServiceGuard,
+    Surroundings,
+    NO_LABELS=NO_LABELS,
+    always=always,
+    read_caller=read_caller,
+)
+def admit_request(
+    guard: ServiceGuard, request: GovernedFacts, headers: Iterable[tuple[bytes, bytes]]
+) -> Admission:
+    """Start a request that has these ASGI headers."""
     carried: dict[str, str] = {}
-    for raw_name, raw_value in scope.get("headers", ()):
+    for raw_name, raw_value in headers:
         if raw_name in CARRIED_RAW:
             name, value = CARRIED_RAW[raw_name], raw_value.decode("latin-1")
             carried[name] = f"{carried[name]},{value}" if name in carried else value
-    request = _AsgiRequest(scope, send)
-    request.admission = admission = guard.admit(request, carried)
-    token = CURRENT.set(admission.context)
-    try:
-        if admission.ticket is not None:
-            await wait(admission)
-        if admission.refusal is None:
-            await app(scope, receive, request.send)
-        else:
-            await _refuse(admission.refusal, scope, receive, request.send)
-    except Exception as error:
-        note_raised(error)
-        request.end(500)
-        raise
-    finally:
-        if not request.is_ended:
-            # The caller left, or the server cancelled the request.
-            request.end(request.status)
-        CURRENT.reset(token)
+    return Admission(guard, request, carried)
+
+
+class GuardedApplication:
+    """Serves HTTP requests, and websockets, of which only the handshake is limited and counted.
+
+    A base class, because one more coroutine would add a tenth to the cost of every request.
+    """
+
+    def __init__(self, app: Application, served: ServedService) -> None:
+        self._app = app
+        self._served = served
+        self._key = served.name, served.group
+        self._guarded = frozenset({"http", "websocket"})
+        """The types of scopes that are governed."""
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Handle a request, or the lifespan protocol."""
+        if scope["type"] not in self._guarded:
+            await self._pass_on(scope, receive, send)
+            return
+        served = self._served
+        guard = served.governor.guards.get(self._key) or served.guard()
+        request = _AsgiRequest(scope, send)
+        request.admission = admission = admit_request(guard, request, scope.get("headers", ()))
+        token = CURRENT.set(admission.context)
+        try:
+            if admission.ticket is not None:
+                await wait(admission)
+            if admission.refusal is None:
+                await self._app(scope, receive, request.send)
+            else:
+                await _refuse(admission.refusal, scope, receive, request.send)
+        except Exception as error:
+            note_raised(error)
+            request.end(500)
+            raise
+        finally:
+            if not request.is_ended:
+                # The caller left, or the server cancelled the request.
+                request.end(request.status)
+            CURRENT.reset(token)
+
+    async def _pass_on(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Handle a scope that is not governed."""
+        raise NotImplementedError
 
 
 async def _refuse(refusal: CallRefusal, scope: Scope, receive: Receive, send: Send) -> None:

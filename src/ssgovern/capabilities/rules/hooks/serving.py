@@ -7,6 +7,7 @@ from typing import TypedDict, cast
 
 from ssgovern.capabilities.rules.hooks.exchange import AnyRegistry
 from ssgovern.capabilities.rules.sdk.governor import Governor, governor_of
+from ssgovern.capabilities.rules.sdk.guard import ServiceGuard
 from ssgovern.capabilities.rules.sdk.state import ServedPlace
 from ssgovern.client.connecting.credentials import TokenSource
 from ssgovern.client.connecting.tls import TlsOption
@@ -52,6 +53,10 @@ class ServedService:
         connecting.pop("cache_dir", None)
         self.connecting = cast("Connecting", connecting)
         """The arguments for the connection that registers."""
+
+    def guard(self) -> ServiceGuard:
+        """Return the service's guard without waiting for its rules."""
+        return self.governor.guard(self.name, group=self.group)
 
     def identify(self, port: int | None) -> None:
         """Make this the caller of the process's calls. Raises InvalidArgumentError."""

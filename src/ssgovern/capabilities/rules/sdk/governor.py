@@ -69,15 +69,16 @@ class Governor:
         _governors.add(self)
 
     def __repr__(self) -> str:
-        return f"<Governor {self._surroundings.identity.name!r} hosts={len(self._targets)}>"
+        return f"<Governor {self._surroundings.identity.name!r} hosts={len(self.targets)}>"
 
     def _start_afresh(self) -> None:
         self._link = RegistryLink(self._registry, self._options)
-        self._targets: dict[str, CallTarget] = {}
+        self.targets: dict[str, CallTarget] = {}
         """The hosts whose first call need not wait any longer."""
         self._followers: dict[str, ServiceFollower | None] = {}
         """By host, oldest first; None for a host that cannot be a service."""
-        self._guards: dict[tuple[str, str], ServiceGuard] = {}
+        self.guards: dict[tuple[str, str], ServiceGuard] = {}
+        """By service and group."""
         self._guard_followers: dict[tuple[str, str], ServiceFollower] = {}
 
     # --- set-up, without I/O ---------------------------------------------------------------
@@ -96,7 +97,7 @@ class Governor:
         check_name("service", service)
         identity = CallerIdentity(service, MappingProxyType({k: v for k, v in labels.items() if v}))
         self._identities[service] = identity
-        if (guard := self._guards.get((service, group))) is not None:
+        if (guard := self.guards.get((service, group))) is not None:
             guard.identify(identity)
         self._adopt(identity)
         if self is _default:
@@ -109,7 +110,7 @@ class Governor:
         with surroundings.lock:
             surroundings.identity = identity
             surroundings.zone = identity.labels.get("zone", surroundings.zone)
-            for target in self._targets.values():
+            for target in self.targets.values():
                 target.selections.clear()
 
     def close(self) -> None:
@@ -128,7 +129,7 @@ class Governor:
 
     def target(self, host: str) -> CallTarget | None:
         """Return the target of a host (`name` or `GROUP@@name`); None if `find` must look it up."""
-        return self._targets.get(host)
+        return self.targets.get(host)
 
     async def find(self, host: str) -> CallTarget:
         """Look a host up. It is external until a node or the disk cache knows it as a service."""
@@ -171,7 +172,7 @@ class Governor:
     ) -> CallTarget:
         with self._surroundings.lock:
             if host in self._followers and self._followers[host] is follower:
-                self._targets[host] = target
+                self.targets[host] = target
         return target
 
     def _make_room(self) -> None:
@@ -188,7 +189,7 @@ class Governor:
             *external[: max(0, len(external) + 1 - limits.EXTERNAL_HOSTS_MAX)],
             *services[: max(0, len(services) - limits.CALLED_SERVICES_MAX)],
         ):
-            self._targets.pop(host, None)
+            self.targets.pop(host, None)
             if (follower := self._followers.pop(host)) is not None:
                 follower.stop()
 
@@ -196,7 +197,7 @@ class Governor:
 
     def guard(self, service: str, *, group: str = DEFAULT_GROUP) -> ServiceGuard:
         """Return the guard of a service without waiting. Until its rules arrive, it has none."""
-        return self._guards.get((service, group)) or self._add_guard(service, group)
+        return self.guards.get((service, group)) or self._add_guard(service, group)
 
     async def load_guard(self, service: str, *, group: str = DEFAULT_GROUP) -> ServiceGuard:
         """Return the guard once it has its rules, or after about two seconds without."""
@@ -223,9 +224,9 @@ class Governor:
             registry = None
         identity = self._identities.get(service) or CallerIdentity(service)
         with self._surroundings.lock:
-            guard = self._guards.get((service, group))
+            guard = self.guards.get((service, group))
             if guard is None:
-                guard = self._guards[service, group] = ServiceGuard(identity, self._surroundings)
+                guard = self.guards[service, group] = ServiceGuard(identity, self._surroundings)
                 if registry is not None:
                     key = ServiceKey(registry.namespace, group, service)
                     follower = ServiceFollower(link, registry, key, guard, identity.labels)
@@ -238,12 +239,12 @@ class Governor:
     def state(self) -> GovernorState:
         """Return the open breakers, ejected instances and limits of this process."""
         with self._surroundings.lock:
-            return state_of(self._targets.values(), self._guards.values(), monotonic_s())
+            return state_of(self.targets.values(), self.guards.values(), monotonic_s())
 
     def loads(self) -> dict[str, float]:
         """Return the used share of the places of each served service that has a limit."""
         with self._surroundings.lock:
-            return loads_of(self._guards.values())
+            return loads_of(self.guards.values())
 
     def identity(self, service: str = "") -> CallerIdentity:
         """Return the identity of a served service, or else of the process."""

@@ -84,13 +84,17 @@ class Passage:
                 if verdict is None:
                     self._taken.append((limit, key))
                     continue
-                if isinstance(verdict, Ticket):
-                    self._wait_for(verdict, (limit, key), now_s)
-                else:
-                    self._reject(limit, verdict)
+                self._hold_up(limit, key, verdict, now_s)
                 return False
         self._admitted_s = now_s
         return True
+
+    def _hold_up(self, limit: LimitPlan, key: str, verdict: Ticket | float, now_s: float) -> None:
+        """Wait or reject, as a limit that did not admit the request has decided."""
+        if isinstance(verdict, Ticket):
+            self._wait_for(verdict, (limit, key), now_s)
+        else:
+            self._reject(limit, verdict)
 
     def _wait_for(
         self, ticket: Ticket, awaited: tuple[LimitPlan, str] | None, now_s: float
