@@ -24,8 +24,11 @@ from ssgovern.capabilities.rules.sdk.governor import governor_of
 Once = Callable[[], Awaitable[object]]
 
 _BATCH = 20
-_WANTED_S = {"httpx": 10e-6, "aiohttp": 50e-6, "ASGI": 10e-6}
-_OWN_SOCKETS = "governed calls use asyncio sockets where httpx uses anyio, which offsets the rules"
+_WANTED_S = {"httpx": 10e-6, "blocking httpx": 10e-6, "aiohttp": 50e-6, "ASGI": 10e-6}
+_OFFSETS = {
+    "httpx": ["without TLS, asyncio's sockets replace anyio's, which offsets the rules"],
+    "blocking httpx": ["a stack of connections replaces httpcore's pool, which offsets the rules"],
+}
 _PATH, _HEADERS = "/orders/17", {"x-user": "42"}
 _CALLER_RULES = {
     "route": "{match: {headers: {x-user: '*'}}, to: {version: v1}}",
@@ -96,7 +99,7 @@ async def calls(bench: Bench) -> list[Result]:
             notes=[
                 f"{ours[name][0] * 1e6:+.1f} µs on {ours[name][1] * 1e6:.1f} µs",
                 "OpenTelemetry records metrics, samples 1 % and exports nothing",
-                *([_OWN_SOCKETS] if name == "httpx" else []),
+                *_OFFSETS.get(name, ()),
             ],
         )
         for name, wanted_s in _WANTED_S.items()
@@ -124,11 +127,15 @@ async def _subjects(
     import httpx
 
     client = await stack.enter_async_context(hook("httpx", httpx.AsyncClient))
+    blocking = stack.enter_context(hook("blocking httpx", httpx.Client))
     session = await stack.enter_async_context(hook("aiohttp", aiohttp.ClientSession))
     app = hook("ASGI", lambda: _application)
 
     async def with_httpx() -> None:
         (await client.get(url, headers=_HEADERS)).raise_for_status()
+
+    async def with_blocking_httpx() -> None:
+        blocking.get(url, headers=_HEADERS).raise_for_status()
 
     async def with_aiohttp() -> None:
         async with session.get(url, headers=_HEADERS, raise_for_status=True) as response:
@@ -136,6 +143,7 @@ async def _subjects(
 
     return {
         "httpx": with_httpx,
+        "blocking httpx": with_blocking_httpx,
         "aiohttp": with_aiohttp,
         "ASGI": lambda: app(dict(_SCOPE), _ignore, _ignore),
     }
@@ -145,7 +153,11 @@ def _governing(registry: ssgovern.Registry) -> Callable[[str, Callable[..., Any]
     def hook(name: str, make: Callable[..., Any]) -> Any:
         if name == "ASGI":
             return ssgovern.asgi.govern(make(), registry, service="stock", port=1)
-        return (ssgovern.httpx.client if name == "httpx" else ssgovern.aiohttp.session)(registry)
+        if name == "aiohttp":
+            return ssgovern.aiohttp.session(registry)
+        return (ssgovern.httpx.client if name == "httpx" else ssgovern.httpx.blocking_client)(
+            registry
+        )
 
     return hook
 

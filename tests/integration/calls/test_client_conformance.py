@@ -22,6 +22,7 @@ from processes import free_port
 from waiting import wait_until
 
 import ssgovern
+from ssgovern.capabilities.rules.hooks.rpc import blocking_channel
 from ssgovern.capabilities.rules.sdk.context import CURRENT, CallContext, monotonic_s
 from ssgovern.capabilities.rules.sdk.governor import governor_of
 
@@ -315,18 +316,19 @@ def test_a_cancelled_call_frees_its_place(scene: Scene) -> None:
 
 @only([name for name in HTTP if name != "aiohttp"])
 def test_the_pool_of_a_removed_instance_closes(scene: Scene) -> None:
-    """A removed instance finishes its stream, and then its connections are closed."""
+    """A removed instance finishes its stream, and its connections close without a further call."""
     old = scene.callee("old")
     read, close = scene.face.stream(scene.service)
     assert (read(), scene.call()) == (b"a", (200, b"old"))
     scene.callee("new")
     old.registration.deregister(wait=True)
-    assert scene.call() == (200, b"new")
+    wait_until(lambda: len(old.connections) == 1)
     old.go.set()
     assert (read(), read()) == (b"b", b"")
     close()
     del read, close
     wait_until(lambda: not old.connections)
+    assert scene.call() == (200, b"new")
 
 
 @only(HTTP)
@@ -424,6 +426,21 @@ def test_grpc_futures_are_governed_and_can_be_cancelled(scene: Scene) -> None:
     with pytest.raises(grpc.FutureCancelledError):
         future.result()
     wait_until(lambda: scene.in_flight() == 0)
+
+
+@only(["grpc-blocking"])
+def test_grpc_futures_have_bounded_threads(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A future beyond the bound waits for a thread, at most for its time-out."""
+    monkeypatch.setattr(blocking_channel, "FUTURE_THREADS_MAX", 1)
+    callee = scene.callee("a", "hang")
+    get = scene.face.channel(scene.service).unary_unary("/get")
+    first = get.future(b"")
+    wait_until(lambda: len(callee.seen) == 1)
+    assert get.future(b"", timeout=0.01).code() is grpc.StatusCode.DEADLINE_EXCEEDED
+    assert len(callee.seen) == 1
+    callee.mode = 200
+    first.cancel()
+    assert get.future(b"").result() == b"a"
 
 
 @only(["httpx"])

@@ -40,6 +40,7 @@ from ssgovern.errors import DeadlineExceededError, SsGovernError
 
 _REPEATED = (aiohttp.ClientOSError, aiohttp.ServerDisconnectedError)
 """The session would repeat a request after these errors, outside the retry budget."""
+_URLS_MAX = 128
 _NEEDS_WRITER = "stream_writer" in inspect.signature(ClientResponse.__init__).parameters
 
 
@@ -84,24 +85,25 @@ class _AiohttpExchange(AsyncExchange[ClientResponse]):
         return self._url.raw_query_string
 
     async def send(self, call: GovernedCall) -> ClientResponse:
-        request = self._request
+        request, url, deadlines = self._request, self._url, self._deadlines
         request.headers.update(call.headers())
-        request.url = self._at(call.upstream)
+        request.url = _url_at(url.scheme, call.upstream.address, url.raw_path, url.raw_query_string)
         request.proxy = request.response = None
-        if self._url.scheme != "http":
+        if url.scheme != "http":
             request.server_hostname = self._tls_name()
             if request.is_ssl() and self.target.probe_tls is None:
                 self.target.probe_tls = self._probe_tls()
         task = asyncio.current_task(request.loop)
         assert task is not None, "aiohttp sends requests only from tasks"
         earlier_cancels = task.cancelling()
-        self._deadlines.add(task, inf if call.timeout_s is None else call.timeout_s)
+        deadlines.add(task, inf if call.timeout_s is None else call.timeout_s)
         try:
             response = await self._handler(request)
-            if not response.content.is_eof():
+            self.may_stream = not response.content.is_eof()
+            if self.may_stream:
                 await _receive_if_small(response)
         except BaseException as error:
-            is_late = self._deadlines.remove(task) and task.uncancel() <= earlier_cancels
+            is_late = deadlines.remove(task, None) is None and task.uncancel() <= earlier_cancels
             if is_late and isinstance(error, asyncio.CancelledError):
                 # Without a response object, the request was still waiting for a connection.
                 is_sent = getattr(request, "response", None) is not None
@@ -112,8 +114,8 @@ class _AiohttpExchange(AsyncExchange[ClientResponse]):
                 raise aiohttp.ClientConnectionResetError(str(error)) from error
             raise
         finally:
-            request.url = self._url
-        if self._deadlines.remove(task):
+            request.url = url
+        if deadlines.remove(task, None) is None:
             task.uncancel()
         self.status = response.status
         return response
@@ -122,7 +124,7 @@ class _AiohttpExchange(AsyncExchange[ClientResponse]):
         response.release()
 
     async def send_copy(self, upstream: Upstream, headers: HeaderPairs) -> None:
-        request = self._request
+        request, url = self._request, self._url
         merged = request.headers.copy()
         merged.update(headers)
         merged.popall("transfer-encoding", None)
@@ -130,7 +132,7 @@ class _AiohttpExchange(AsyncExchange[ClientResponse]):
         # A request of its own: the original's handler would tie it to the caller's time-out.
         async with request.session.request(
             request.method,
-            self._at(upstream),
+            _url_at(url.scheme, upstream.address, url.raw_path, url.raw_query_string),
             headers=merged,
             data=None if isinstance(body, bytes) else await body.as_bytes(),
             middlewares=(_directly,),
@@ -199,16 +201,6 @@ class _AiohttpExchange(AsyncExchange[ClientResponse]):
         response.connection.add_callback(functools.partial(_on_released, response.content, call))
         return True
 
-    def _at(self, upstream: Upstream) -> URL:
-        url = self._url
-        return URL.build(
-            scheme=url.scheme,
-            authority=upstream.address,
-            path=url.raw_path,
-            query_string=url.raw_query_string,
-            encoded=True,
-        )
-
     def _probe_tls(self) -> SSLContext:
         chosen = self._request.ssl
         if chosen is True:
@@ -231,6 +223,11 @@ class _NoConnection:
 
     def resume_reading(self, resume_parser: bool = True) -> None:
         return
+
+
+@functools.lru_cache(_URLS_MAX)
+def _url_at(scheme: str, address: str, path: str, query: str) -> URL:
+    return URL.build(scheme=scheme, authority=address, path=path, query_string=query, encoded=True)
 
 
 async def _directly(request: ClientRequest, handler: ClientHandlerType) -> ClientResponse:

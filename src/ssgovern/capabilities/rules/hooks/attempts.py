@@ -46,8 +46,8 @@ class AsyncAttempts:
 
     async def run(self, host: str, exchange: AsyncExchange[Response]) -> Response:
         """Return the response, or raise one of the library's errors."""
-        name = self._services.get(host, host)
-        exchange.target = target = self._governor.target(name) or await self._governor.find(name)
+        name, governor = self._services.get(host, host), self._governor
+        exchange.target = target = governor.targets.get(name) or await governor.find(name)
         if target.is_external:
             began_s = time.monotonic()
             try:
@@ -55,8 +55,13 @@ class AsyncAttempts:
             finally:
                 _count_external(exchange, began_s)
 
-        call = target.begin(
-            exchange, exchange.route, exchange.timeout_s, exchange.idempotent, exchange.replayable
+        call = GovernedCall(
+            target,
+            exchange,
+            exchange.route,
+            exchange.timeout_s,
+            exchange.idempotent,
+            exchange.replayable,
         )
         is_handed_over = False
         try:
@@ -74,7 +79,7 @@ class AsyncAttempts:
                 else:
                     pause_s = None if exchange.status is None else call.answered(exchange.status)
                     if pause_s is None:
-                        is_handed_over = exchange.hand_over(response, call)
+                        is_handed_over = exchange.may_stream and exchange.hand_over(response, call)
                         return response
                     await exchange.discard(response)
                 await asyncio.sleep(pause_s)

@@ -20,6 +20,8 @@ class TaskDeadlines:
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.loop = loop
         self._at_s: dict[asyncio.Task[Any], float] = {}
+        self.remove = self._at_s.pop
+        """Removes a deadline. A task without one was cancelled here, and must `uncancel`."""
         self._timer: asyncio.TimerHandle | None = None
         self._timer_s = inf
 
@@ -28,10 +30,6 @@ class TaskDeadlines:
         self._at_s[task] = at_s = self.loop.time() + timeout_s
         if at_s < self._timer_s:
             self._set_timer(at_s)
-
-    def remove(self, task: asyncio.Task[Any]) -> bool:
-        """Return whether the task was cancelled here, in which case it must `uncancel` itself."""
-        return self._at_s.pop(task, None) is None
 
     def _set_timer(self, at_s: float) -> None:
         if self._timer is not None:

@@ -42,6 +42,8 @@ class Exchange(LazyFacts, Generic[Response]):
     """Set by `failure` if the library's own total time-out has ended the request."""
     status: int | None = None
     """The HTTP status of the last response; None if it is known only when a stream ends."""
+    may_stream = True
+    """False if the last response is known to be complete, so that `hand_over` is not needed."""
     target: CallTarget
     """Set before the first attempt."""
 

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Mapping
+from functools import partial
+from operator import methodcaller
 from types import ModuleType
 from typing import Any, Self
 
 from ssgovern.capabilities.rules.hooks.attempts import AsyncAttempts, BlockingAttempts
 from ssgovern.capabilities.rules.hooks.exchange import AnyRegistry
 from ssgovern.capabilities.rules.hooks.httpcore_sockets import AsyncioBackend, InstanceBackend
+from ssgovern.capabilities.rules.hooks.httpcore_stack import ConnectionStack
 from ssgovern.capabilities.rules.hooks.httpx_exchange import (
     AsyncHttpxExchange,
     BlockingHttpxExchange,
@@ -75,6 +78,8 @@ def _setup(
 
     `backends` make the connections without TLS and with it.
     """
+    core = family_of(library).core
+    is_blocking = pool_class is core.ConnectionPool
     trust_env = options.get("trust_env", True)
     trust = {"verify": options.pop("verify", True), "cert": options.pop("cert", None)}
     tls = probe_tls = library.create_ssl_context(trust_env=trust_env, **trust)
@@ -86,17 +91,23 @@ def _setup(
 
     def make_pool(origin: str, upstream: Upstream, policy: ConnectionPolicy) -> Any:
         backend = backends[origin.startswith(("https:", "wss:"))]
-        return pool_class(
-            ssl_context=tls,
-            max_connections=policy.max,
-            keepalive_expiry=policy.idle_s,
-            http1=connecting.get("http1", True),
-            http2=connecting.get("http2", False),
-            network_backend=InstanceBackend(backend, upstream.host, upstream.port),
-        )
+        settings = {
+            "ssl_context": tls,
+            "keepalive_expiry": policy.idle_s,
+            "http1": connecting.get("http1", True),
+            "http2": connecting.get("http2", False),
+            "network_backend": InstanceBackend(backend, upstream.host, upstream.port),
+        }
+        is_http = origin.startswith(("http:", "https:"))
+        if is_blocking and is_http and not settings["http2"]:
+            return ConnectionStack(core, partial(core.HTTPConnection, **settings), policy.max)
+        return pool_class(max_connections=policy.max, **settings)
 
+    pools = InstancePools(
+        make_pool, methodcaller("close" if is_blocking else "aclose"), is_async=not is_blocking
+    )
     unset = None if "timeout" in options else plain.timeout.as_dict()
-    return HttpxSetup(family_of(library), plain, InstancePools(make_pool), unset, probe_tls)
+    return HttpxSetup(family_of(library), plain, pools, unset, probe_tls)
 
 
 def _name(request: Any) -> str:

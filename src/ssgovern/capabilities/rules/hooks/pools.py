@@ -1,25 +1,29 @@
-"""A client's connection pools, one for each instance. Thread-safe; closes nothing itself.
+"""A client's connection pools, one for each instance. Thread-safe.
 
 Invariant: a pool is handed out for closing only after it was retired and its last user has
-finished, so a drained instance completes the calls it has.
+finished, so a drained instance completes the calls it has. A pool is retired when its instance
+leaves, and closed within `SWEEP_S` after its last user, even if the client makes no further call.
 """
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import os
 import threading
 import weakref
-from collections.abc import Callable
+from collections.abc import Callable, Container
+from contextvars import Context
 from typing import Any, Generic, TypeVar
 
 from ssgovern.capabilities.rules.language.model import ConnectionPolicy
 from ssgovern.capabilities.rules.sdk.balancing import Upstream
 from ssgovern.capabilities.rules.sdk.target import CallTarget
-from ssgovern.model import Instance
 
 Pool = TypeVar("Pool")
 
 DEFAULT_POLICY = ConnectionPolicy()
+SWEEP_S = 1.0
 _POLICIES_MAX = 4
 """Pools for one instance: call rules may differ in `connections`, and be edited."""
 
@@ -36,10 +40,10 @@ class InstancePool(Generic[Pool]):
 
 
 class _ServicePools(Generic[Pool]):
-    __slots__ = ("by_address", "instances")
+    __slots__ = ("by_address", "target")
 
-    def __init__(self) -> None:
-        self.instances: tuple[Instance, ...] | None = None
+    def __init__(self, target: CallTarget) -> None:
+        self.target = target
         self.by_address: dict[str, list[InstancePool[Pool]]] = {}
 
 
@@ -49,8 +53,17 @@ class InstancePools(Generic[Pool]):
     retired: list[InstancePool[Pool]]
     _services: dict[str, _ServicePools[Pool]]
 
-    def __init__(self, make: Callable[[str, Upstream, ConnectionPolicy], Pool]) -> None:
+    def __init__(
+        self,
+        make: Callable[[str, Upstream, ConnectionPolicy], Pool],
+        close: Callable[[Pool], Any],
+        *,
+        is_async: bool = False,
+    ) -> None:
+        """If `is_async`, the result of `close` is awaited on the loop that made the last pool."""
         self._make = make
+        self._close = close
+        self._is_async = is_async
         self._forget()
         _all.add(self)
 
@@ -65,24 +78,79 @@ class InstancePools(Generic[Pool]):
         """Return the pool for an instance of the service at `origin`, with `user` added."""
         with self._lock:
             service = self._services.get(origin)
-            if service is None:
-                service = self._services[origin] = _ServicePools()
-            if service.instances is not target.instances:
-                service.instances = instances = target.instances
-                listed = {instance.address for instance in instances}
-                for address in [each for each in service.by_address if each not in listed]:
-                    self.retired += service.by_address.pop(address)
-            pools = service.by_address.setdefault(upstream.address, [])
-            for found in pools:
+            if service is None or service.target is not target:
+                service = self._follow(origin, target)
+            for found in service.by_address.get(upstream.address, ()):
                 if found.policy is policy or found.policy == policy:
                     break
             else:
                 found = InstancePool(self._make(origin, upstream, policy), policy)
-                pools.append(found)
-                if len(pools) > _POLICIES_MAX:
-                    self.retired.append(pools.pop(0))
+                self._add(service, upstream, found)
             found.users.add(user)
             return found
+
+    def _follow(self, origin: str, target: CallTarget) -> _ServicePools[Pool]:
+        if (before := self._services.get(origin)) is not None:
+            self._retire_except(before, ())
+        service = self._services[origin] = _ServicePools(target)
+        target.listeners[id(self)] = self
+        return service
+
+    def _add(
+        self, service: _ServicePools[Pool], upstream: Upstream, made: InstancePool[Pool]
+    ) -> None:
+        if self._is_async:
+            self._loop = asyncio.get_running_loop()
+        if upstream.address not in _addresses(service.target):
+            # The instance left after the call had chosen it.
+            self.retired.append(made)
+            return
+        pools = service.by_address.setdefault(upstream.address, [])
+        pools.append(made)
+        if len(pools) > _POLICIES_MAX:
+            self.retired.append(pools.pop(0))
+
+    def _retire_except(self, service: _ServicePools[Pool], kept: Container[str]) -> None:
+        for address in [each for each in service.by_address if each not in kept]:
+            self.retired += service.by_address.pop(address)
+
+    # --- on the registry's loop ------------------------------------------------------------
+
+    def on_addresses(self, target: CallTarget, addresses: Container[str]) -> None:
+        """Retire the pools of a service's other instances, and close those that are unused."""
+        with self._lock:
+            for origin, service in list(self._services.items()):
+                if service.target is target:
+                    self._retire_except(service, addresses)
+                    if not service.by_address:
+                        del self._services[origin]
+        if self.retired:
+            asyncio.get_running_loop().call_soon(self._sweep)
+
+    def _sweep(self) -> None:
+        if not self._is_async:
+            for pool in self.take_unused():
+                self._close(pool)
+        elif self._loop is None or self._loop.is_closed():
+            self.retired = []
+        elif self._loop.is_running():
+            with contextlib.suppress(RuntimeError):
+                self._loop.call_soon_threadsafe(self._start_closing, context=Context())
+        if self._next_sweep is not None:
+            self._next_sweep.cancel()
+        if self.retired:
+            self._next_sweep = asyncio.get_running_loop().call_later(SWEEP_S, self._sweep)
+
+    # --- on the client's side --------------------------------------------------------------
+
+    def _start_closing(self) -> None:
+        async def close(pool: Pool) -> None:
+            await self._close(pool)
+
+        for pool in self.take_unused():
+            task = asyncio.create_task(close(pool), name="ssgovern close a pool")
+            self._closing.add(task)
+            task.add_done_callback(self._closing.discard)
 
     def retire(self, lease: InstancePool[Pool]) -> None:
         """Give a pool no new users; its instance gets a fresh one."""
@@ -114,6 +182,13 @@ class InstancePools(Generic[Pool]):
         self._lock = threading.Lock()
         self._services = {}
         self.retired = []
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._closing: set[asyncio.Task[None]] = set()
+        self._next_sweep: asyncio.TimerHandle | None = None
+
+
+def _addresses(target: CallTarget) -> set[str]:
+    return {instance.address for instance in target.instances}
 
 
 _all: weakref.WeakSet[InstancePools[Any]] = weakref.WeakSet()

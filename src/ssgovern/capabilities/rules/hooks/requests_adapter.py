@@ -54,7 +54,7 @@ class GoverningAdapter(HTTPAdapter):
 
     def _attach(self) -> None:
         self._attempts = BlockingAttempts(self._registry, self._services)
-        self.pools = InstancePools(_InstanceAdapter)
+        self.pools = InstancePools(_InstanceAdapter, _InstanceAdapter.close)
 
     def send(  # type: ignore[override]
         self, request: requests.PreparedRequest, **options: Any

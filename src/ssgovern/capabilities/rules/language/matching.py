@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping, Sequence
-from functools import lru_cache
+from functools import lru_cache, partial
 from hashlib import blake2b
 from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
-from operator import attrgetter, methodcaller
+from operator import attrgetter, is_not, methodcaller
 from typing import TypeVar
 
 from ssgovern.capabilities.rules.language.model import Key, Labels, Match, Patterns, Portion
@@ -129,7 +129,9 @@ def _one_of(patterns: Sequence[str]) -> ValueTest:
     starts, ends = tuple(prefixes), tuple(suffixes)
     if ends:
         tests.insert(0, lambda value: value is not None and value.endswith(ends))
-    if starts:
+    if "" in starts:
+        tests.insert(0, partial(is_not, None))
+    elif starts:
         tests.insert(0, lambda value: value is not None and value.startswith(starts))
     if literals:
         tests.insert(0, frozenset(literals).__contains__)

@@ -33,6 +33,7 @@ from ssgovern.capabilities.rules.sdk.counts import (
     STATUS_CLASSES,
     SWITCHED,
     SeriesKey,
+    known_template,
     template_of,
 )
 from ssgovern.capabilities.rules.sdk.limiting import Ticket
@@ -85,6 +86,7 @@ class CalledService(Protocol):
     lanes: LaneMap
     retries: SlidingCount
     plain_statuses: frozenset[int]
+    selections: dict[tuple[str, Destination, CallPlan, BreakerGroup], Selection]
 
     def select(
         self, lane: str, destination: Destination, plan: CallPlan, group: BreakerGroup, now_s: float
@@ -159,7 +161,7 @@ class GovernedCall(Passage):
         self._target = target
         self._surroundings = surroundings = target.surroundings
         self._facts = facts
-        self._route = route or facts.rpc or template_of(facts.path)
+        self._route = route or facts.rpc or known_template(facts.path) or template_of(facts.path)
         self._idempotent = idempotent
         self._replayable = replayable
         self._taken = []
@@ -265,7 +267,9 @@ class GovernedCall(Passage):
         if now_s >= retries.slice_ends_s:
             retries.advance(now_s)
         retries.calls += 1
-        selection = target.select(facts.lane, self._destination, self._plan, group, now_s)
+        selection = target.selections.get((facts.lane, self._destination, self._plan, group))
+        if selection is None or now_s >= selection.fresh_until_s:
+            selection = target.select(facts.lane, self._destination, self._plan, group, now_s)
         if now_s < group.next_probe_s or not self._maybe_probe(selection, now_s):
             if isinstance(selection.pool, CallRefusal):
                 self._refuse(selection.pool)
@@ -493,9 +497,21 @@ class GovernedCall(Passage):
                 outcome_class = STATUS_CLASSES.get(self._status, NO_ANSWER)
             else:
                 outcome_class = self._end_unanswered(now_s)
-            if self._taken:
-                self._release(now_s)
-            key = self._series(outcome_class, CALLER_SIDE)
+            for limit, counter in self._taken:
+                if limit.bulkhead is not None:
+                    limit.bulkhead.release(counter, now_s, now_s - self._admitted_s)
+            facts = self._facts
+            # As `_series`: after a wait for the network, each Python call costs a microsecond.
+            key = (
+                facts.caller,
+                self._target.name,
+                self._route,
+                facts.method,
+                outcome_class,
+                facts.lane,
+                self._version,
+                CALLER_SIDE,
+            )
             surroundings.counts.add(key, now_s - self._started_s)
         finally:
             lock.release()

@@ -44,6 +44,8 @@ _TEMPLATES_MAX = 4096
 # A segment with a digit is an id, unless it is a word with a short number such as `v2` or `oauth2`.
 _without_ids = re.compile(r"/(?![A-Za-z]+[0-9]{1,2}(?:/|\Z))[^/0-9]*+[0-9][^/]*").sub
 _templates: dict[str, str] = {}
+known_template = _templates.get
+"""Returns the result of an earlier `template_of`, or None."""
 
 SeriesKey = tuple[str, str, str, str, int, str, str, int]
 """The first eight fields of `CallSeries`."""

@@ -105,6 +105,8 @@ class ServiceFollower:
                 await asyncio.get_running_loop().create_future()
         finally:
             self._unsubscribe()
+            if isinstance(subject, CallTarget):
+                subject.announce(())
             for task in self._probes.values():
                 task.cancel()
             if self._shared is not None:

@@ -8,9 +8,11 @@ on this, because the client acknowledges a list right after it has been passed i
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from math import inf
 from ssl import SSLContext
+from typing import Protocol
+from weakref import WeakValueDictionary
 
 from ssgovern.capabilities.rules.language.matching import Predicate
 from ssgovern.capabilities.rules.language.model import NO_RULES, BreakerRule, RuleSet
@@ -33,6 +35,13 @@ _SELECTIONS_MAX = 1024
 _BELOW_500 = frozenset(range(100, 500))
 
 
+class AddressListener(Protocol):
+    """Keeps something for each instance, such as its connections."""
+
+    def on_addresses(self, target: CallTarget, addresses: Container[str]) -> None:
+        """Release the things of all other addresses. Called on the registry's loop."""
+
+
 class CallTarget:
     """One service that this process calls, or an external host."""
 
@@ -47,6 +56,7 @@ class CallTarget:
         """Set by a hook that calls the service over TLS, for `probe.http`."""
         self.on_opened: Callable[[Circuit], None] | None = None
         """Called under the lock for an open circuit whose rule has `probe.http`."""
+        self.listeners: WeakValueDictionary[int, AddressListener] = WeakValueDictionary()
         self.retries = SlidingCount(RETRY_WINDOW_S)
         self.limits: tuple[plans.LimitPlan, ...] = ()
         self.breakers: dict[tuple[str, str], BreakerGroup] = {}
@@ -116,6 +126,14 @@ class CallTarget:
             self._on_changed()
             if instances:
                 self.is_external = False
+        self.announce({instance.address for instance in instances})
+
+    def announce(self, addresses: Container[str]) -> None:
+        """Send the addresses that are still called to the listeners."""
+        # `valuerefs` is a copy, so other threads may add listeners meanwhile.
+        for reference in self.listeners.valuerefs():
+            if (listener := reference()) is not None:
+                listener.on_addresses(self, addresses)
 
     def set_rules(self, rules: RuleSet, shared: plans.SharedLimiters = RateLimiter) -> None:
         """Obey these rules from the next call on."""

@@ -58,9 +58,9 @@ def test_deadlines_cancel_only_the_late() -> None:
         for task, timeout_s in zip(tasks, (3600.0, 0.03, 0.0, 0.01), strict=True):
             deadlines.add(task, timeout_s)
         patient, second, removed, first = tasks
-        assert not deadlines.remove(removed)
+        assert deadlines.remove(removed, None) is not None
         await until(lambda: first.cancelled() and second.cancelled())
-        assert (deadlines.remove(first), deadlines.remove(patient)) == (True, False)
+        assert [deadlines.remove(each, None) is None for each in (first, patient)] == [True, False]
         assert patient.cancel()
         assert removed.cancel()
         await until(lambda: patient.done() and removed.done())

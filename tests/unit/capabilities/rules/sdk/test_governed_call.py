@@ -267,3 +267,15 @@ def test_sampled_failed_and_slow_calls_reach_the_sink() -> None:
         "",
     )
     assert (caller.error, caller.address) == ("cancelled", outgoing.upstream.address)
+
+
+def test_a_retry_obeys_a_route_that_came_after_the_first_attempt() -> None:
+    """A call that began before "no traffic to v2" does not reach a v2 that started afterwards."""
+    ruled = Ruled([instance("a", version="v1")])
+    call = ruled.begin()
+    ruled.publish(route="{to: {version: '!v2'}, otherwise: fail}")
+    ruled.list([instance("a", version="v1"), instance("b", version="v2")])
+    assert call.answered(503) is not None
+    call.retry()
+    assert call.upstream.id == "a"
+    call.end()

@@ -37,6 +37,9 @@ from ssgovern.capabilities.rules.sdk.call import GovernedCall
 
 _IDLE, _CONNECTING, _READY = 0, 1, 2
 """The states of gRPC's core."""
+FUTURE_THREADS_MAX = 256
+"""Unary futures of one channel in flight. Each has a thread; `future` waits for a free one."""
+FUTURE_WAIT_S_MAX = 30.0
 
 
 class GovernedChannel(grpc.Channel):
@@ -45,6 +48,7 @@ class GovernedChannel(grpc.Channel):
     def __init__(self, registry: AnyRegistry | None, channels: RpcChannels) -> None:
         self._channels = channels
         self._attempts = BlockingAttempts(registry, None)
+        self._threads = threading.BoundedSemaphore(FUTURE_THREADS_MAX)
 
     def __enter__(self) -> Self:
         return self
@@ -75,7 +79,7 @@ class GovernedChannel(grpc.Channel):
         _registered_method: bool | None = False,
     ) -> Any:
         described = self._channels.method(shape, method, request_serializer, response_deserializer)
-        return _RpcCallable(self._attempts, self._channels, described)
+        return _RpcCallable(self._attempts, self._channels, described, self._threads)
 
     unary_unary: Any = functools.partialmethod(_callable, "unary_unary")
     unary_stream: Any = functools.partialmethod(_callable, "unary_stream")
@@ -87,8 +91,13 @@ class _RpcCallable:
     """The library's "multi-callable", of any shape."""
 
     def __init__(
-        self, attempts: BlockingAttempts, channels: RpcChannels, method: RpcMethod
+        self,
+        attempts: BlockingAttempts,
+        channels: RpcChannels,
+        method: RpcMethod,
+        threads: threading.Semaphore,
     ) -> None:
+        self._threads = threads
         self._attempts = attempts
         self._channels = channels
         self._method = method
@@ -103,7 +112,20 @@ class _RpcCallable:
 
     def future(self, *arguments: Any, **keywords: Any) -> Any:
         exchange = self._exchange(*arguments, **keywords)
-        return self._run(exchange) if exchange.is_streaming else _RpcFuture(exchange, self._run)
+        if exchange.is_streaming:
+            return self._run(exchange)
+        began_s, timeout_s = time.monotonic(), exchange.timeout_s
+        if not self._threads.acquire(timeout=sooner(timeout_s, FUTURE_WAIT_S_MAX)):
+            is_late = timeout_s is not None and timeout_s <= FUTURE_WAIT_S_MAX
+            codes = grpc.StatusCode
+            return SettledRpcError(
+                [],
+                codes.DEADLINE_EXCEEDED if is_late else codes.RESOURCE_EXHAUSTED,
+                f"{FUTURE_THREADS_MAX} futures are in flight on this channel: use grpc.aio",
+            )
+        if timeout_s is not None:
+            exchange.timeout_s = timeout_s - (time.monotonic() - began_s)
+        return _RpcFuture(exchange, self._run, self._threads.release)
 
     def _exchange(
         self,
@@ -279,15 +301,22 @@ def _delegated(name: str) -> Any:
 class _RpcFuture:
     """A unary RPC whose attempts run in a thread of their own."""
 
-    def __init__(self, exchange: _BlockingRpcExchange, run: Callable[[Any], Any]) -> None:
+    def __init__(
+        self, exchange: _BlockingRpcExchange, run: Callable[[Any], Any], on_end: Callable[[], None]
+    ) -> None:
         exchange.is_cancellable = True
         self._exchange = exchange
         self._began_s = time.monotonic()
         self._future: concurrent.futures.Future[Any] = concurrent.futures.Future()
         context = contextvars.copy_context()
-        threading.Thread(
-            target=context.run, args=(self._run, run), name="ssgovern rpc", daemon=True
-        ).start()
+        # The first callback, so that the application's callbacks can start further futures.
+        self._future.add_done_callback(lambda _: on_end())
+        try:
+            threading.Thread(
+                target=context.run, args=(self._run, run), name="ssgovern rpc", daemon=True
+            ).start()
+        except RuntimeError as error:
+            self._future.set_exception(error)
 
     def result(self, timeout: float | None = None) -> Any:
         return self._outcome(timeout).result()

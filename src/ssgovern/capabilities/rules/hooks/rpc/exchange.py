@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
+from operator import methodcaller
 from typing import Any, Literal, TypeAlias
 
 import grpc
@@ -57,7 +58,9 @@ class RpcChannels:
         idempotent: Iterable[str],
     ) -> None:
         self.service = service
-        self.pools = InstancePools(self._to_instance)
+        self.pools = InstancePools(
+            self._to_instance, methodcaller("close"), is_async=library is not grpc
+        )
         self.is_closed = False
         self._library = library
         self._credentials = credentials
