@@ -6,22 +6,24 @@ The idle clients all run in this process. Each registers one service and follows
 import asyncio
 import contextlib
 import gc
+import os
 import random
 import statistics
 import time
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
+from unittest import mock
 
 from benchmarks.bench import OURS, Bench, Case
 from benchmarks.contender import HOST
-from benchmarks.cpu import resident_bytes, scheduled_s
+from benchmarks.cpu import keepalive_probes, process_cpu_s, resident_bytes, scheduled_s
 from benchmarks.load import LoadError
 from benchmarks.nodes import NODES, Nodes, cluster, is_balanced
 from benchmarks.ours import OurNode, status
 from benchmarks.report import Figure, Result, humane
 from ssgovern import Instance, Registry, connect
-from ssgovern.client.connecting.links import IDLE_CLOSE_S
-from ssgovern.client.following.watches import REBALANCE_LAST_S
+from ssgovern.client.connecting import links
+from ssgovern.client.following import watches
 from ssgovern.node.config.keys import SessionConfig
 from ssgovern.runtime.tasks import TaskGroup
 
@@ -32,6 +34,9 @@ _CLIENTS_PER_SERVICE = 5
 _MANY_NODES = 16
 _STARTING_AT_ONCE = 32
 _BALANCE_S_MAX = 600.0
+_MOVES_AT_ONCE = 64
+_SETTLE_S = 3.0
+"""Replaces the clients' delays before they move subscriptions and close unused connections."""
 _CALL_S_MAX = 60.0
 _QUIET_S = SessionConfig().follower_interval_ms / 1000.0
 _LIST_BATCH = 1_000
@@ -48,6 +53,9 @@ class IdleCost:
     loaded_share: float
     grown_bytes: int
     connections: int
+    probes_per_s: float
+    """TCP keepalive probes. The kernel answers them, outside the nodes' processor time."""
+    load_share: float
 
     @property
     def per_client_s(self) -> float:
@@ -63,7 +71,9 @@ class IdleCost:
         return (
             f"{self.clients:,} clients with {self.connections / self.clients:.2f} connections each;"
             f" the nodes used {self.loaded_share:.1%} of a core; subtracted is the mean of"
-            f" {self.empty_shares[0]:.1%} before and {self.empty_shares[1]:.1%} after the clients"
+            f" {self.empty_shares[0]:.1%} before and {self.empty_shares[1]:.1%} after the clients;"
+            f" the clients used {self.load_share:.0%} of a core, and the kernel answered"
+            f" {self.probes_per_s / self.clients:.2f} keepalive probes per client and second"
         )
 
 
@@ -106,9 +116,10 @@ async def idle_clients(bench: Bench) -> list[Result]:
 
 async def _idle_cost(bench: Bench, size: int) -> IdleCost:
     count = 300 if bench.quick else _CLIENTS
-    # Whole follower intervals, so that every quiet connection is counted equally often.
-    window_s = 4.0 if bench.quick else 2 * _QUIET_S
+    # A whole follower interval, so that every quiet connection is counted once.
+    window_s = 4.0 if bench.quick else _QUIET_S
     async with cluster(bench.place(OURS)) as nodes:
+        await nodes.registry.cluster_settings(moves_max=_MOVES_AT_ONCE)
         for _ in range(size - NODES):
             nodes.join()
         await nodes.until(
@@ -120,10 +131,12 @@ async def _idle_cost(bench: Bench, size: int) -> IdleCost:
         empty_share = await _cores_used(nodes, window_s / 2)
         empty_bytes, empty_sessions = _resident(nodes), await _sessions(nodes)
         bench.say(f"    {size} nodes use {empty_share:.1%} of a core; starting {count:,} clients")
-        async with _idling(nodes, count):
-            # Clients first move their subscriptions together, then close their unused connections.
-            await asyncio.sleep(2.0 if bench.quick else REBALANCE_LAST_S + IDLE_CLOSE_S + 5.0)
+        async with _idling(nodes, count, settle_s=0.5 if bench.quick else _SETTLE_S):
+            bench.say(f"    the clients have subscribed; measuring for {window_s:.0f} s")
+            probes, load_s = keepalive_probes(), process_cpu_s(os.getpid())
             loaded_share = await _cores_used(nodes, window_s)
+            probes_per_s = (keepalive_probes() - probes) / window_s
+            load_share = (process_cpu_s(os.getpid()) - load_s) / window_s
             grown_bytes = _resident(nodes) - empty_bytes
             connections = await _sessions(nodes) - empty_sessions
             registered = sum(each.instances for each in await nodes.registry.services())
@@ -131,14 +144,16 @@ async def _idle_cost(bench: Bench, size: int) -> IdleCost:
         empty_shares = (empty_share, await _cores_used(nodes, window_s / 2))
     if registered != count:
         raise LoadError(f"{count} clients registered, but {registered} instances are left")
-    cost = IdleCost(size, count, empty_shares, loaded_share, grown_bytes, connections)
+    cost = IdleCost(
+        size, count, empty_shares, loaded_share, grown_bytes, connections, probes_per_s, load_share
+    )
     bench.say(f"    {humane(cost.per_client_s, 's')} per client: {cost}")
     return cost
 
 
 @contextlib.asynccontextmanager
-async def _idling(nodes: Nodes, count: int) -> AsyncIterator[None]:
-    """Run clients that have registered and subscribed."""
+async def _idling(nodes: Nodes, count: int, *, settle_s: float) -> AsyncIterator[None]:
+    """Run clients that have registered, subscribed, and made their final choice of nodes."""
     services = [f"service-{number}" for number in range(count // _CLIENTS_PER_SERVICE)]
     clients = [
         connect(nodes.seeds, namespace=nodes.registry.namespace, timeout=_CALL_S_MAX)
@@ -160,10 +175,16 @@ async def _idling(nodes: Nodes, count: int) -> AsyncIterator[None]:
     # A full collection of so many clients' objects would stall all their heartbeats at once.
     gc.disable()
     try:
-        for step in (register, subscribe):
-            async with TaskGroup() as workers:
-                for _ in range(_STARTING_AT_ONCE):
-                    workers.create_task(step())
+        # With the usual delays, the clients would take a minute longer to reach the same state.
+        with (
+            mock.patch.multiple(watches, REBALANCE_FIRST_S=settle_s / 2, REBALANCE_LAST_S=settle_s),
+            mock.patch.object(links, "IDLE_CLOSE_S", settle_s),
+        ):
+            for step in (register, subscribe):
+                async with TaskGroup() as workers:
+                    for _ in range(_STARTING_AT_ONCE):
+                        workers.create_task(step())
+            await asyncio.sleep(4 * settle_s)
         yield
     finally:
         async with TaskGroup() as closing:

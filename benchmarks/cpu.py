@@ -75,6 +75,13 @@ def scheduled_s(pid: int) -> float:
     return sum(int(each.read_text().split()[0]) for each in threads) / 1e9
 
 
+def keepalive_probes() -> int:
+    """Return the number of TCP keepalive probes that this machine has sent since boot."""
+    lines = Path("/proc/net/netstat").read_text().splitlines()
+    names, values = (line.split() for line in lines if line.startswith("TcpExt:"))
+    return int(values[names.index("TCPKeepAlive")])
+
+
 def resident_bytes(pid: int) -> int:
     """Return the resident set of a process."""
     pages = int(Path(f"/proc/{pid}/statm").read_text().split()[1])

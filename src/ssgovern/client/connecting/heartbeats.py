@@ -59,8 +59,8 @@ class HeartbeatSchedule:
         fitting = hello.session_ttl_ms // interval_ms - SILENT_BEATS_MAX - 1
         most = _BEATS_PER_REQUEST_MAX if hello.one_way_heartbeats else 1
         self._beats_per_request = max(1, min(fitting, most))
-        # A node that waits for a quiet subscriber allows it one interval less than the time to live.
-        # The probe, its acknowledgement and one request must fit into that.
+        # A node that waits for a quiet subscriber allows it the time to live minus one interval.
+        # The probe, its acknowledgement and one request must fit into that time.
         room_s = hello.session_ttl_ms / 1000.0 - 2 * self.interval_s - _ACKNOWLEDGEMENT_S
         self.keepalive_s = max(0, min(math.ceil(2 * self.interval_s), math.floor(room_s)))
         """The idle time before a keepalive probe. With 0, the connection must never be quiet."""
