@@ -38,9 +38,8 @@ def _has_key(*keys: str) -> Callable[[bytes], object]:
     return re.compile(b"|".join(map(re.escape, heads))).match
 
 
-NAMES_INCOMING = _has_key(*_ALWAYS)
-NAMES_OUTGOING = _has_key(*_ALWAYS, *_PEER, *_SYSTEM, *_HOST, *_PORT)
-"""Select the attributes that `call_of` reads. They have few values, so it caches its result."""
+_names_incoming = _has_key(*_ALWAYS)
+_names_outgoing = _has_key(*_ALWAYS, *_PEER, *_SYSTEM, *_HOST, *_PORT)
 _is_url = _has_key(*_URL)
 
 _RPC_CLIENT_FAULTS = (
@@ -65,14 +64,26 @@ class SpanCall(NamedTuple):
     """The upstream cluster to which Envoy passed the call."""
 
 
-def call_of(attributes: tuple[bytes, ...]) -> SpanCall:
-    """Describe a call, given the span's encoded attributes."""
+def naming_attributes(
+    attributes: Iterable[Iterable[bytes]],
+) -> tuple[frozenset[bytes], frozenset[bytes]]:
+    """Return the encoded attributes that `call_of` reads: of server spans, and of other spans.
+
+    Spans share most of their attributes, so each distinct one is tested once.
+    """
+    outgoing = frozenset(filter(_names_outgoing, set[bytes]().union(*attributes)))
+    return frozenset(filter(_names_incoming, outgoing)), outgoing
+
+
+def call_of(attributes: frozenset[bytes]) -> SpanCall:
+    """Describe a call by a span's naming attributes, which have few values and so are cached."""
     is_small = sum(map(len, attributes)) <= _CACHED_BYTES_MAX
     return _cached_call_of(attributes) if is_small else _call_of(attributes)
 
 
-def _call_of(attributes: tuple[bytes, ...]) -> SpanCall:
-    texts = texts_of(map(KeyValue.FromString, attributes))
+def _call_of(attributes: frozenset[bytes]) -> SpanCall:
+    # Sorted, so that every collector reads a repeated key alike.
+    texts = texts_of(map(KeyValue.FromString, sorted(attributes)))
 
     def first(keys: tuple[str, ...]) -> str:
         return short(next((texts[key] for key in keys if texts.get(key)), ""))

@@ -9,7 +9,6 @@ from __future__ import annotations
 import hashlib
 import struct
 from collections.abc import Iterable
-from itertools import chain
 from math import floor, log2
 from typing import Any
 
@@ -32,16 +31,17 @@ from ssgovern.capabilities.telemetry.ingest.batch import (
 from ssgovern.capabilities.telemetry.ingest.conventions import (
     CLIENT,
     CONSUMER,
-    NAMES_INCOMING,
-    NAMES_OUTGOING,
     PRODUCER,
     SERVER,
     address_in_url,
     call_of,
+    naming_attributes,
 )
 from ssgovern.wire.codec import decode
 from ssgovern.wire.pb.otlp_views_pb2 import EncodedSpansView, SpanFieldsView
 
+_CallTraits = tuple[int, bool, frozenset[bytes]]
+"""A span's kind, whether it failed, and its naming attributes."""
 _KnownCall = tuple[str, str, str, str, str, CallKey, CallHistogram | None]
 """Peer, address, cluster, route, lane, name and histogram, which is None without a peer."""
 _ProxiedCall = tuple[int, str, CallKey, tuple[int, int]]
@@ -66,7 +66,9 @@ def read_spans(body: bytes, namespace: str, batch: TelemetryBatch, book: Address
     batch.check_groups(len(whole.resource_spans))
     batch.check_groups(sum(len(each.scope_spans) for each in whole.resource_spans))
     # Span ids are random, so an identical request is a retry.
-    batch.receipt = hashlib.sha256(namespace.encode() + b"\0" + body).digest()[:16], 0
+    digest = hashlib.sha256(namespace.encode() + b"\0")
+    digest.update(body)
+    batch.receipt = digest.digest()[:16], 0
     views = decode(SpanFieldsView, body).resources, decode(EncodedSpansView, body).resources
     for resource, fields, encoded in zip(whole.resource_spans, *views, strict=True):
         count = sum(len(scope.spans) for scope in fields.scopes)
@@ -78,12 +80,15 @@ def read_spans(body: bytes, namespace: str, batch: TelemetryBatch, book: Address
             # An attribute takes at least two bytes, so usual requests need no counting.
             if len(body) > 2 * limits.TELEMETRY_ATTRIBUTES_MAX:
                 _check_attributes(resource, batch)
-            spans = chain.from_iterable(
-                zip(scope.spans[:], same.spans[:], strict=True)
-                for scope, same in zip(fields.scopes, encoded.scopes, strict=True)
-            )
-            unjoined = 0 if count <= _ALL_JOINED_MAX else _UNJOINED_BITS
-            _add_spans(spans, emitter, lane, batch, book, unjoined)
+            _add_spans(_spans_in(fields), _spans_in(encoded), emitter, lane, batch, book)
+
+
+def _spans_in(resource: SpanFieldsView.Resource | EncodedSpansView.Resource) -> list[Any]:
+    spans: list[Any] = []
+    for scope in resource.scopes:
+        # A slice is several times as fast as protobuf's iterator.
+        spans += scope.spans[:]
+    return spans
 
 
 def _check_attributes(resource: ResourceSpans, batch: TelemetryBatch) -> None:
@@ -95,24 +100,32 @@ def _check_attributes(resource: ResourceSpans, batch: TelemetryBatch) -> None:
 
 
 def _add_spans(
-    spans: Iterable[tuple[SpanFieldsView.Span, bytes]],
+    spans: list[SpanFieldsView.Span],
+    encodings: list[bytes],
     emitter: Emitter,
     default_lane: str,
     batch: TelemetryBatch,
     book: AddressBook,
-    unjoined: int,
 ) -> None:
     emitter_id = batch.note_emitter(emitter)
     own, now_ms, add_row = (emitter.namespace, emitter.service), batch.now_ms, batch.spans.append
     earliest_us, latest_us = batch.plausible_us.start, batch.plausible_us.stop
-    known: dict[tuple[object, ...], _KnownCall] = {}
+    unjoined = 0 if len(spans) <= _ALL_JOINED_MAX else _UNJOINED_BITS
+    bytes_max, chars_max = limits.TELEMETRY_RECORD_BYTES_MAX, limits.TELEMETRY_NAME_CHARS_MAX
+    kinds = [span.kind for span in spans]
+    described = [
+        span.attributes[:] if SERVER <= kind <= CONSUMER else None
+        for span, kind in zip(spans, kinds, strict=True)
+    ]
+    incoming, outgoing = naming_attributes(filter(None, described))
+    known: dict[_CallTraits, _KnownCall] = {}
     proxied: list[_ProxiedCall] = []
-    for span, encoded in spans:
-        trace_id, span_id, parent_id = span.trace_id, span.span_id, span.parent_id
+    for span, encoded, kind, attributes in zip(spans, encodings, kinds, described, strict=True):
+        trace_id, span_id = span.trace_id, span.span_id
         if len(trace_id) != 16 or len(span_id) != 8:
             batch.lose(emitter, "spans", "invalid")
             continue
-        hi, lo, id_, parent = _unpack_ids(trace_id + span_id + parent_id + _NO_PARENT)
+        hi, lo, id_, parent = _unpack_ids(trace_id + span_id + span.parent_id + _NO_PARENT)
         start_us = span.start_ns // 1000
         duration_us = span.end_ns // 1000 - start_us
         if not (earliest_us <= start_us < latest_us and 0 <= duration_us <= DURATION_US_MAX):
@@ -120,16 +133,15 @@ def _add_spans(
             duration_us = duration_us if 0 <= duration_us <= DURATION_US_MAX else 0
             if not earliest_us <= start_us < latest_us:
                 start_us = now_ms * 1000 - duration_us
-        if len(encoded) > limits.TELEMETRY_RECORD_BYTES_MAX:
+        if len(encoded) > bytes_max:
             batch.lose(emitter, "spans", "cut")
             encoded = cut_span(encoded)
 
-        kind, failed = span.kind, span.status.endswith(_ERROR)
-        peer, route, lane = "", "", default_lane
-        if SERVER <= kind <= CONSUMER:
-            attributes = span.attributes[:]
-            wanted = NAMES_INCOMING if kind == SERVER else NAMES_OUTGOING
-            key = (kind, failed, *filter(wanted, attributes))
+        failed = span.status[-2:] == _ERROR
+        if attributes is None:
+            peer, route, lane = "", "", default_lane
+        else:
+            key = kind, failed, (incoming if kind == SERVER else outgoing).intersection(attributes)
             call = known.get(key)
             is_new = call is None
             if call is None:
@@ -156,10 +168,9 @@ def _add_spans(
                 histogram[slot] = histogram.get(slot, 0) + 1
                 if cluster and kind == SERVER:
                     proxied.append((id_, cluster, name, slot))
-        title = span.name[: limits.TELEMETRY_NAME_CHARS_MAX]
         add_row((
-            start_us, hi, lo, id_, parent, emitter_id, title, kind, duration_us, failed,
-            peer, route, lane, encoded,
+            start_us, hi, lo, id_, parent, emitter_id, span.name[:chars_max], kind, duration_us,
+            failed, peer, route, lane, encoded,
         ))  # fmt: skip
     _count_proxied(proxied, batch, book)
 
@@ -176,11 +187,11 @@ def _count_proxied(calls: Iterable[_ProxiedCall], batch: TelemetryBatch, book: A
 
 
 def _known_call(
-    key: tuple[Any, ...], emitter: Emitter, default_lane: str, batch: TelemetryBatch
+    key: _CallTraits, emitter: Emitter, default_lane: str, batch: TelemetryBatch
 ) -> _KnownCall:
-    """Describe the calls of spans with one kind, outcome and set of naming attributes."""
-    kind, failed = key[:2]
-    peer, address, route, method, status_class, lane, cluster = call_of(key[2:])
+    """Describe the calls of spans with the same traits."""
+    kind, failed, attributes = key
+    peer, address, route, method, status_class, lane, cluster = call_of(attributes)
     lane, is_outgoing = lane or default_lane, kind in (CLIENT, PRODUCER)
     status_class = status_class or (2 if not failed else 0 if is_outgoing else 5)
     name: CallKey
