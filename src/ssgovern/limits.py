@@ -801,7 +801,7 @@ TELEMETRY_REQUESTS_MAX = 4_096
 TELEMETRY_ITEMS_MAX = 200_000
 """Spans, log lines, samples or histogram cells in one request."""
 TELEMETRY_ATTRIBUTES_MAX = 1_000_000
-"""Attributes and span events in one request. A full body has fewer if each takes 17 bytes."""
+"""Attributes, events and nested values in one request. A full body has fewer at 17 bytes each."""
 TELEMETRY_COMMIT_MS = 20
 """The least time between two commits, so that small requests share one."""
 TELEMETRY_NAME_CHARS_MAX = 256
@@ -829,7 +829,11 @@ TELEMETRY_QUERIES_MAX = 32
 TELEMETRY_ROWS_MAX = 100_000
 """Rows that one query may read from a store."""
 TELEMETRY_TRACE_SPANS_MAX = 2_000
+TELEMETRY_FILTER_BYTES_MAX = 2 << 20
+"""The filter of one file's trace ids. Retention keeps about 50 files."""
 TELEMETRY_ANSWER_BYTES_MAX = 32 << 20
+TELEMETRY_ANSWERS_BYTES_MAX = 128 << 20
+"""Answers that one node or collector reads from collectors at a time. Further ones are refused."""
 TELEMETRY_COLLECTORS_MAX = 64
 TELEMETRY_TOTALS_MAX = 5_000
 """Applies separately to the histograms and to the losses that a collector keeps for Prometheus."""
@@ -866,6 +870,10 @@ ALARMS_STORED_MAX = 2_000
 """Alarms that are not ok. Further ones are evaluated, but not listed."""
 ALARMS_OPEN_MAX = 500
 """Alarms that have fired and are not resolved. Further ones stay pending."""
+ALARMS_RULES_LISTED_MAX = 2_000
+"""Rules that the ledger describes, those with a problem first. Further ones are evaluated too."""
+ALARMS_HOLDS_MAX = 500
+"""Switches that alarms hold. Further ones are thrown once others are released."""
 ALARMS_EVENTS_MAX = 1_000
 ALARMS_LEDGER_BYTES_MAX = 16 << 20
 """The ledger after decompression."""

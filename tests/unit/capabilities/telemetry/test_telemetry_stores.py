@@ -15,7 +15,9 @@ from waiting import wait_until
 
 from ssgovern import limits
 from ssgovern.capabilities.telemetry import queries as q
+from ssgovern.capabilities.telemetry.ingest.batch import TRACE_ID
 from ssgovern.capabilities.telemetry.store.database import Database
+from ssgovern.capabilities.telemetry.store.segments import DuckRecords
 from ssgovern.errors import (
     DeadlineExceededError,
     NotFoundError,
@@ -232,6 +234,27 @@ def test_records_expire_by_time_and_by_size(tmp_path: Path) -> None:
         assert sum(each.stat().st_size for each in tmp_path.rglob("*.*")) < 8 << 20
         assert stores.ask(q.TraceQuery(trace_id=spans[-1]["trace_id"].hex())).spans
         assert stores.ask(q.ServiceCallsQuery()).services[0].calls == 12 * 150
+
+
+def test_a_trace_is_found_in_finished_files(stores: Stores) -> None:
+    """Their filters have no false negatives, also for logs, and exclude most other traces."""
+    rng, records = random.Random(5), stores.writer.records
+    ids = [rng.randbytes(16) for _ in range(300)]
+    line = {"time_us": stores.now_ms * 1000, "body": "alone", "trace_id": ids[0]}
+    stores.send("report", report("a", logs=[line]))
+    for some in (ids[1:], ids[:2], ids[:1]):
+        spans = [span(at_ms=stores.now_ms - 50, trace_id=each) for each in some]
+        stores.send("traces", spans_of("a", *spans))
+        stores.maintain(later_s=2 * 3600)
+    trace = stores.ask(q.TraceQuery(trace_id=ids[0].hex()))
+    assert (len(trace.spans), len(trace.logs)) == (2, 1)
+    assert len(stores.ask(q.TraceQuery(trace_id=ids[1].hex())).spans) == 2
+    assert isinstance(records, DuckRecords)
+    first, _, newest = (each.traces for each in records._files)
+    assert first is not None
+    assert newest is None
+    assert all(first.may_hold(*TRACE_ID.unpack(each)) for each in ids)
+    assert sum(first.may_hold(*TRACE_ID.unpack(rng.randbytes(16))) for _ in range(1000)) < 50
 
 
 def test_a_damaged_file_costs_only_its_own_records(tmp_path: Path) -> None:

@@ -10,7 +10,9 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from itertools import chain
 from pathlib import Path
+from typing import NamedTuple
 
 from ssgovern import limits
 from ssgovern.capabilities.telemetry.ingest.addresses import AddressPlace, RecentTable
@@ -22,6 +24,7 @@ from ssgovern.capabilities.telemetry.ingest.batch import (
     SampleName,
     TelemetryBatch,
 )
+from ssgovern.capabilities.telemetry.store.columns import append_columns
 from ssgovern.capabilities.telemetry.store.database import Connection, Database, Row, append
 from ssgovern.capabilities.telemetry.store.levels import DAY_S, HOUR_S, RAW, RESOLUTIONS, ROLLED
 from ssgovern.capabilities.telemetry.store.naming import NameNumbers, own_service
@@ -61,6 +64,16 @@ _REPORTER_KEPT_S = 7 * DAY_S
 _WAL_BYTES = 16 << 20
 _FIRST_NUMBER = 1 << 32
 """DuckDB appends a number to a `bigint` column four times as fast if it needs more than 32 bits."""
+
+
+class CallColumns(NamedTuple):
+    """New rows of `calls_10s`."""
+
+    serial: list[int]
+    time_s: list[int]
+    id: list[int]
+    cell: list[int]
+    n: list[int]
 
 
 def marks_of(connection: Connection) -> dict[str, int]:
@@ -143,7 +156,7 @@ class CountStore:
             if abs(now_s - self._names.since_s) >= DAY_S:
                 self._names = NameNumbers(self._names.last, now_s)
             self._serial += 1
-            calls = self._call_rows(batches)
+            calls = self._call_columns(batches)
             samples = [row for batch in batches for row in self._sample_rows(batch)]
             lost = Counter(losses)
             for batch in batches:
@@ -152,12 +165,12 @@ class CountStore:
             connection.begin()
             append(connection, "call_names", self._names.new_calls)
             append(connection, "sample_names", self._names.new_samples)
-            append(connection, "calls_10s", calls)
+            append_columns(connection, "calls_10s", (int,) * len(calls), calls)
             append(connection, "samples_10s", samples)
             append(connection, "losses", [(now_s, *name, count) for name, count in lost.items()])
             append(connection, "receipts", [(now_s, *each) for each in receipts])
             self._rename(connection, renames)
-            first_s = min((time_s for _, time_s, *_ in calls), default=math.inf)
+            first_s = min(calls.time_s, default=math.inf)
             if first_s < self._marks.get(FIRST_CALL, math.inf):
                 self._set_mark(connection, FIRST_CALL, int(first_s))
             connection.commit()
@@ -166,7 +179,7 @@ class CountStore:
         for sender, sequence in sorted(receipts):
             self._receipts_like(sequence).put(sender, sequence)
 
-    def _call_rows(self, batches: Sequence[TelemetryBatch]) -> list[Row]:
+    def _call_columns(self, batches: Sequence[TelemetryBatch]) -> CallColumns:
         merged: dict[int, CallHistogram] = {}
         for batch in batches:
             for name, histogram in batch.calls.items():
@@ -175,15 +188,17 @@ class CountStore:
                     loss = LossName(name[0], own_service(CallName(*name)), "calls", "cardinality")
                     batch.losses[loss] += sum(histogram.values())
                 elif (earlier := merged.get(id_)) is None:
-                    merged[id_] = dict(histogram)
+                    merged[id_] = histogram.copy()
                 else:
                     for slot, count in histogram.items():
                         earlier[slot] = earlier.get(slot, 0) + count
-        return [
-            (self._serial, time_s, id_, cell, count)
-            for id_, histogram in merged.items()
-            for (time_s, cell), count in histogram.items()
-        ]
+        ids: list[int] = []
+        counts: list[int] = []
+        for id_, histogram in merged.items():
+            ids += [id_] * len(histogram)
+            counts += histogram.values()
+        slots = list(chain.from_iterable(chain.from_iterable(merged.values())))
+        return CallColumns([self._serial] * len(ids), slots[::2], ids, slots[1::2], counts)
 
     def _sample_rows(self, batch: TelemetryBatch) -> list[Row]:
         rows = []

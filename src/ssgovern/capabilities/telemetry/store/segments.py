@@ -9,14 +9,16 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from itertools import chain
 from pathlib import Path
-from typing import Any
+from typing import Any, get_args
 
 import duckdb
 
-from ssgovern.capabilities.telemetry.ingest.batch import Emitter, TelemetryBatch
+from ssgovern.capabilities.telemetry.ingest.batch import Emitter, LogRow, SpanRow, TelemetryBatch
 from ssgovern.capabilities.telemetry.ingest.logs import SEVERITIES
 from ssgovern.capabilities.telemetry.queries import LogsQuery, RecordsQuery, TracesQuery
+from ssgovern.capabilities.telemetry.store.columns import append_columns
 from ssgovern.capabilities.telemetry.store.database import (
     Conditions,
     Connection,
@@ -28,6 +30,7 @@ from ssgovern.capabilities.telemetry.store.database import (
 )
 from ssgovern.capabilities.telemetry.store.levels import HOUR_S
 from ssgovern.capabilities.telemetry.store.records import StoredLog, StoredSpan, trace_numbers
+from ssgovern.capabilities.telemetry.store.trace_filter import TraceFilter
 
 log = logging.getLogger("ssgovern.telemetry")
 
@@ -60,6 +63,8 @@ class RecordFile:
     path: Path
     first_us: int = 1 << 62
     last_us: int = 0
+    traces: TraceFilter | None = None
+    """Built by the first search for a trace after the file was finished."""
 
     @property
     def begun_s(self) -> int:
@@ -77,6 +82,11 @@ class RecordFile:
     def size_bytes(self) -> int:
         paths = self.path, self.path.with_name(f"{self.path.name}.wal")
         return sum(each.stat().st_size for each in paths if each.exists())
+
+    def may_hold(self, reader: Connection, trace: tuple[int, int]) -> bool:
+        """Whether a finished file may have records of a trace."""
+        self.traces = self.traces or TraceFilter(reader, self.alias)
+        return self.traces.may_hold(*trace)
 
 
 class DuckRecords:
@@ -136,8 +146,8 @@ class DuckRecords:
     # --- writing ---------------------------------------------------------------------------
 
     def write(self, batches: Sequence[TelemetryBatch], now_s: int) -> None:
-        spans = [row for batch in batches for row in batch.spans]
-        logs = [row for batch in batches for row in batch.logs]
+        spans = list(zip(*chain.from_iterable(each.spans for each in batches), strict=True))
+        logs = list(zip(*chain.from_iterable(each.logs for each in batches), strict=True))
         if not spans and not logs:
             return
         with self.database.writing() as connection:
@@ -149,13 +159,14 @@ class DuckRecords:
                 for id_, emitter in batch.emitters.items()
                 if id_ not in self._emitters
             }
-            file, times = self._files[-1], [row[0] for rows in (spans, logs) for row in rows]
-            file.first_us = min(file.first_us, min(times))
-            file.last_us = max(file.last_us, max(times))
+            file = self._files[-1]
+            for times in spans[:1] + logs[:1]:
+                file.first_us = min(file.first_us, min(times))
+                file.last_us = max(file.last_us, max(times))
             connection.begin()
             append(connection, "emitters", list(emitters.values()))
-            append(connection, "spans", spans)
-            append(connection, "logs", logs)
+            append_columns(connection, "spans", get_args(SpanRow), spans)
+            append_columns(connection, "logs", get_args(LogRow), logs)
             connection.commit()
             self._emitters.update(emitters)
 
@@ -226,18 +237,18 @@ class DuckRecords:
 
     def trace(self, scope: QueryScope, trace_id: str, limit: int) -> list[StoredSpan]:
         order = "time_us", lambda row: row[0]
-        found = self._read("* from {file}.spans", scope, None, _of_trace(trace_id), order, limit)
+        found = self._read("* from {file}.spans", scope, None, Conditions(), order, limit, trace_id)
         return [StoredSpan(*each) for each in found]
 
     def search_logs(self, scope: QueryScope, query: LogsQuery, limit: int) -> list[StoredLog]:
-        where = _of_trace(query.trace_id) if query.trace_id else Conditions()
+        where = Conditions()
         where.equal(lane=query.lane)
         if query.level:
             where.add("severity >= ?", SEVERITIES[query.level])
         if query.text:
             where.add("contains(lower(body), lower(?))", query.text)
         order = "time_us desc", lambda row: -row[0]
-        found = self._read("* from {file}.logs", scope, query, where, order, limit)
+        found = self._read("* from {file}.logs", scope, query, where, order, limit, query.trace_id)
         return [StoredLog(*each) for each in found]
 
     def span_names(self, scope: QueryScope, service: str, limit: int) -> list[str]:
@@ -266,9 +277,12 @@ class DuckRecords:
         where: Conditions,
         order: tuple[str, Callable[[Row], int]],
         limit: int,
+        trace_id: str = "",
     ) -> Iterator[tuple[Emitter, Row]]:
         """Yield the first rows of all files with their emitters. `order` is as SQL and as a key."""
         since_us, until_us = scope.since_ms * 1000, scope.until_ms * 1000
+        if trace := trace_numbers(trace_id) if trace_id else None:
+            where.add("trace_hi = ? and trace_lo = ?", *trace)
         where.add("time_us >= ? and time_us < ?", since_us, until_us)
         own = Conditions()
         own.within(scope, "service")
@@ -278,9 +292,13 @@ class DuckRecords:
         hint = "materialized" if query is None else "not materialized"
         rows: list[Row] = []
         emitters: dict[int, Emitter] = {}
+        # Read before the transaction begins, so that it sees all rows of the finished files.
+        files = self._files
         with self.database.reading() as reader:
-            for file in reversed(self._files):
+            for file in reversed(files):
                 if file.last_us < since_us or file.first_us >= until_us:
+                    continue
+                if trace and file is not files[-1] and not file.may_hold(reader, trace):
                     continue
                 sql = (
                     f"with hits as {hint} (select {source.format(file=file.alias)} where {where})"
@@ -297,10 +315,3 @@ class DuckRecords:
                 if len(rows) == limit and order[0] == "time_us desc":
                     since_us = rows[-1][0]
         return ((emitters[row[_EMITTER]], row) for row in rows)
-
-
-def _of_trace(trace_id: str) -> Conditions:
-    hi, lo = trace_numbers(trace_id)
-    where = Conditions()
-    where.add("trace_lo = ? and trace_hi = ?", lo, hi)
-    return where
