@@ -39,6 +39,8 @@ _TAGS = {
 _UNIT_MS = {"ns": 1e-6, "us": 1e-3, "µs": 1e-3, "ms": 1.0, "s": 1e3, "m": 6e4, "h": 3.6e6}
 _PART = r"([0-9]+(?:\.[0-9]+)?) ?(ns|us|µs|ms|s|m|h)"
 _HOUR_MS, _DAY_MS = 3_600_000, 86_400_000
+_MICROSECONDS_MIN = 10**13
+"""In 1970 as microseconds, and in 2286 as milliseconds."""
 _TRACES_MAX = 100
 _SPANS_MAX = 10_000
 """Once a search has read this many spans, further traces have only their matching span."""
@@ -262,6 +264,11 @@ def _range(since_ms: int, until_ms: int) -> dict[str, str]:
     return {name: f"{time_ms:013}" for name, time_ms in ends.items() if time_ms > 0}
 
 
+def _time_ms(given: int) -> int:
+    """Convert microseconds. Grafana's backend sends milliseconds when it fetches a trace by id."""
+    return given // 1000 if given >= _MICROSECONDS_MIN else given
+
+
 def _duration_ms(text: str) -> float:
     return sum(float(number) * _UNIT_MS[unit] for number, unit in re.findall(_PART, text))
 
@@ -327,7 +334,7 @@ async def _trace(context: ApiContext, request: ApiRequest) -> Answer:
     assert isinstance(when, JaegerRange), "the operation declares this type"
     # Jaeger's own ids have no leading zeros.
     trace_id = request.path["trace"].strip().zfill(32)
-    during = _range(when.start // 1000, when.end // 1000)
+    during = _range(_time_ms(when.start), _time_ms(when.end))
     trace = await _ask(context, request, queries.TraceQuery, trace_id=trace_id, **during)
     if not trace.spans:
         missing = "".join(f"; {each.id} is missing: {each.reason}" for each in trace.missing)

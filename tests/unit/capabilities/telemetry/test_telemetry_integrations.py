@@ -224,6 +224,10 @@ def test_grafanas_requests_are_answered(stores: Stores, monkeypatch: pytest.Monk
     during = f"start={(at_ms - 60_000) * 1000}&end={(at_ms + 500) * 1000}&lookback=custom"
     [trace] = get(f"traces?service=web&operation=GET&minDuration=1s400ms&limit=500&{during}")
     assert get(f"traces/{call['trace_id'].hex().lstrip('0')}") == [trace]
+    # Grafana's frontend sends the range of a trace in microseconds, and its backend does not.
+    for unit in (1000, 1):
+        by_id = f"traces/{trace['traceID']}?start={(at_ms - 60_000) * unit}"
+        assert get(f"{by_id}&end={(at_ms + 500) * unit}") == [trace]
     root, child = trace["spans"]
     assert (root["startTime"], root["duration"]) == (at_ms * 1000, 1_500_000)
     assert child["references"] == [
