@@ -186,8 +186,11 @@ class AlarmEvaluator:
         for start_ms in starts_ms:
             watching.evaluate(ledger, rules, found.intervals[start_ms], start_ms + _STEP_MS)
         holding.update_holds(ledger, rules, now_ms)
-        ledger.rules = watching.watched_rules(ledger, rules, now_ms)
-        ledger.rules += holding.switches_without_alarm(rules)
+        listed = watching.watched_rules(ledger, rules, now_ms)
+        listed += holding.switches_without_alarm(rules)
+        if len(listed) > limits.ALARMS_RULES_LISTED_MAX:
+            listed.sort(key=lambda each: not each.problem)
+        ledger.rules = listed[: limits.ALARMS_RULES_LISTED_MAX]
 
     # --- acting ----------------------------------------------------------------------------
 
@@ -303,4 +306,8 @@ def _limit_problems(ledger: AlarmLedger) -> list[str]:
         found.append(f"only {limits.ALARMS_MAX} alarms are evaluated: narrow the rules for `*`")
     if sum(each.progress.is_open for each in ledger.alarms) >= limits.ALARMS_OPEN_MAX:
         found.append(f"{limits.ALARMS_OPEN_MAX} alarms are open: further ones stay pending")
+    if len(ledger.rules) >= limits.ALARMS_RULES_LISTED_MAX:
+        found.append(f"only {limits.ALARMS_RULES_LISTED_MAX} rules are listed; all are evaluated")
+    if len(ledger.holds) >= limits.ALARMS_HOLDS_MAX:
+        found.append(f"alarms hold {limits.ALARMS_HOLDS_MAX} switches: further ones are not thrown")
     return found

@@ -7,6 +7,7 @@ also stops the readings, and would otherwise stay on for ever.
 
 from __future__ import annotations
 
+from ssgovern import limits
 from ssgovern.capabilities.telemetry.alarms.ledger import (
     EVERY,
     AlarmLedger,
@@ -37,13 +38,15 @@ def update_holds(ledger: AlarmLedger, rules: AlarmRules, now_ms: int) -> None:
         for service in (each.service, EVERY)
     }
     before = {(each.namespace, each.group, each.rule_id): each for each in ledger.holds}
-    ledger.holds = []
+    # New holds never displace old ones, whose switches would then stay on.
+    ledger.holds, room = [], limits.ALARMS_HOLDS_MAX - len(before)
     for switch in rules.switches:
         namespace, group, service, rule = switch
         assert rule.auto is not None, "only such switches are listed"
         alarm, hold = _alarm_of(switch, rules), before.get((namespace, group, rule.id))
         if alarm is not None and (namespace, *alarm) in firing:
-            if hold is None or hold.calm_since_ms:
+            if room > 0 if hold is None else hold.calm_since_ms:
+                room -= hold is None
                 hold = SwitchHold(
                     namespace=namespace,
                     group=group,

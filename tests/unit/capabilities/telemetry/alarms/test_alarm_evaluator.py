@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 
+from ssgovern import limits
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.telemetry.alarms import machine, outbox
 from ssgovern.capabilities.telemetry.alarms.evaluator import AlarmEvaluator, Measurements
@@ -376,6 +377,23 @@ def test_a_switch_follows_its_alarm(calm: str, later: str) -> None:
     assert world.switched == [True]
     world.play(later)
     assert (world.switched, world.ledger.holds) == ([True, False], [])
+
+
+def test_the_ledger_bounds_its_holds_and_rules(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Every switch that is thrown is released, problems are listed first, and limits are named."""
+    monkeypatch.setattr(limits, "ALARMS_HOLDS_MAX", 2)
+    monkeypatch.setattr(limits, "ALARMS_RULES_LISTED_MAX", 1)
+    world, switch = AlarmWorld(), rule_of("switch", SWITCH)
+    world.switches = [PlacedSwitch("prod", group, "orders", switch) for group in "bcd"]
+    world.switches.append(PlacedSwitch("test", "default", "orders", switch))
+    world.play("xxxxx")
+    world.switches.insert(0, PlacedSwitch("prod", "a", "orders", switch))
+    world.play("xx")
+    assert [each.group for each in world.ledger.holds] == ["b", "c"]
+    assert [each.namespace for each in world.ledger.rules] == ["test"]
+    assert len(world.ledger.problems) == 2
+    world.play("." * 8)
+    assert (world.switched, world.ledger.holds) == ([True, True, False, False], [])
 
 
 def test_alertmanager_is_reminded_of_open_alarms() -> None:
