@@ -2,44 +2,33 @@
 
 import asyncio
 import contextlib
+import gzip
 import json
-import os
+import re
 import shutil
 import statistics
 import sys
 import time
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
+from typing import get_args
 
 from benchmarks.bench import OURS, Bench, Case
 from benchmarks.cases import node
 from benchmarks.compare import LOADED
-from benchmarks.contender import HOST, Place, free_port, running
-from benchmarks.cpu import Observer, process_cpu_s
-from benchmarks.load import LoadError, drive
-from benchmarks.ours import OurServer
+from benchmarks.contender import HOST, Place, free_port, on_cores, running
+from benchmarks.cpu import process_cpu_s
+from benchmarks.fsync import percentile
+from benchmarks.load import ClosedLoop, LoadError, Tally, connect
+from benchmarks.ours import OurServer, Registering
 from benchmarks.protocol_cases import figure_of
 from benchmarks.report import Figure, Result
+from benchmarks.span_sender import SENDERS, SPANS, WANTED, Neighbour, exchange, export, template
 
-_SPANS, _SENDERS, _WANTED = 512, 16, 50_000
-"""A request has OpenTelemetry's default batch size."""
-_SERVICES, _CELLS, _CELLS_PER_NAME = 60, 3_000, 12
-_MIX = 0x9E3779B97F4A7C15
-
-
-async def _exchange(port: int, head: str, body: bytes = b"") -> bytes:
-    reader, writer = await asyncio.open_connection(HOST, port)
-    try:
-        lines = (
-            f"{head}\r\nhost: {HOST}\r\nconnection: close\r\ncontent-length: {len(body)}\r\n\r\n"
-        )
-        writer.write(lines.encode() + body)
-        status, _, answer = (await reader.read()).partition(b"\r\n\r\n")
-    finally:
-        writer.close()
-    if not status.startswith(b"HTTP/1.1 200"):
-        raise LoadError(f"{head}: {status[:40]!r} {answer[:300]!r}")
-    return answer
+_PAGE_BYTES_MAX = 300_000
+_NEIGHBOURS: tuple[Neighbour, ...] = get_args(Neighbour)
 
 
 class _Watched:
@@ -50,37 +39,35 @@ class _Watched:
         self.pid = self.sent = 0
 
     async def get(self, path: str) -> bytes:
-        return await _exchange(self.http_port, f"GET /api/v1/telemetry/{path} HTTP/1.1")
+        return await exchange(self.http_port, f"GET /api/v1/telemetry/{path} HTTP/1.1")
 
     async def probe(self) -> None:
         await self.get("status")
 
-    async def send(self, templates: Sequence[list[bytes]], rate: float = 0.0) -> None:
-        """Send spans until cancelled, at a rate or as fast as they are acknowledged."""
-        head = "POST /v1/traces HTTP/1.1\r\ncontent-type: application/x-protobuf"
-        begun_s, first = time.perf_counter(), self.sent
+    async def send(self, pieces: list[bytes]) -> None:
+        """Send spans until cancelled, as fast as they are acknowledged."""
+        while True:
+            await export(self.otlp_port, pieces)
+            self.sent += SPANS
 
-        async def sender(pieces: list[bytes]) -> None:
-            while True:
-                await _exchange(self.otlp_port, head, os.urandom(8).join(pieces))
-                self.sent += _SPANS
-                if rate:
-                    await asyncio.sleep(begun_s + (self.sent - first) / rate - time.perf_counter())
-
-        async with asyncio.TaskGroup() as senders:
-            for pieces in templates:
-                senders.create_task(sender(pieces))
+    async def confirm(self) -> None:
+        """Raise LoadError unless the collector stored all spans that it acknowledged."""
+        [state] = json.loads(await self.get("status"))["collectors"]
+        if state["stored"]["spans"] < self.sent or state["losses"]:
+            raise LoadError(f"{self.sent} spans were acknowledged, but the collector says {state}")
 
 
 @contextlib.asynccontextmanager
-async def _watched(bench: Bench, cores: Sequence[int]) -> AsyncIterator[_Watched]:
-    """Run a node, and a collector on `cores` with its data in `_data`."""
-    http_port = free_port()
+async def _watched(
+    bench: Bench, cores: Sequence[int], kept: Path | None = None
+) -> AsyncIterator[_Watched]:
+    """Run a node, and a collector on `cores` with the directory `kept` or a new one."""
+    http_port, new = free_port(), bench.directory / "telemetry"
     try:
         async with node(bench, ["--http-port", str(http_port)]) as server:
             watched = _Watched(server, http_port)
             argv = [sys.executable, "-m", "ssgovern.cli.main", "telemetry", "--grpc-port", "0"]
-            argv += ["-s", f"{HOST}:{server.address[1]}", "--dir", str(_data(bench))]
+            argv += ["-s", f"{HOST}:{server.address[1]}", "--dir", str(kept or new)]
             argv += ["--http-port", str(watched.otlp_port)]
             place = Place(bench.directory / "collector", cores, bench.load_cores)
             async with running(argv, place) as process:
@@ -88,63 +75,15 @@ async def _watched(bench: Bench, cores: Sequence[int]) -> AsyncIterator[_Watched
                 watched.pid = process.pid
                 yield watched
     finally:
-        shutil.rmtree(_data(bench), ignore_errors=True)
-
-
-def _data(bench: Bench) -> Path:
-    return bench.directory / "telemetry"
-
-
-def _template(number: int) -> list[bytes]:
-    """Return a request, cut wherever half of an id belongs, so that each use has new traces."""
-    from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
-
-    from ssgovern.capabilities.telemetry.ingest.attributes import attributes_of
-
-    gap, now_ns = os.urandom(8), time.time_ns()
-    request = ExportTraceServiceRequest()
-    resource = request.resource_spans.add()
-    resource.resource.attributes.extend(attributes_of({"service.name": f"service-{number}"}))
-    spans = resource.scope_spans.add().spans
-    for index in range(_SPANS):
-        route = f"/api/things-{index % 20}/{{id}}"
-        attributes = {
-            "http.request.method": "GET",
-            "http.route": route,
-            "http.response.status_code": "200" if index % 50 else "500",
-            "server.address": f"service-{index % 7}",
-            "url.path": f"/api/things/{os.urandom(4).hex()}",
-            "url.scheme": "http",
-            "client.address": f"10.0.{index % 200}.{index % 251}",
-            "user_agent.original": "python-httpx/0.28.1",
-        }
-        spans.add(
-            trace_id=os.urandom(8) + gap,
-            span_id=os.urandom(8),
-            parent_span_id=os.urandom(8),
-            name=f"GET {route}",
-            kind="SPAN_KIND_CLIENT" if index % 2 else "SPAN_KIND_SERVER",
-            start_time_unix_nano=now_ns,
-            end_time_unix_nano=now_ns + 1_000_000 + index * 40_000,
-            attributes=attributes_of(attributes),
-        )
-    return request.SerializeToString().split(gap)
-
-
-@contextlib.asynccontextmanager
-async def _sending(watched: _Watched, rate: float = 0.0) -> AsyncIterator[None]:
-    templates = [_template(number) for number in range(_SENDERS)]
-    async with asyncio.TaskGroup() as tasks:
-        task = tasks.create_task(watched.send(templates, rate))
-        yield
-        task.cancel()
+        shutil.rmtree(new, ignore_errors=True)
 
 
 async def spans(bench: Bench) -> list[Result]:
     """Client and server spans with 8 attributes over OTLP/HTTP, acknowledged when on disk."""
     rates = []
     async with _watched(bench, bench.server_cores) as watched:
-        async with _sending(watched):
+        async with asyncio.TaskGroup() as tasks:
+            senders = [tasks.create_task(watched.send(template(n))) for n in range(SENDERS)]
             await asyncio.sleep(bench.timing.warm_up_s)
             first, used_s = watched.sent, process_cpu_s(watched.pid)
             for _ in range(bench.rounds):
@@ -152,76 +91,40 @@ async def spans(bench: Bench) -> list[Result]:
                 await asyncio.sleep(bench.timing.measure_s)
                 rates.append((watched.sent - before) / (time.perf_counter() - begun_s))
             each_us = 1e6 * (process_cpu_s(watched.pid) - used_s) / (watched.sent - first)
-        [state] = json.loads(await watched.get("status"))["collectors"]
-    if state["stored"]["spans"] < watched.sent or state["losses"]:
-        raise LoadError(f"{watched.sent} spans were acknowledged, but the collector says {state}")
+            for sender in senders:
+                sender.cancel()
+        await watched.confirm()
     figure = figure_of(rates, "/s")
-    what = f"telemetry: spans from OTLP into the store, {_SENDERS} senders, {_SPANS} a request"
+    what = f"telemetry: spans from OTLP into the store, {SENDERS} senders, {SPANS} a request"
     notes = [f"The collector used {each_us:.1f} µs of processor time for each span."]
-    return [Result(what, {OURS: figure}, f"≥ {_WANTED:,} /s", figure.value >= _WANTED, notes)]
+    return [Result(what, {OURS: figure}, f"≥ {WANTED:,} /s", figure.value >= WANTED, notes)]
 
 
-def _fill(directory: Path, hours: int, span_count: int) -> None:
-    """Write histograms and spans as the stores would, generating the rows inside DuckDB."""
-    from ssgovern.capabilities.telemetry.ingest.addresses import AddressBook
-    from ssgovern.capabilities.telemetry.ingest.deliveries import TelemetryDelivery, batch_of
-    from ssgovern.capabilities.telemetry.store.counts import CountStore
-    from ssgovern.capabilities.telemetry.store.segments import DuckRecords
-
-    directory.mkdir(parents=True)
-    now_s = int(time.time()) // 10 * 10
-    counts, names = CountStore(directory, 2 << 30), _CELLS // _CELLS_PER_NAME
-    with counts.database.writing() as connection:
-        connection.execute(
-            f"insert into call_names select range + 1, {now_s}, 'default',"
-            f" 's' || range % {_SERVICES}, 's' || (range * 7 + range // {_SERVICES} + 1) %"
-            f" {_SERVICES}, '/r', 'GET', 2, '', '', 1"
-            f" from range({names})"
-        )
-    # The last five minutes stay without their roll-up, as just before it is due.
-    for first, last in ((0, hours * 360 - 30), (hours * 360 - 30, hours * 360)):
-        with counts.database.writing() as connection:
-            connection.execute(
-                f"insert into calls_10s select range // {_CELLS} + 1,"
-                f" {now_s - hours * 3600} + range // {_CELLS} * 10, range % {names} + 1,"
-                f" -130 + range % {_CELLS} // {names} * 4 + (hash(range) % 4)::integer,"
-                f" 1 + hash(range) % 20 from range({first * _CELLS}, {last * _CELLS})"
-            )
-        counts.database.close()
-        if not first:
-            counts.maintain(now_s, 90 * 86_400, 1 << 40)
-    records = DuckRecords(directory / "records", 2 << 30)
-    body = os.urandom(8).join(_template(0))
-    batch = batch_of(TelemetryDelivery("traces", body), body, AddressBook(), now_s * 1000)
-    records.write([batch], now_s)
-    with records.database.writing() as connection:
-        connection.execute(
-            f"insert into spans select s.* replace ({now_s - 3600}000000 + range * 3600000000 //"
-            f" {span_count} as time_us, 0 as trace_hi, range + 1 as span,"
-            f" ((range // 10 + 1)::hugeint * {_MIX} % {1 << 63})::bigint as trace_lo)"
-            f" from range({span_count}), (select * from spans limit 1) s"
-        )
-    records.close()
+# --- queries -------------------------------------------------------------------------------
 
 
 async def queries(bench: Bench) -> list[Result]:
     """Queries through a node's HTTP API. The node and the collector share one core."""
-    hours, span_count = (2, 200_000) if bench.quick else (24, 10_000_000)
-    bench.say(f"writing {hours} h of histograms and {span_count:,} spans")
-    await asyncio.to_thread(_fill, _data(bench), hours, span_count)
-    traces = range(1, span_count // 10, span_count // 150)
-    size = f"{_SERVICES} services, {_CELLS:,} cells each 10 s"
+    from benchmarks import telemetry_store as store
+
+    size = store.QUICK if bench.quick else store.FULL
+    kept = (bench.directory if bench.quick else bench.directory.parent) / "telemetry-store"
+    bench.say(f"filling {kept} with {size.hours} h of histograms and {size.spans:,} spans")
+    await asyncio.to_thread(store.fill, kept, size)
+    traces = size.spans // store.TRACE_SPANS
+    system = f"{store.SERVICES} services, {store.CELLS:,} cells each 10 s"
+    day = f"{size.hours}h"
     asked = [
-        (f"topology with p99 over 15 minutes, {size}", ["topology?since=15m"] * 15, 100),
-        (f"topology with p99 over {hours} h, {size}", [f"topology?since={hours}h"] * 15, 1000),
+        (f"topology with p99 over 15 minutes, {system}", ["topology?since=15m"] * 15, 100),
+        (f"topology with p99 over {size.hours} h, {system}", [f"topology?since={day}"] * 15, 1000),
         (
-            f"a trace by id among {span_count:,} spans",
-            [f"traces/{each * _MIX % (1 << 63):032x}" for each in traces],
+            f"a trace by id among {size.spans:,} spans of {size.span_hours} h",
+            [f"traces/{store.trace_id(n)}" for n in range(0, traces, traces // 15)],
             50,
         ),
     ]
     results = []
-    async with _watched(bench, bench.server_cores) as watched:
+    async with _watched(bench, bench.server_cores, kept) as watched:
         for what, paths, wanted_ms in asked:
             seconds = []
             for path in paths:
@@ -233,55 +136,151 @@ async def queries(bench: Bench) -> list[Result]:
                     raise LoadError(f"{path} answered {answer[:300]!r}")
             figure = figure_of(seconds, "s")
             is_met = None if bench.quick else figure.value <= wanted_ms / 1000
+            notes = [f"The first query after the collector's start took {1e3 * seconds[0]:.0f} ms."]
             results.append(
-                Result(f"telemetry: {what}", {OURS: figure}, f"≤ {wanted_ms} ms", is_met)
+                Result(f"telemetry: {what}", {OURS: figure}, f"≤ {wanted_ms} ms", is_met, notes)
             )
+        results.append(await _heaviest_page(watched, "24h"))
     return results
 
 
-async def _registrations(bench: Bench, server: OurServer) -> float:
-    place = bench.place(OURS)
-    observer = Observer(
-        server_pids=server.pids,
-        server_cores=place.server_cores,
-        load_cores=place.load_cores,
-        directory=place.directory,
+async def _heaviest_page(watched: _Watched, since: str) -> Result:
+    """Weigh the pages that grow with the store, each with its scripts and styles."""
+    sizes = []
+    for path, content in (
+        (f"?range={since}&top=1000", b"tm-node"),
+        (f"/services/default/s1?range={since}", b"tm-plot-latency"),
+        (f"/traces?range={since}", b"/api/things-"),
+    ):
+        page = await exchange(watched.http_port, f"GET /telemetry{path} HTTP/1.1")
+        if content not in page:
+            raise LoadError(f"/telemetry{path} does not show its data")
+        links = set(re.findall(r'"(/static/[^"#]+)', page.decode()))
+        files = [await exchange(watched.http_port, f"GET {link} HTTP/1.1") for link in links]
+        sizes.append(sum(len(gzip.compress(each, 6)) for each in (page, *files)))
+    what, figure = "telemetry: the heaviest page, compressed", Figure(max(sizes), "bytes")
+    return Result(what, {OURS: figure}, "≤ 300 KB", figure.value <= _PAGE_BYTES_MAX)
+
+
+# --- beside the registry -------------------------------------------------------------------
+
+
+@dataclass(slots=True)
+class _Slices:
+    """The sums of one run's slices with the same neighbour."""
+
+    seconds: float = 0.0
+    node_s: float = 0.0
+    registrations: int = 0
+    spans: int = 0
+    latencies: list[float] = field(default_factory=list)
+
+    @property
+    def rate(self) -> float:
+        return self.registrations / self.seconds
+
+
+@contextlib.asynccontextmanager
+async def _neighbour(
+    port: int, cores: Sequence[int]
+) -> AsyncIterator[Callable[[Neighbour], Awaitable[int]]]:
+    """Run `span_sender` on some cores; yield a function that runs one slice."""
+    argv, pipe = (
+        [sys.executable, "-m", "benchmarks.span_sender", str(port)],
+        asyncio.subprocess.PIPE,
     )
-    measurement = await drive(
-        server.addresses,
-        lambda index, tally: server.client(
-            server.address, index, tally, LOADED.in_flight, bench.value
-        ),
-        LOADED,
-        bench.timing,
-        observer,
-    )
-    return measurement.rate
+    with on_cores(cores):
+        process = await asyncio.create_subprocess_exec(*argv, stdin=pipe, stdout=pipe)
+    orders, answers = process.stdin, process.stdout
+    assert orders is not None, "it is a pipe"
+    assert answers is not None, "it is a pipe"
+
+    async def run_slice(neighbour: Neighbour) -> int:
+        orders.write(f"{neighbour}\n".encode())
+        if not (line := await answers.readline()):
+            raise LoadError("the sender of spans failed; see its error above")
+        return int(line)
+
+    try:
+        yield run_slice
+    finally:
+        orders.close()
+        await process.wait()
+
+
+@contextlib.asynccontextmanager
+async def _registering(server: OurServer) -> AsyncIterator[Tally]:
+    """Keep the load of the case `registrations` on a node."""
+    tally, clients = Tally(requests_max=1 << 62), list[ClosedLoop]()
+    try:
+        for index in range(LOADED.connections):
+            make = partial(Registering, [index], tally, LOADED.in_flight)
+            clients.append(await connect(*server.address, make))
+        for client in clients:
+            client.begin()
+        yield tally
+        tally.check()
+    finally:
+        tally.left = 0
+        for client in clients:
+            client.leave()
+
+
+async def _run_beside(bench: Bench, first: int) -> dict[Neighbour, _Slices]:
+    """Load a fresh node while its neighbours take turns, each once in every position."""
+    run, count = {each: _Slices() for each in _NEIGHBOURS}, len(_NEIGHBOURS)
+    turns = range(first, first + (1 if bench.quick else count))
+    order = [_NEIGHBOURS[(turn + place) % count] for turn in turns for place in range(count)]
+    async with (
+        _watched(bench, bench.load_cores) as watched,
+        _neighbour(watched.otlp_port, bench.load_cores) as run_slice,
+    ):
+        watched.sent += await run_slice("spans")
+        with on_cores(bench.server_cores):
+            async with _registering(watched.server) as tally:
+                await asyncio.sleep(bench.timing.warm_up_s / 2)
+                tally.sampling = True
+                for neighbour in order:
+                    slices, acked = run[neighbour], tally.acked
+                    begun_s, node_s = time.perf_counter(), process_cpu_s(watched.server.pid)
+                    slices.spans += await run_slice(neighbour)
+                    slices.seconds += time.perf_counter() - begun_s
+                    slices.node_s += process_cpu_s(watched.server.pid) - node_s
+                    slices.registrations += tally.acked - acked
+                    slices.latencies += tally.latencies
+                    del tally.latencies[:]
+                watched.sent += run["spans"].spans
+                await watched.confirm()
+    return run
 
 
 async def beside(bench: Bench) -> list[Result]:
-    """Registrations with and without spans arriving, in alternating runs of a fresh node."""
-    spare = sorted(set(range(os.cpu_count() or 1)) - {*bench.server_cores, *bench.load_cores})
-    rates: dict[bool, list[float]] = {False: [], True: []}
-    arrived = []
-    for _ in range(1 if bench.quick else 5):
-        for has_spans in rates:
-            async with contextlib.AsyncExitStack() as stack:
-                cores = spare[:1] or bench.load_cores
-                watched = await stack.enter_async_context(_watched(bench, cores))
-                if has_spans:
-                    await stack.enter_async_context(_sending(watched, _WANTED))
-                begun_s = time.perf_counter()
-                rates[has_spans].append(await _registrations(bench, watched.server))
-                if has_spans:
-                    arrived.append(watched.sent / (time.perf_counter() - begun_s))
-    share = statistics.median(rates[True]) / statistics.median(rates[False])
-    notes = [f"{statistics.median(arrived):,.0f} spans/s arrived."]
-    if not spare:
-        notes.append("Without a third core, the collector slows the load generator.")
-    what = "telemetry: registrations while spans arrive on another core, against none"
-    is_met = share >= 0.95 if spare or share >= 0.95 else None
-    return [Result(what, {OURS: Figure(share, "share")}, "≥ 95 %", is_met, notes)]
+    """Registrations on one core while spans, a busy loop or nothing occupy another.
+
+    The node shares its core with its load generator, and the collector with the sender of spans,
+    so two cores suffice. The busy loop is the baseline, because virtual cores slow each other
+    whatever they run. A machine's speed drifts by more than 5 % within a minute, so the neighbours
+    alternate within each run.
+    """
+    runs = [await _run_beside(bench, number) for number in range(1 if bench.quick else 5)]
+
+    def median(measure: Callable[[_Slices], float], neighbour: Neighbour) -> float:
+        return statistics.median(measure(run[neighbour]) for run in runs)
+
+    def shares(baseline: Neighbour) -> Figure:
+        return figure_of([run["spans"].rate / run[baseline].rate for run in runs], "share")
+
+    arrived = median(lambda each: each.spans / each.seconds, "spans")
+    notes = [f"{arrived:,.0f} spans/s arrived. Against an idle core, it is {shares('idle')}."]
+    for neighbour in _NEIGHBOURS:
+        rate = median(lambda each: each.rate, neighbour)
+        each_us = 1e6 * median(lambda each: each.node_s / each.registrations, neighbour)
+        p99_ms = 1e3 * median(lambda each: percentile(sorted(each.latencies), 0.99), neighbour)
+        notes.append(f"{neighbour}: {rate:,.0f}/s, {each_us:.1f} µs each, p99 {p99_ms:.1f} ms.")
+    what = "telemetry: registrations while spans arrive on another core, against a busy loop there"
+    figure, is_valid = shares("loop"), arrived >= WANTED and not bench.is_shared
+    is_met = figure.value >= 0.95 if is_valid else None
+    return [Result(what, {OURS: figure}, "≥ 95 %", is_met, notes)]
 
 
 CASES = [

@@ -1,0 +1,106 @@
+"""Sends spans over OTLP/HTTP.
+
+As a program, `span_sender PORT` keeps one core occupied. It reads a `Neighbour` from each line of
+its input, acts as that for `SLICE_S`, and prints the number of spans that were acknowledged.
+"""
+
+import asyncio
+import os
+import sys
+import time
+from typing import Literal
+
+from benchmarks.contender import HOST
+from benchmarks.load import LoadError
+
+SPANS, SENDERS, WANTED = 512, 16, 50_000
+"""A request has OpenTelemetry's default batch size."""
+SLICE_S = 1.5
+_PACE = 1.1 * WANTED
+"""Higher than the wanted rate, because a slice also waits for its last answers."""
+
+Neighbour = Literal["idle", "loop", "spans"]
+
+
+async def exchange(port: int, head: str, body: bytes = b"") -> bytes:
+    """Send one HTTP request and return the body of its answer, which must be a 200."""
+    reader, writer = await asyncio.open_connection(HOST, port)
+    try:
+        lines = (
+            f"{head}\r\nhost: {HOST}\r\nconnection: close\r\ncontent-length: {len(body)}\r\n\r\n"
+        )
+        writer.write(lines.encode() + body)
+        status, _, answer = (await reader.read()).partition(b"\r\n\r\n")
+    finally:
+        writer.close()
+    if not status.startswith(b"HTTP/1.1 200"):
+        raise LoadError(f"{head}: {status[:40]!r} {answer[:300]!r}")
+    return answer
+
+
+def template(number: int) -> list[bytes]:
+    """Return a request, cut wherever half of an id belongs, so that each use has new traces."""
+    from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
+
+    from ssgovern.capabilities.telemetry.ingest.attributes import attributes_of
+
+    gap, now_ns = os.urandom(8), time.time_ns()
+    request = ExportTraceServiceRequest()
+    resource = request.resource_spans.add()
+    resource.resource.attributes.extend(attributes_of({"service.name": f"service-{number}"}))
+    spans = resource.scope_spans.add().spans
+    for index in range(SPANS):
+        route = f"/api/things-{index % 20}/{{id}}"
+        attributes = {
+            "http.request.method": "GET",
+            "http.route": route,
+            "http.response.status_code": "200" if index % 50 else "500",
+            "server.address": f"service-{index % 7}",
+            "url.path": f"/api/things/{os.urandom(4).hex()}",
+            "url.scheme": "http",
+            "client.address": f"10.0.{index % 200}.{index % 251}",
+            "user_agent.original": "python-httpx/0.28.1",
+        }
+        spans.add(
+            trace_id=os.urandom(8) + gap,
+            span_id=os.urandom(8),
+            parent_span_id=os.urandom(8),
+            name=f"GET {route}",
+            kind="SPAN_KIND_CLIENT" if index % 2 else "SPAN_KIND_SERVER",
+            start_time_unix_nano=now_ns,
+            end_time_unix_nano=now_ns + 1_000_000 + index * 40_000,
+            attributes=attributes_of(attributes),
+        )
+    return request.SerializeToString().split(gap)
+
+
+async def export(port: int, pieces: list[bytes]) -> None:
+    """Send a template's spans as new traces, and wait until they are stored."""
+    head = "POST /v1/traces HTTP/1.1\r\ncontent-type: application/x-protobuf"
+    await exchange(port, head, os.urandom(8).join(pieces))
+
+
+async def _send_slice(port: int, templates: list[list[bytes]]) -> int:
+    requests, begun_s = round(SLICE_S * _PACE / SPANS), time.perf_counter()
+    async with asyncio.TaskGroup() as exports:
+        for number in range(requests):
+            await asyncio.sleep(begun_s + number * SPANS / _PACE - time.perf_counter())
+            exports.create_task(export(port, templates[number % SENDERS]))
+    return requests * SPANS
+
+
+def main() -> None:
+    templates = [template(number) for number in range(SENDERS)]
+    for neighbour in map(str.strip, sys.stdin):
+        sent, end_s = 0, time.perf_counter() + SLICE_S
+        if neighbour == "spans":
+            sent = asyncio.run(_send_slice(int(sys.argv[1]), templates))
+        elif neighbour == "idle":
+            time.sleep(SLICE_S)
+        while time.perf_counter() < end_s:
+            pass
+        print(sent, flush=True)
+
+
+if __name__ == "__main__":
+    main()
