@@ -5,10 +5,13 @@ from __future__ import annotations
 import asyncio
 import json
 import re
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 
 from ssgovern import limits
 from ssgovern.errors import (
     DeadlineExceededError,
+    OverloadedError,
     SsGovernError,
     UnavailableError,
     error_from_wire,
@@ -27,6 +30,30 @@ TEST_RECEIVER_PATH = "/ssg/v1/test-receiver"
 _HEAD = re.compile(rb"HTTP/1\.1 ([0-9]{3}) .*?\r\ncontent-length: ([0-9]{1,10})\r\n", re.S | re.I)
 
 
+class AnswerBytes:
+    """Bounds the bytes of collectors' answers that the queries of one process hold together."""
+
+    def __init__(self) -> None:
+        self._used = 0
+
+    @contextmanager
+    def share(self) -> Iterator[Callable[[int], None]]:
+        """Yield a function that reserves bytes until the block ends, or raises OverloadedError."""
+        reserved = 0
+
+        def reserve(size_bytes: int) -> None:
+            nonlocal reserved
+            if self._used + size_bytes > limits.TELEMETRY_ANSWERS_BYTES_MAX:
+                raise OverloadedError("too many large answers are being read: try again")
+            self._used += size_bytes
+            reserved += size_bytes
+
+        try:
+            yield reserve
+        finally:
+            self._used -= reserved
+
+
 async def post(
     collector: CollectorAddress,
     trust: Trust | None,
@@ -34,10 +61,11 @@ async def post(
     key: str,
     body: bytes,
     timeout_ms: int,
+    reserve: Callable[[int], None],
 ) -> bytes:
-    """Return the body of the response.
+    """Return the body of the response, whose size is passed to `reserve` before it is read.
 
-    Raises the collector's error, UnavailableError or DeadlineExceededError.
+    Raises the collector's error, UnavailableError, DeadlineExceededError or OverloadedError.
     """
     address = instance_id(collector.host, collector.port)
     head = (
@@ -51,6 +79,7 @@ async def post(
             found = _HEAD.match(await reader.readuntil(b"\r\n\r\n"))
             if found is None or int(found[2]) > limits.TELEMETRY_ANSWER_BYTES_MAX:
                 raise UnavailableError(f"{address} does not answer like a collector")
+            reserve(int(found[2]))
             answer = await reader.readexactly(int(found[2]))
     except TimeoutError:
         raise DeadlineExceededError(f"the collector at {address} did not answer in time") from None

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from ssgovern import limits
 from ssgovern.api.gateway import Gateway
-from ssgovern.capabilities.telemetry.exchange import QUERY_PATH, post
+from ssgovern.capabilities.telemetry.exchange import QUERY_PATH, AnswerBytes, post
 from ssgovern.capabilities.telemetry.sdk.collectors import COLLECTORS
 from ssgovern.errors import (
     OverloadedError,
@@ -73,6 +73,7 @@ class TelemetryService:
         self.tls: NodeTls | None = None
         self.has_child = False
         self._queries = 0
+        self._answers = AnswerBytes()
 
     # --- collectors ------------------------------------------------------------------------
 
@@ -171,8 +172,9 @@ class TelemetryService:
         self, collector: pb.CollectorAddress, path: str, body: bytes, timeout_ms: int
     ) -> bytes:
         """Send one request to one collector, as `exchange.post` does."""
-        key = self._sign("query")[0]
-        return await post(collector, self._trust(collector), path, key, body, timeout_ms)
+        key, trust = self._sign("query")[0], self._trust(collector)
+        with self._answers.share() as reserve:
+            return await post(collector, trust, path, key, body, timeout_ms, reserve)
 
     def _trust(self, collector: pb.CollectorAddress) -> Trust | None:
         if self.tls is None:

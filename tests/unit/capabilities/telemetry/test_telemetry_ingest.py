@@ -319,3 +319,29 @@ def test_attributes_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     for signal, body in bodies_with(11):
         with pytest.raises(LimitExceededError, match="attributes"):
             decoded(signal, body)
+
+
+def test_nested_values_count_as_attributes(monkeypatch: pytest.MonkeyPatch) -> None:
+    """One attribute with very many members cannot keep the only writer busy either."""
+    monkeypatch.setattr(limits, "TELEMETRY_ATTRIBUTES_MAX", 40)
+    monkeypatch.setattr(limits, "TELEMETRY_VALUE_CHARS_MAX", 10)
+    monkeypatch.setattr(limits, "TELEMETRY_RECORD_BYTES_MAX", 4_200)
+    inner = {"kvlist_value": {"values": [{"key": "k" * 200}] * 9}}
+    value = {"array_value": {"values": [inner] * 5}}
+    nested = {"attributes": [{"key": "http.route", "value": value}]}
+    logs: list[Any] = [
+        {"scope_logs": [{"log_records": [{"body": value}]}]},
+        {"scope_logs": [{"log_records": [nested]}]},
+        {"resource": nested, "scope_logs": [{"log_records": [_LOG]}]},
+    ]
+    metric = {"name": "jvm.x", "gauge": {"data_points": [{**_POINT, **nested, "as_int": 1}]}}
+    metrics: Any = {"scope_metrics": [{"metrics": [metric]}]}
+    bodies: dict[Signal, list[bytes]] = {
+        "traces": [spans_of("a", span() | nested)],
+        "logs": [ExportLogsServiceRequest(resource_logs=[e]).SerializeToString() for e in logs],
+        "metrics": [ExportMetricsServiceRequest(resource_metrics=[metrics]).SerializeToString()],
+    }
+    for signal, some in bodies.items():
+        for body in some:
+            with pytest.raises(LimitExceededError, match="nested values"):
+                decoded(signal, body)

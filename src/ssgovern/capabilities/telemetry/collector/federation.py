@@ -21,7 +21,7 @@ from ssgovern.capabilities.telemetry.collector.membership import CollectorMember
 from ssgovern.capabilities.telemetry.collector.merging import merged
 from ssgovern.capabilities.telemetry.collector.parts import AnswerPart, read_part
 from ssgovern.capabilities.telemetry.collector.writer import TelemetryWriter
-from ssgovern.capabilities.telemetry.exchange import PART_PATH, post
+from ssgovern.capabilities.telemetry.exchange import PART_PATH, AnswerBytes, post
 from ssgovern.capabilities.telemetry.queries import QUERIES, Question, TelemetryQuery, TotalsQuery
 from ssgovern.capabilities.telemetry.store.database import QueryScope
 from ssgovern.errors import (
@@ -60,6 +60,7 @@ class Federation:
         self._tls = tls
         self._wall_ms = wall_ms
         self._waiting = 0
+        self._answers = AnswerBytes()
 
     async def ask(self, query: TelemetryQuery[A]) -> A:
         """Answer a query of this process, which may see everything. Raises SsGovernError."""
@@ -75,6 +76,13 @@ class Federation:
         return await self._in_thread(_json_of, await self._own_part(*parse_question(body)))
 
     async def _answer(self, query: TelemetryQuery[A], question: Question) -> A:
+        with self._answers.share() as reserve:
+            parts, missing = await self._gather(query, question, reserve)
+            return await self._in_thread(merged, query, parts, missing, self._wall_ms())
+
+    async def _gather(
+        self, query: TelemetryQuery[Any], question: Question, reserve: Callable[[int], None]
+    ) -> tuple[list[AnswerPart], list[MissingCollector]]:
         outcomes: dict[str, AnswerPart | SsGovernError] = {}
 
         async def fetch(peer: CollectorAddress | None) -> None:
@@ -83,7 +91,7 @@ class Federation:
                 part = (
                     self._own_part(query, question)
                     if peer is None
-                    else self._part_of(peer, question)
+                    else self._part_of(peer, question, reserve)
                 )
                 outcomes[id_] = await part
             except SsGovernError as error:
@@ -106,19 +114,21 @@ class Federation:
             for id_ in sorted(outcomes)
             if isinstance(each := outcomes[id_], SsGovernError)
         ]
-        return await self._in_thread(merged, query, parts, missing, self._wall_ms())
+        return parts, missing
 
     async def _own_part(self, query: TelemetryQuery[Any], question: Question) -> AnswerPart:
         scope = QueryScope(query.namespace, question.since_ms, question.until_ms, question.visible)
         return await self._in_thread(read_part, self._writer, self._state(), scope, query)
 
-    async def _part_of(self, peer: CollectorAddress, question: Question) -> AnswerPart:
+    async def _part_of(
+        self, peer: CollectorAddress, question: Question, reserve: Callable[[int], None]
+    ) -> AnswerPart:
         if not peer.is_available:
             raise UnavailableError("it is down or disabled")
         trust = None if self._tls is None else self._tls.trust(peer.host, peer.port)
         key, body = self._membership.query_key, question.model_dump_json().encode()
         timeout_ms = limits.TELEMETRY_QUERY_MS + limits.TELEMETRY_CONNECT_MS
-        encoded = await post(peer, trust, PART_PATH, key, body, timeout_ms)
+        encoded = await post(peer, trust, PART_PATH, key, body, timeout_ms, reserve)
         try:
             return await self._in_thread(AnswerPart.model_validate_json, encoded)
         except ValidationError:

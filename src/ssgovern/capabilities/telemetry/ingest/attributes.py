@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Mapping, MutableSequence
+from collections.abc import Callable, Iterable, Mapping, MutableSequence
 
 from opentelemetry.proto.common.v1.common_pb2 import AnyValue, KeyValue
 from opentelemetry.proto.resource.v1.resource_pb2 import Resource
@@ -14,21 +14,30 @@ from ssgovern.capabilities.telemetry.ingest.batch import Emitter, service_name, 
 
 _CUT = "…"
 
+CheckCount = Callable[[int], None]
+"""Counts the members of an array or map before they are read, and raises if there are too many."""
 
-def text_of(value: AnyValue) -> str:
+
+def _any_count(_count: int) -> None:
+    """Accept the members of a stored record, whose size is bounded."""
+
+
+def text_of(value: AnyValue, check: CheckCount = _any_count) -> str:
     """Return a string as it is, bytes in hexadecimal, and any other value as JSON."""
-    plain = _plain(value)
+    plain = _plain(value, check)
     if plain is None:
         return ""
     return plain if isinstance(plain, str) else json.dumps(plain, ensure_ascii=False)
 
 
-def _plain(value: AnyValue) -> object:
+def _plain(value: AnyValue, check: CheckCount) -> object:
     match value.WhichOneof("value"):
         case "array_value":
-            return [_plain(each) for each in value.array_value.values]
+            check(len(value.array_value.values))
+            return [_plain(each, check) for each in value.array_value.values]
         case "kvlist_value":
-            return {each.key: _plain(each.value) for each in value.kvlist_value.values}
+            check(len(value.kvlist_value.values))
+            return {each.key: _plain(each.value, check) for each in value.kvlist_value.values}
         case "bytes_value":
             return value.bytes_value.hex()
         case None:
@@ -37,9 +46,9 @@ def _plain(value: AnyValue) -> object:
             return getattr(value, name)
 
 
-def texts_of(attributes: Iterable[KeyValue]) -> dict[str, str]:
+def texts_of(attributes: Iterable[KeyValue], check: CheckCount = _any_count) -> dict[str, str]:
     """Return attributes as text."""
-    return {each.key: text_of(each.value) for each in attributes}
+    return {each.key: text_of(each.value, check) for each in attributes}
 
 
 def attributes_of(texts: Mapping[str, str]) -> list[KeyValue]:
@@ -64,7 +73,9 @@ def cut_texts(texts: Mapping[str, str]) -> dict[str, str]:
     return kept
 
 
-def _cut_attributes(attributes: MutableSequence[KeyValue], room_bytes: int) -> int:
+def _cut_attributes(
+    attributes: MutableSequence[KeyValue], room_bytes: int, check: CheckCount
+) -> int:
     """Cut long values and remove the attributes that do not fit; return the remaining room."""
     kept = []
     for each in attributes:
@@ -72,7 +83,7 @@ def _cut_attributes(attributes: MutableSequence[KeyValue], room_bytes: int) -> i
             break
         if each.ByteSize() > limits.TELEMETRY_VALUE_CHARS_MAX:
             each = KeyValue(
-                key=short(each.key), value=AnyValue(string_value=cut(text_of(each.value)))
+                key=short(each.key), value=AnyValue(string_value=cut(text_of(each.value, check)))
             )
         if (size := each.ByteSize() + 4) <= room_bytes:
             kept.append(each.SerializeToString())
@@ -82,7 +93,7 @@ def _cut_attributes(attributes: MutableSequence[KeyValue], room_bytes: int) -> i
     return room_bytes
 
 
-def cut_span(encoded: bytes) -> bytes:
+def cut_span(encoded: bytes, check: CheckCount) -> bytes:
     """Return a span that fits into a record."""
     span = Span.FromString(encoded)
     span.DiscardUnknownFields()
@@ -90,23 +101,24 @@ def cut_span(encoded: bytes) -> bytes:
     span.parent_span_id = span.parent_span_id[:8]
     span.status.message = short(span.status.message)
     del span.links[:]
-    room_bytes = _cut_attributes(span.attributes, limits.TELEMETRY_RECORD_BYTES_MAX - 4096)
+    room_bytes = _cut_attributes(span.attributes, limits.TELEMETRY_RECORD_BYTES_MAX - 4096, check)
     for index, event in enumerate(span.events):
         event.name = short(event.name)
         room_bytes -= len(event.name.encode()) + 24
         if room_bytes <= 0:
             del span.events[index:]
             break
-        room_bytes = _cut_attributes(event.attributes, room_bytes)
+        room_bytes = _cut_attributes(event.attributes, room_bytes, check)
     return span.SerializeToString()
 
 
-def emitter_of(resource: Resource, namespace: str) -> tuple[Emitter, str]:
+def emitter_of(resource: Resource, namespace: str, check: CheckCount) -> tuple[Emitter, str]:
     """Return the process that a resource describes, and its lane.
 
     `namespace` applies unless the resource names one.
     """
-    texts = texts_of(resource.attributes)
+    check(len(resource.attributes))
+    texts = texts_of(resource.attributes, check)
 
     def first(*keys: str) -> str:
         return next((texts[key] for key in keys if texts.get(key)), "")

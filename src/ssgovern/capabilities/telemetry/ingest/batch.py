@@ -10,11 +10,11 @@ from enum import IntEnum
 from typing import NamedTuple
 
 from ssgovern import limits
+from ssgovern.capabilities.rules.sdk.counts import CELLS_PER_DOUBLING
 from ssgovern.errors import LimitExceededError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, Reach, ServiceKey, check_name
 
 INTERVAL_S = 10
-CELLS_PER_DOUBLING = 16
 CELL_MIN, CELL_MAX = -320, 272
 """About a microsecond, and a day and a half."""
 DURATION_US_MAX = 86_400_000_000
@@ -154,11 +154,15 @@ class TelemetryBatch:
             )
 
     def check_attributes(self, count: int) -> None:
-        """Count attributes or events before reading them. Raises LimitExceededError."""
+        """Count attributes, events or nested values before reading them.
+
+        Raises LimitExceededError.
+        """
         self.attributes += count
         if self.attributes > (most := limits.TELEMETRY_ATTRIBUTES_MAX):
             raise LimitExceededError(
-                f"more than {most} attributes and events: send smaller batches", limit=most
+                f"more than {most} attributes, events and nested values: send smaller batches",
+                limit=most,
             )
 
     def admits(self, emitter: Emitter, what: str, count: int) -> bool:

@@ -47,6 +47,8 @@ _RPC_CLIENT_FAULTS = (
     *("7", "PERMISSION_DENIED", "8", "RESOURCE_EXHAUSTED", "9", "FAILED_PRECONDITION"),
     *("10", "ABORTED", "11", "OUT_OF_RANGE", "16", "UNAUTHENTICATED"),
 )
+_NESTED = ("array_value", "kvlist_value")
+"""No convention names a call with these, and reading one may take long."""
 _CACHED_BYTES_MAX = 1024
 
 
@@ -83,7 +85,8 @@ def call_of(attributes: frozenset[bytes]) -> SpanCall:
 
 def _call_of(attributes: frozenset[bytes]) -> SpanCall:
     # Sorted, so that every collector reads a repeated key alike.
-    texts = texts_of(map(KeyValue.FromString, sorted(attributes)))
+    pairs = map(KeyValue.FromString, sorted(attributes))
+    texts = texts_of(each for each in pairs if each.value.WhichOneof("value") not in _NESTED)
 
     def first(keys: tuple[str, ...]) -> str:
         return short(next((texts[key] for key in keys if texts.get(key)), ""))

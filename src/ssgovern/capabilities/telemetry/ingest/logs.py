@@ -77,8 +77,7 @@ def read_logs(body: bytes, namespace: str, batch: TelemetryBatch) -> None:
         count = sum(len(scope.log_records) for scope in resource.scope_logs)
         if not count:
             continue
-        batch.check_attributes(len(resource.resource.attributes))
-        emitter, lane = emitter_of(resource.resource, namespace)
+        emitter, lane = emitter_of(resource.resource, namespace, batch.check_attributes)
         if not batch.admits(emitter, "logs", count):
             continue
         emitter_id = batch.note_emitter(emitter)
@@ -86,12 +85,12 @@ def read_logs(body: bytes, namespace: str, batch: TelemetryBatch) -> None:
             logger = {"logger": scope.scope.name} if scope.scope.name else {}
             for record in scope.log_records:
                 batch.check_attributes(len(record.attributes))
-                attributes = logger | texts_of(record.attributes)
+                attributes = logger | texts_of(record.attributes, batch.check_attributes)
                 time_ns = record.time_unix_nano or record.observed_time_unix_nano
                 fields = LogFields(
                     time_ns // 1000 or batch.now_ms * 1000,
                     record.severity_number or _BY_TEXT.get(record.severity_text[:3].lower(), 0),
-                    text_of(record.body) or record.event_name,
+                    text_of(record.body, batch.check_attributes) or record.event_name,
                     record.trace_id,
                     record.span_id,
                     attributes.get("ssg.lane", lane),

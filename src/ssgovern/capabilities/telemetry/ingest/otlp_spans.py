@@ -16,10 +16,10 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTrace
 from opentelemetry.proto.trace.v1.trace_pb2 import ResourceSpans
 
 from ssgovern import limits
+from ssgovern.capabilities.rules.sdk.counts import CELLS_PER_DOUBLING
 from ssgovern.capabilities.telemetry.ingest.addresses import AddressBook
 from ssgovern.capabilities.telemetry.ingest.attributes import cut_span, emitter_of
 from ssgovern.capabilities.telemetry.ingest.batch import (
-    CELLS_PER_DOUBLING,
     DURATION_US_MAX,
     INTERVAL_S,
     CallHistogram,
@@ -74,8 +74,7 @@ def read_spans(body: bytes, namespace: str, batch: TelemetryBatch, book: Address
         count = sum(len(scope.spans) for scope in fields.scopes)
         if not count:
             continue
-        batch.check_attributes(len(resource.resource.attributes))
-        emitter, lane = emitter_of(resource.resource, namespace)
+        emitter, lane = emitter_of(resource.resource, namespace, batch.check_attributes)
         if batch.admits(emitter, "spans", count):
             # An attribute takes at least two bytes, so usual requests need no counting.
             if len(body) > 2 * limits.TELEMETRY_ATTRIBUTES_MAX:
@@ -135,7 +134,7 @@ def _add_spans(
                 start_us = now_ms * 1000 - duration_us
         if len(encoded) > bytes_max:
             batch.lose(emitter, "spans", "cut")
-            encoded = cut_span(encoded)
+            encoded = cut_span(encoded, batch.check_attributes)
 
         failed = span.status[-2:] == _ERROR
         if attributes is None:

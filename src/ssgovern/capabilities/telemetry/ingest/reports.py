@@ -142,7 +142,7 @@ def _add_span(
     ).SerializeToString()
     if len(encoded) > limits.TELEMETRY_RECORD_BYTES_MAX:
         batch.lose(emitter, "spans", "cut")
-        encoded = cut_span(encoded)
+        encoded = cut_span(encoded, batch.check_attributes)
     hi, lo = TRACE_ID.unpack(span.trace_id)
     [id_], [parent] = SPAN_ID.unpack(span.span_id), SPAN_ID.unpack(span.parent_id or bytes(8))
     if parent and kind == SERVER:

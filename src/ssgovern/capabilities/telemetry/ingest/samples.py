@@ -61,8 +61,7 @@ def read_metrics(body: bytes, namespace: str, batch: TelemetryBatch) -> None:
         ]
         if not metrics:
             continue
-        batch.check_attributes(len(resource.resource.attributes))
-        emitter, _ = emitter_of(resource.resource, namespace)
+        emitter, _ = emitter_of(resource.resource, namespace, batch.check_attributes)
         count = sum(len(points.data_points) or 1 for _, _, points in metrics)
         if not batch.admits(emitter, "samples", count):
             continue
@@ -72,7 +71,8 @@ def read_metrics(body: bytes, namespace: str, batch: TelemetryBatch) -> None:
                 continue
             for point in points.data_points:
                 batch.check_attributes(len(point.attributes))
-                labels, time_ms = texts_of(point.attributes), point.time_unix_nano // 10**6
+                labels = texts_of(point.attributes, batch.check_attributes)
+                time_ms = point.time_unix_nano // 10**6
                 for suffix, value, is_total in _values(kind, points, point):
                     add_sample(
                         batch, emitter, name + suffix, labels, time_ms, value, is_total=is_total

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 
 from ssgovern import limits
 from ssgovern.capabilities.telemetry.sdk.collectors import PROTOBUF, REPORT_PATH
+from ssgovern.capabilities.telemetry.sdk.timed_http import posted
 from ssgovern.errors import PermissionDeniedError, SsGovernError, UnavailableError
 from ssgovern.model import instance_id
 from ssgovern.transport.tls import Trust
@@ -19,7 +20,7 @@ from ssgovern.wire.codec import decode
 from ssgovern.wire.pb import telemetry_pb2 as pb
 from ssgovern.wire.pb.otlp_views_pb2 import RpcStatusView
 
-_ANSWER_S = 5.0
+_EXCHANGE_S = 5.0
 _ANSWER_BYTES_MAX = 4_096
 _GZIP = 31
 
@@ -63,12 +64,8 @@ def post(
     if endpoint.token:
         headers["authorization"] = f"Bearer {endpoint.token}"
     body = zlib.compress(report.SerializeToString(), 1, _GZIP)
-    exchange = http.client.HTTPConnection("collector")
-    exchange.sock = connection
-    connection.settimeout(_ANSWER_S)
     try:
-        exchange.request("POST", REPORT_PATH, body, headers)
-        with exchange.getresponse() as response:
+        with posted(connection, REPORT_PATH, body, headers, _EXCHANGE_S) as response:
             status, answer = response.status, response.read(_ANSWER_BYTES_MAX)
     except (OSError, http.client.HTTPException) as error:
         raise UnavailableError(f"{endpoint} did not answer: {error}") from None

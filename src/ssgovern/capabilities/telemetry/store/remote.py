@@ -3,20 +3,27 @@
 from __future__ import annotations
 
 import re
+import socket
 import ssl
+import time
+from collections import deque
 from collections.abc import Mapping
+from contextlib import ExitStack
+from http.client import HTTPException, IncompleteRead
 from pathlib import Path
 from typing import NamedTuple
-
-import httpx
+from urllib.parse import urlsplit
 
 from ssgovern import limits
+from ssgovern.capabilities.telemetry.sdk.timed_http import posted
 from ssgovern.errors import ConfigError, LimitExceededError, UnavailableError
 from ssgovern.text import decode_text
 from ssgovern.version import __version__
 
 _HEADER = re.compile(r"([A-Za-z0-9_-]+) *[:=] *([ -~]+)")
 _HEADERS_BYTES_MAX = 64 << 10
+_IDLE_S = 5.0
+"""A firewall may silently drop a connection that is idle for longer."""
 
 
 class RemoteReply(NamedTuple):
@@ -34,46 +41,84 @@ class RemoteSystem:
     def __init__(self, url: str, headers_file: str = "") -> None:
         self.url = url
         self.headers = _headers_in(headers_file) if headers_file else {}
-        self._client = httpx.Client(
-            headers={"user-agent": f"ss-govern/{__version__}", **self.headers},
-            verify=ssl.create_default_context() if url.startswith("https") else False,
-            trust_env=False,
-        )
+        self._parts = urlsplit(url)
+        self._tls = ssl.create_default_context() if self._parts.scheme == "https" else None
+        self._idle: deque[tuple[socket.socket, float]] = deque()
+        """Connections with the time of their last use; at most one for each thread."""
 
     def post(
         self, path: str, body: bytes, headers: Mapping[str, str], timeout_s: float, bytes_max: int
     ) -> RemoteReply:
-        """Send a request; `timeout_s` bounds each wait for the other system.
+        """Send a request; `timeout_s` bounds the whole exchange, once a connection is open.
 
         Raises UnavailableError without a whole response, and LimitExceededError for a long one.
         """
-        timeout = httpx.Timeout(timeout_s, connect=limits.TELEMETRY_CONNECT_MS / 1000.0)
-        content = bytearray()
+        own = {"host": self._parts.netloc, "user-agent": f"ss-govern/{__version__}"}
+        target, headers = self._parts.path + path, {**own, **self.headers, **headers}
         try:
-            with self._client.stream(
-                "POST", self.url + path, content=body, headers=headers, timeout=timeout
-            ) as response:
-                for piece in response.iter_bytes():
-                    content += piece
+            with ExitStack() as closing:
+                connection = closing.enter_context(self._reused() or self._connect())
+                with posted(connection, target, body, headers, timeout_s) as response:
+                    content = response.read(bytes_max + 1)
                     if len(content) > bytes_max:
                         raise LimitExceededError(
                             f"the answer of {self.url} exceeds {bytes_max} bytes", limit=bytes_max
                         )
-        except (httpx.HTTPError, httpx.InvalidURL, UnicodeError) as error:
-            why = str(error) or type(error).__name__
-            raise UnavailableError(f"{self.url} does not answer: {why}") from None
+                    if response.length:
+                        raise IncompleteRead(content, response.length)
+                if not response.will_close:
+                    closing.pop_all()
+                    self._idle.append((connection, time.monotonic()))
+        except (OSError, HTTPException, ValueError) as error:
+            why = str(error)[:200] or type(error).__name__
+            raise UnavailableError(f"{self.url} does not answer: {_printable(why)}") from None
         wait = response.headers.get("retry-after", "")
-        said = " ".join(re.findall("[!-~]+", content[:300].decode("latin-1")))
+        said = _printable(content[:300].decode("latin-1"))
         return RemoteReply(
-            response.status_code,
-            bytes(content),
+            response.status,
+            content,
             int(wait) if re.fullmatch("[0-9]{1,6}", wait) else 0,
-            f"{self.url}{path.partition('?')[0]} answered {response.status_code} {said}".strip(),
+            f"{self.url}{path.partition('?')[0]} answered {response.status} {said}".strip(),
         )
+
+    def _connect(self) -> socket.socket:
+        host, port = self._parts.hostname, self._parts.port or (443 if self._tls else 80)
+        connection = socket.create_connection((host, port), limits.TELEMETRY_CONNECT_MS / 1000.0)
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if self._tls is None:
+            return connection
+        with connection:
+            return self._tls.wrap_socket(connection, server_hostname=host)
+
+    def _reused(self) -> socket.socket | None:
+        """Return a connection that was used lately and is still open, and close the others."""
+        while True:
+            try:
+                connection, used_s = self._idle.popleft()
+            except IndexError:
+                return None
+            if time.monotonic() - used_s < _IDLE_S and _is_silent(connection):
+                return connection
+            connection.close()
 
     def close(self) -> None:
         """Close the connections."""
-        self._client.close()
+        while connection := self._reused():
+            connection.close()
+
+
+def _is_silent(connection: socket.socket) -> bool:
+    """Whether the peer has neither closed a connection nor sent anything unasked."""
+    connection.settimeout(0)
+    try:
+        connection.recv(1)
+    except OSError as error:
+        return isinstance(error, BlockingIOError | ssl.SSLWantReadError)
+    return False
+
+
+def _printable(text: str) -> str:
+    return " ".join(re.findall("[!-~]+", text))
 
 
 def _headers_in(path: str) -> dict[str, str]:
