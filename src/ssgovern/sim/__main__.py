@@ -43,7 +43,7 @@ def main(arguments: list[str] | None = None) -> int:
         parser.error(f"--mutant: one of {', '.join(known)}")
     if options.faults and mode is not Mode.CLUSTER:
         parser.error("--faults is for --cluster")
-    task = Task(mode, options.mutant, options.minutes, options.faults)
+    task = Task(mode, options.mutant, options.minutes, options.faults, options.end_early)
     if options.seed is not None:
         return _one(options.seed, task, trace=options.trace)
     return _many(options.seeds, task, options.jobs, options.keep_going)
@@ -64,6 +64,11 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--minutes", type=float, help="virtual minutes of faults in each seed")
     parser.add_argument(
         "--faults", type=_faults, default=(), help="inject only these faults, e.g. kill,split"
+    )
+    parser.add_argument(
+        "--end-early",
+        action="store_true",
+        help="end each seed as soon as it has converged after the faults, not at the time limit",
     )
     parser.add_argument("--mutant", default="", help="plant this bug")
     parser.add_argument("--trace", action="store_true", help="with --seed: print the trace")
@@ -91,6 +96,7 @@ def _command(seed: int, task: Task) -> str:
     command += f" --seed {seed}"
     command += f" --mutant {task.mutant}" if task.mutant else ""
     command += f" --faults {','.join(task.faults)}" if task.faults else ""
+    command += " --end-early" if task.ends_early else ""
     return command + (f" --minutes {task.minutes:g}" if task.minutes is not None else "")
 
 

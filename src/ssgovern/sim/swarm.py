@@ -33,6 +33,7 @@ class Task(NamedTuple):
     minutes: float | None = None
     faults: tuple[str, ...] = ()
     """In cluster mode, overrides the faults that a seed draws."""
+    ends_early: bool = False
 
 
 @dataclass(slots=True)
@@ -77,7 +78,9 @@ def run_seed(seed: int, task: Task, *, trace: bool = False) -> Result:
     """Run one seed in the current process."""
     if task.mode is Mode.NODE:
         node_mutant = NODE_MUTANTS[task.mutant] if task.mutant else cluster_mutants.HONEST
-        return simulate_node(seed, mutant=node_mutant, minutes=task.minutes, trace=trace)
+        return simulate_node(
+            seed, mutant=node_mutant, minutes=task.minutes, ends_early=task.ends_early, trace=trace
+        )
     planted = cluster_mutants.HONEST
     if task.mutant:
         planted = cluster_mutants.CLUSTER_MUTANTS[task.mutant]
@@ -87,6 +90,7 @@ def run_seed(seed: int, task: Task, *, trace: bool = False) -> Result:
         liveness=task.mode is Mode.LIVENESS,
         minutes=task.minutes,
         faults=task.faults,
+        ends_early=task.ends_early,
         trace=trace,
     )
 

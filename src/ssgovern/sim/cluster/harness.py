@@ -3,12 +3,16 @@
 The cluster is bootstrapped. Then faults are injected, and only safety is checked. Finally all
 faults are healed, and the cluster must make progress and converge within a bound. Liveness mode has
 one permanent fault instead, and requires progress and a stable term despite it.
+
+A run that ends early has the same faults, checks and bounds. It only skips the fault-free seconds
+between its convergence and the bound.
 """
 
 from __future__ import annotations
 
 import asyncio
 import itertools
+import math
 import signal
 from collections.abc import Callable, Coroutine
 from dataclasses import replace
@@ -48,7 +52,7 @@ from ssgovern.sim.world.world import World
 _Main = Callable[[SimRuntime], Coroutine[object, object, None]]
 
 _CHECK_INTERVAL_S = 0.25
-_SETTLE_S = 20.0
+_SETTLE_S = 20
 _QUIET_S = 9.0
 _COPIES_S = 60
 _STOP_S = 60.0
@@ -62,20 +66,26 @@ def simulate_cluster(
     liveness: bool = False,
     minutes: float | None = None,
     faults: tuple[str, ...] = (),
+    ends_early: bool = False,
     trace: bool = False,
 ) -> Result:
     """Run one seed to its end or first violation. `faults` overrides the drawn faults."""
     scenario = draw_cluster(seed, liveness=liveness, minutes=minutes)
-    if faults:
-        scenario = replace(scenario, faults=faults)
+    scenario = replace(scenario, faults=faults or scenario.faults, ends_early=ends_early)
     return _simulate(scenario, ClusterRun.play, mutant, trace=trace)
 
 
 def simulate_node(
-    seed: int, *, mutant: ClusterMutant = HONEST, minutes: float | None = None, trace: bool = False
+    seed: int,
+    *,
+    mutant: ClusterMutant = HONEST,
+    minutes: float | None = None,
+    ends_early: bool = False,
+    trace: bool = False,
 ) -> Result:
     """Run one seed of a cluster of one node."""
-    return _simulate(draw_one_node(seed, minutes=minutes), ClusterRun.play, mutant, trace=trace)
+    scenario = replace(draw_one_node(seed, minutes=minutes), ends_early=ends_early)
+    return _simulate(scenario, ClusterRun.play, mutant, trace=trace)
 
 
 def simulate_plot(
@@ -143,6 +153,7 @@ class ClusterRun:
         self._raw: dict[str, RawClient] = {}
         self._recorders: dict[str, Recorder] = {}
         self._orders = Orders()
+        self._spare_s = _SETTLE_S
         self._histories = Histories(lambda: world.now)
         world.network.defaults.latency = scenario.latency_s
         world.network.defaults.jitter = scenario.latency_s
@@ -344,7 +355,38 @@ class ClusterRun:
             return False
         self.checker.counts["seconds to serve all"] += int(self._world.now - healed)
         ttl_s = self._scenario.nodes[0].server.session.ttl_ms / 1000.0
-        return self._run(_SETTLE_S + 2.0 * ttl_s + 3.0) and self._complete()
+        if self._scenario.ends_early:
+            is_clean = self._run(2.0 * ttl_s + 3.0) and self._spare_until(self._has_recovered)
+        else:
+            is_clean = self._run(_SETTLE_S + 2.0 * ttl_s + 3.0)
+        return is_clean and self._complete()
+
+    def _spare_until(self, holds: Callable[[], bool]) -> bool:
+        """Wait for a condition, within the seconds that the other kind of run always spends."""
+        while self._spare_s and not holds():
+            self._spare_s -= 1
+            if not self._run(1.0):
+                return False
+        return True
+
+    def _has_recovered(self) -> bool:
+        """Whether no shard or delayed packet is under way, and every client has made progress."""
+        machines = self._world.machines.values()
+        if any(end.is_retransmitting() for each in machines for end in each.endpoints):
+            return False
+        alive = {client.name for client in self._clients if client.alive}
+        successes = {name: life.successes_in_calm for name, life in self._stage.lives.items()}
+        successes |= {name: each.done_in_calm for name, each in self._recorders.items()}
+        return self._judge.is_at_rest() and all(successes.get(name, 1) for name in alive)
+
+    def _has_converged(self) -> bool:
+        """Whether the final checks would pass, with no abandoned lease left to expire."""
+        return not self._first_problem() and self.checker.would_pass(
+            lambda: self._check_converged(hold_s=-math.inf)
+        )
+
+    def _check_converged(self, hold_s: float) -> None:
+        check_converged(self.checker, self._stage, self._raw, self._workload_clients(), hold_s)
 
     def _complete(self) -> bool:
         """Wait up to `_COPIES_S` for full replication, which takes time as moves are throttled."""
@@ -359,6 +401,8 @@ class ClusterRun:
         self._stage.is_writing = False
         if not self._run(_QUIET_S):
             return
+        if self._scenario.ends_early and not self._spare_until(self._has_converged):
+            return
         # Allow one more second, because the end of a session may still be replicating.
         if self._first_problem() and not self._run(1.0):
             return
@@ -368,8 +412,7 @@ class ClusterRun:
         for watch in self._watches:
             if watch.node is not None:
                 self.checker.check_node(watch, watch.node)
-        hold_s = self._scenario.nodes[0].server.protection.hold_ms / 1000.0
-        check_converged(self.checker, self._stage, self._raw, self._workload_clients(), hold_s)
+        self._check_converged(self._scenario.nodes[0].server.protection.hold_ms / 1000.0)
         for name, recorder in self._recorders.items():
             alive = self._world.processes[name].alive
             self.checker.expect(

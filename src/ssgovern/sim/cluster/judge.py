@@ -103,6 +103,12 @@ class ClusterJudge:
             if not gone and (node is None or not node.live):
                 yield f"{watch.process.name} is not back in the cluster"
 
+    def is_at_rest(self) -> bool:
+        """Whether every shard has all its copies, and none is being moved or handed over."""
+        state = self.newest()
+        is_moving = state is None or any(row.in_flight for row in state.rows)
+        return not is_moving and next(self.incomplete(), None) is None
+
     def lagging(self) -> Iterator[str]:
         """Describe the nodes that lag behind. Call after writes have stopped."""
         state = self.newest()

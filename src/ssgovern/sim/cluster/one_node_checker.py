@@ -120,13 +120,13 @@ class OneNodeChecker(ClusterChecker):
         self.expect(waiting <= allowed, f"B1: {waiting} entries wait for the log")
         pending = len(node.push._pending)
         self.expect(pending <= services, f"B1: {pending} changes wait for {services} services")
+        # A client may subscribe to a service that has never had an instance.
+        known = len(self.ledger.names) + len(self.scenario.services)
         for connection in node.server._connections:
             self.expect(
                 connection.in_flight <= limits.IN_FLIGHT_PER_CONNECTION_MAX + 1,
                 f"B1: {connection.in_flight} requests of {connection!r} are in flight",
             )
-            # A client may subscribe to a service that has never had an instance.
-            known = len(self.ledger.names) + len(self.scenario.services)
             self.expect(
                 len(connection.behind) <= known,
                 f"B1: {connection!r} lacks {len(connection.behind)} of {known} services",

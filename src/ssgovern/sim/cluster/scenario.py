@@ -152,6 +152,8 @@ class ClusterScenario:
     split: float
     is_scripted: bool = False
     """Whether a plot scripts the faults (`ssgovern.sim.cluster.plots`)."""
+    ends_early: bool = False
+    """Whether the run ends as soon as it has converged after the faults, not at the time limit."""
 
     @property
     def is_one_node(self) -> bool:
@@ -308,6 +310,7 @@ def scripted_cluster(
         chaos_s=0.0,
         lasting="",
         is_scripted=True,
+        ends_early=True,
         knobs={},
         power_cut=PowerCut.ALL_LOST,
         latency_s=0.0005,

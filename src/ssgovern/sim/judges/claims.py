@@ -5,6 +5,7 @@ Holds the ledger and the list of violations. Subclasses add the checks that insp
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from ssgovern.model import ServiceKey, shard_of
@@ -30,12 +31,25 @@ class Claims:
         self.promises = Promises(world, self.fail)
         """The lifetimes promised to lease holders."""
         self._may_register: dict[tuple[ServiceKey, str, bytes], bool] = {}
+        self._trial: list[str] | None = None
 
     def fail(self, text: str) -> None:
         """Note a violation and end the run."""
+        if self._trial is not None:
+            self._trial.append(text)
+            return
         self.violations.append(f"{self.world.now:.6f} {text}")
         self.world.note(f"violation: {text}")
         self.world.stop()
+
+    def would_pass(self, check: Callable[[], None]) -> bool:
+        """Return whether a check finds no violation now, without ending the run."""
+        found = self._trial = []
+        try:
+            check()
+        finally:
+            self._trial = None
+        return not found
 
     def expect(self, holds: bool, text: str) -> None:
         if not holds:

@@ -172,6 +172,10 @@ class Endpoint:
     def is_established(self) -> bool:
         return self._established and not self._gone
 
+    def is_retransmitting(self) -> bool:
+        """Whether data that was lost may still reach the peer."""
+        return bool(self._backoff and self._send.unacked) and self.remote_machine.powered
+
     def is_readable(self) -> bool:
         receive = self._receive
         return bool(receive.received or receive.is_last_received or self._gone)
