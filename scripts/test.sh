@@ -94,7 +94,7 @@ simulations() {
     stage "tests: long simulations and planted bugs" nice -n 15 \
         "$bin/pytest" -q -m slow -n "$workers" --dist worksteal --timeout 1200 "${without_real[@]}"
     stage "simulation: fixed seeds" nice -n 15 \
-        "$bin/python" -m ssgovern.sim --seeds "${SMOKE_SEEDS:-0-49}" --jobs "$workers"
+        "$bin/python" -m ssgovern.sim --end-early --seeds "${SMOKE_SEEDS:-0-49}" --jobs "$workers"
 }
 
 began=$SECONDS

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import fcntl
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 _RECORDED = Path(__file__).with_name("finding_seeds.json")
@@ -22,7 +22,7 @@ class SeedSearch:
         self._test = test
         self._rewrite = rewrite
 
-    def find(self, seeds: range, violation_of: Callable[[int], str]) -> tuple[int, str]:
+    def find(self, seeds: Sequence[int], violation_of: Callable[[int], str]) -> tuple[int, str]:
         """Return a seed and the violation that it causes; fail if every seed runs clean."""
         with _RECORDED.open() as file:
             fcntl.flock(file, fcntl.LOCK_SH)

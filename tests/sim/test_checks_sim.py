@@ -15,6 +15,7 @@ from ssgovern.capabilities.checks.service import CheckService
 from ssgovern.node.config.load import load_config
 from ssgovern.node.node import Node
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.sim.cluster.few_shards import few_shards
 from ssgovern.sim.world.process import Process
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World
@@ -108,7 +109,7 @@ class Story:
 def violations(seed: int) -> list[str]:
     """Run the story; return the promises that were broken."""
     rng = random.Random(seed)
-    with World(seed) as world:
+    with few_shards(16), World(seed) as world:
         story = Story(world)
         assert story.becomes({}, 60.0)
         paused, killed = rng.sample(story.nodes, 2)

@@ -69,8 +69,11 @@ _SEEDS_MAX = 40
 def test_a_planted_bug_of_a_cluster_is_found_by_random_seeds(name: str, search: SeedSearch) -> None:
     """Random seeds find each of these planted bugs within the budget."""
     mutant, first = CLUSTER_MUTANTS[name], BY_SEEDS[name]
-    seeds = range(first, first + _SEEDS)
-    search.find(seeds, lambda seed: "\n".join(simulate_cluster(seed, mutant=mutant).violations))
+
+    def violation_of(seed: int) -> str:
+        return "\n".join(simulate_cluster(seed, mutant=mutant, ends_early=True).violations)
+
+    search.find(range(first, first + _SEEDS), violation_of)
 
 
 @pytest.mark.slow

@@ -29,10 +29,14 @@ def _checked(result: Result, mode: str) -> Result:
     return result
 
 
+def _run(seed: int) -> Result:
+    return _checked(simulate_cluster(seed, ends_early=True), "cluster --end-early")
+
+
 @pytest.mark.parametrize("seed", [0, pytest.param(7, marks=pytest.mark.slow)])
 def test_a_cluster_keeps_its_promises_through_faults(seed: int) -> None:
     """All invariants hold during faults, and the cluster recovers afterwards."""
-    result = _checked(simulate_cluster(seed), "cluster")
+    result = _run(seed)
 
     assert result.acknowledged > 20
     assert result.counts["recorded calls"] > 20
@@ -43,7 +47,7 @@ def test_the_smoke_set_of_clusters_finds_nothing_and_sees_enough() -> None:
     """Ten more clusters: nothing is violated, and the important events all occur."""
     totals = Totals()
     for seed in sorted(set(range(12)) - {0, 7}):  # The test above runs these two.
-        totals.add(_checked(simulate_cluster(seed), "cluster"))
+        totals.add(_run(seed))
 
     for happened in (
         "promotion",
@@ -57,13 +61,17 @@ def test_the_smoke_set_of_clusters_finds_nothing_and_sees_enough() -> None:
     ):
         assert totals.counts[happened], f"never happened: {happened}"
     assert totals.acknowledged > 1000
+    # Most of these seeds have publishers of configuration, whose judges need work too.
+    assert totals.counts["published"] > 20
+    assert totals.counts["released"] > 5
+    assert totals.counts["releases left"] > 2
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", REGRESSIONS)
 def test_regression_seeds_pass(seed: int) -> None:
     """Seeds that once found a bug now run clean."""
-    _checked(simulate_cluster(seed), "cluster")
+    _run(seed)
 
 
 @pytest.mark.slow

@@ -1,8 +1,9 @@
-"""Configuration in simulated clusters under faults, and planted bugs that the judges must find."""
+"""Planted bugs in configuration that the judges must find; test_cluster_smoke runs without them."""
 
 from __future__ import annotations
 
 import pytest
+from seed_search import SeedSearch
 
 from ssgovern.capabilities.configuration import settling
 from ssgovern.capabilities.configuration.log import FrozenItems, Items
@@ -13,23 +14,12 @@ from ssgovern.model import LogPosition, Outcome
 from ssgovern.sim.cluster.harness import simulate_cluster
 from ssgovern.wire.pb import configuration_pb2 as pb
 
-PUBLISHING = 9
-"""A seed with two publishers, and nodes that lose their power."""
-BUSY = 10
-"""A seed in which many publishes and releases succeed between the faults."""
-CONTENDED = 8
-"""A seed with two fast publishers that collide on a prepared item."""
+_TWO_PUBLISHERS = (8, 9, 10, 18, 17, 2, 20, 22)
+"""Seeds whose publishers can collide, the cheapest first."""
 
 
-@pytest.mark.slow
-def test_configuration_keeps_its_promises_through_faults() -> None:
-    """Nothing acknowledged is lost, and programs end with the newest version."""
-    result = simulate_cluster(BUSY)
-
-    assert result.is_clean, result.violations
-    assert result.counts["published"] > 20
-    assert result.counts["released"] > 5
-    assert result.counts["releases left"] > 2
+def _violation_of(seed: int) -> str:
+    return "\n".join(simulate_cluster(seed, ends_early=True).violations)
 
 
 def _publishes_anyway(
@@ -66,7 +56,9 @@ async def _never_settles(*_: object) -> None:
     "bug",
     ["parts are used", "prepared is published", "not locked", "nodes settle nothing"],
 )
-def test_a_bug_in_releases_is_found(bug: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_bug_in_releases_is_found(
+    bug: str, monkeypatch: pytest.MonkeyPatch, search: SeedSearch
+) -> None:
     """The judges detect partial releases, undecided versions and permanently blocked items."""
     match bug:
         case "parts are used":
@@ -77,14 +69,14 @@ def test_a_bug_in_releases_is_found(bug: str, monkeypatch: pytest.MonkeyPatch) -
             monkeypatch.setattr(PreparedItems, "find_prepared", lambda *_: None)
         case _:
             monkeypatch.setattr(settling, "settle_releases", _never_settles)
-    result = simulate_cluster(CONTENDED if bug == "not locked" else PUBLISHING)
-
-    assert not result.is_clean
+    search.find(_TWO_PUBLISHERS, _violation_of)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("bug", ["ignores conditions", "snapshots lack items", "program is deaf"])
-def test_a_planted_bug_is_found(bug: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_planted_bug_is_found(
+    bug: str, monkeypatch: pytest.MonkeyPatch, search: SeedSearch
+) -> None:
     """The judges detect a planted configuration bug."""
     match bug:
         case "ignores conditions":
@@ -93,6 +85,4 @@ def test_a_planted_bug_is_found(bug: str, monkeypatch: pytest.MonkeyPatch) -> No
             monkeypatch.setattr(FrozenItems, "pieces", lambda _self: iter(()))
         case _:
             monkeypatch.setattr(Config, "_apply", lambda _self, _version: None)
-    result = simulate_cluster(PUBLISHING)
-
-    assert not result.is_clean
+    search.find(_TWO_PUBLISHERS, _violation_of)

@@ -19,6 +19,7 @@ from ssgovern.model import ServiceKey
 from ssgovern.node.config.load import load_config
 from ssgovern.node.node import Node
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.sim.cluster.few_shards import few_shards
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World
 from ssgovern.wire.pb import model_pb2
@@ -104,7 +105,7 @@ class Fronts:
 def test_clients_that_beat_survive_failovers_and_silent_ones_go(seed: int) -> None:
     """No living instance is harmed; a silent one sickens, revives or goes; revisions agree."""
     rng = random.Random(seed)
-    with World(seed) as world:
+    with few_shards(16), World(seed) as world:
         fronts = Fronts(world)
 
         def until(state: str, names: list[LeaseName], within_s: float) -> None:

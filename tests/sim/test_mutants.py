@@ -16,9 +16,10 @@ _SEEDS_OF_RARE_BUGS = {"retry_failed_sync": 300}
 @pytest.mark.parametrize("name", NODE_MUTANTS)
 def test_a_planted_bug_is_found_within_its_budget(name: str, search: SeedSearch) -> None:
     """Each mutant is caught for its bug, not for being out of date with the code it replaces."""
-    _, violation = search.find(
-        range(_SEEDS_OF_RARE_BUGS.get(name, _SEEDS)),
-        lambda seed: "\n".join(simulate_node(seed, mutant=NODE_MUTANTS[name]).violations),
-    )
+
+    def violation_of(seed: int) -> str:
+        return "\n".join(simulate_node(seed, mutant=NODE_MUTANTS[name], ends_early=True).violations)
+
+    _, violation = search.find(range(_SEEDS_OF_RARE_BUGS.get(name, _SEEDS)), violation_of)
     assert "AttributeError" not in violation
     assert "TypeError" not in violation

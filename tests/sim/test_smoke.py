@@ -7,12 +7,12 @@ from ssgovern.sim.cluster.harness import simulate_node
 
 def test_the_smoke_set_finds_nothing_and_sees_enough() -> None:
     """Every checker holds through faults, heals and a clean stop. `make test` runs seeds 0-49."""
-    results = [simulate_node(seed) for seed in (0, 11)]
+    results = [simulate_node(seed, ends_early=True) for seed in (0, 11)]
 
     for result in results:
         assert result.is_clean, (
             f"{result.violations}\n{result.scenario}\n"
-            f"again: python -m ssgovern.sim --seed {result.seed} --trace"
+            f"again: python -m ssgovern.sim --end-early --seed {result.seed} --trace"
         )
         assert result.faults
     assert sum(result.acknowledged for result in results) > 100

@@ -12,4 +12,5 @@ from ssgovern.sim.cluster.harness import simulate_node
 @pytest.mark.parametrize("seed", [2, 15])
 def test_a_seed_determines_the_run_in_any_process(seed: int) -> None:
     """Processes with different hash seeds and addresses produce identical runs."""
-    assert subprocess_digests("--seed", str(seed)) == [simulate_node(seed).digest] * 2
+    digest = simulate_node(seed, ends_early=True).digest
+    assert subprocess_digests("--end-early", "--seed", str(seed)) == [digest] * 2

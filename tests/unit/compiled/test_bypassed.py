@@ -78,8 +78,8 @@ def test_a_bug_planted_in_bypassed_code_takes_effect() -> None:
 def test_a_simulation_runs_the_twins_and_has_the_same_trace(simulate) -> None:
     """The simulator's observers leave the twins on, and a seed gives one trace either way."""
     before = compiled.handled_calls()
-    found = simulate(2, minutes=0.5)
+    found = simulate(2, minutes=0.3, ends_early=True)
     for name in ("NativeConnection._handle_frames", "LogDriver.propose", "ShardState.apply"):
         assert compiled.handled_calls()[name] > before[name]
     with compiled.references_only():
-        assert simulate(2, minutes=0.5).digest == found.digest
+        assert simulate(2, minutes=0.3, ends_early=True).digest == found.digest
