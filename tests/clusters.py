@@ -17,6 +17,8 @@ from ssgovern.client.values import ClusterStatus
 
 SERVICES = 12
 ANSWER_S_MAX = 60.0
+_PAUSE_IN_BURST_S = 0.002
+_PAUSE_S = 0.05
 
 
 class Cluster:
@@ -114,7 +116,8 @@ class Load:
     """Writers that record acknowledged writes, and a subscriber that checks its lists.
 
     Half of the instances are persistent: a client re-registers a missing ephemeral instance, which
-    would hide the loss.
+    would hide the loss. The writers run at full speed only while a test waits for `more`, as it
+    does around its faults; full speed during the cluster's timeouts would only occupy the cores.
     """
 
     def __init__(self, timeout_s: float = ANSWER_S_MAX) -> None:
@@ -127,6 +130,7 @@ class Load:
         self.acknowledged = 0
         self.longest_gap_s = 0.0
         self.false_empties = 0
+        self._wanted = 0
         self._stop = False
 
     @asynccontextmanager
@@ -145,7 +149,7 @@ class Load:
 
     async def more(self, count: int) -> None:
         """Wait until this many more writes are acknowledged."""
-        wanted = self.acknowledged + count
+        wanted = self._wanted = self.acknowledged + count
         async with asyncio.timeout(ANSWER_S_MAX):
             while self.acknowledged < wanted:
                 await asyncio.sleep(0.005)
@@ -179,7 +183,7 @@ class Load:
             except ssgovern.SsGovernError as error:
                 self.errors.append(error)
             self.longest_gap_s = max(self.longest_gap_s, loop.time() - began)
-            await asyncio.sleep(0.002)
+            await asyncio.sleep(_PAUSE_IN_BURST_S if self.acknowledged < self._wanted else _PAUSE_S)
 
     async def _follow(self, registry: ssgovern.Registry) -> None:
         await registry.register("always", host="10.0.0.9", port=1)

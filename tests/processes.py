@@ -11,6 +11,8 @@ import sys
 from contextlib import suppress
 from pathlib import Path
 
+from forked import ForkedCommand
+
 EXIT_S_MAX = 60.0
 
 
@@ -56,20 +58,22 @@ class NodeProcess:
         self.log = log or data_dir.with_suffix(".log")
         """The node's output, across restarts."""
         self.launcher = launcher
-        """A command prefix that execs its arguments."""
-        self._process: subprocess.Popen[bytes] | None = None
+        """A command prefix that execs its arguments. Any, even `env`, gives a fresh interpreter."""
+        self._process: subprocess.Popen[bytes] | ForkedCommand | None = None
 
     def start(self) -> None:
         """Start the node without waiting until it serves."""
+        arguments = (
+            *("server", "--data-dir", str(self.data_dir)),
+            *("--listen-host", self.host, "--listen-port", str(self.port)),
+            *self.arguments,
+        )
         with self.log.open("ab") as log:
+            if not self.launcher:
+                self._process = ForkedCommand(arguments, self.log)
+                return
             self._process = subprocess.Popen(
-                [
-                    *self.launcher,
-                    *(sys.executable, "-m", "ssgovern.cli.main", "server"),
-                    *("--data-dir", str(self.data_dir)),
-                    *("--listen-host", self.host, "--listen-port", str(self.port)),
-                    *self.arguments,
-                ],
+                [*self.launcher, sys.executable, "-m", "ssgovern.cli.main", *arguments],
                 stdout=subprocess.DEVNULL,
                 stderr=log,
             )

@@ -32,6 +32,7 @@ def test_a_killed_node_costs_seconds_and_nothing_else(three: Cluster) -> None:
             async with load.on(registry):
                 for number in range(ROUNDS):
                     victim = three.nodes[3 - number % 3]
+                    await load.more(100)
                     victim.kill(signal.SIGKILL)
                     await load.more(200)
                     victim.start()
