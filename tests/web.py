@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from typing import Any, TypeVar
+from typing import Any, NoReturn, TypeVar
 
 import httpx
 from builders import ORDERS, instance
@@ -17,6 +17,7 @@ from ssgovern.api.http.port.app import HttpApp
 from ssgovern.api.native import replies
 from ssgovern.api.native.services import changes_of, page_of_namespaces
 from ssgovern.api.remote_changes import RemoteChanges
+from ssgovern.capabilities.checks.service import CheckService
 from ssgovern.capabilities.configuration.native import encoded_changes, step_response
 from ssgovern.capabilities.configuration.plain import published
 from ssgovern.capabilities.configuration.sdk.content import bytes_of
@@ -33,6 +34,7 @@ from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.model import LogPosition, NodeId, Reach, ServiceKey, ShardId, check_name, valid_key
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.service import checks
+from ssgovern.service.health import TargetPolicy
 from ssgovern.service.push import PushService
 from ssgovern.service.registry import RegistryService
 from ssgovern.service.search import find
@@ -405,6 +407,10 @@ class NearCollector(TelemetryService):
         return b'{"collector": "near", "status": "failed", "error": "there is no such receiver"}'
 
 
+async def _no_such_host(host: str) -> NoReturn:
+    raise OSError(f"{host} is not looked up in tests")
+
+
 class Site:
     """A backend whose registry is a rig's; `why_not` keeps it from being ready."""
 
@@ -414,6 +420,9 @@ class Site:
         self.why_not = ""
         self.gateway = FarNodes(self.rig)
         self.runtime = RealRuntime()
+        checks = CheckService(self.rig.registry)
+        checks.resolve = _no_such_host
+        checks.attach(TargetPolicy((), is_one_machine=True), self.runtime)
         self.telemetry = NearCollector(self.rig.registry)
         self.telemetry.runtime = self.runtime
         self.front = HttpApp(self, hosts=("site.example",))
