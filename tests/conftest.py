@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import importlib.util
 import os
 import sys
 import threading
 from collections.abc import Generator, Iterator
+from functools import partial
 from typing import TypeVar
 
+import argon2
 import pytest
 from hypothesis import HealthCheck, settings
 
@@ -21,6 +24,11 @@ sys.dont_write_bytecode = False
 # Hundreds of nodes are started; only the tests of telemetry want a collector with theirs.
 os.environ["SS_GOVERN_TELEMETRY_START"] = "never"
 os.environ["SS_GOVERN_REPORT"] = "off"
+
+# httpx tries this optional import several times for each request, and Python would search the
+# folders of all tests for it every time.
+if importlib.util.find_spec("sniffio") is None:
+    sys.modules["sniffio"] = None  # type: ignore[assignment]
 
 # The same examples in every run, and no deadlines, which a busy machine would miss.
 settings.register_profile(
@@ -55,7 +63,7 @@ def pytest_collection() -> Generator[None, object, object]:
         return (yield)
     finally:
         gc.freeze()
-        gc.set_threshold(20_000)
+        gc.set_threshold(100_000)
         gc.enable()
 
 
@@ -87,6 +95,15 @@ def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.Tes
 @pytest.hookimpl(wrapper=True)
 def pytest_make_collect_report() -> Generator[None, pytest.CollectReport, pytest.CollectReport]:
     return _without_silent_skip((yield))
+
+
+@pytest.fixture(autouse=True, scope="session")
+def _cheap_password_hashes() -> Iterator[None]:
+    """Hash with argon2's least effort in this process; nodes in their own keep the real cost."""
+    cheap = partial(argon2.PasswordHasher, time_cost=1, memory_cost=8, parallelism=1)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(argon2, "PasswordHasher", cheap)
+        yield
 
 
 @pytest.fixture(autouse=True)
