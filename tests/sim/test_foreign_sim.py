@@ -64,8 +64,8 @@ class Fronts:
             tasks.create_task(node.run())
             await ready.wait()
             catalogue = Catalogue(node.gateway, runtime.wall_ms)
-            registrar = Registrar(Shortcut(node.server, node.gateway))
-            keeper = Keeper("test", registrar, catalogue, node.access, node.audit)
+            registrar, shortcut = Registrar(node.gateway), Shortcut(node.server)
+            keeper = Keeper("test", registrar, shortcut, catalogue, node.access, node.audit)
             for name in NAMES:
                 tasks.create_task(self._beat(number, name, keeper, catalogue))
             while True:

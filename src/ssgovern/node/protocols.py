@@ -52,7 +52,7 @@ def _context(
 ) -> ProtocolContext:
     backend = NodeBackend(node, node.gateway, runtime)
     roles = config.protocols[name].anonymous_roles
-    registrar = registrar_of(backend, Shortcut(node.server, node.gateway))
+    registrar, shortcut = registrar_of(backend), Shortcut(node.server)
     tls = None
     if node.tls is not None:
         files = config.tls
@@ -65,7 +65,7 @@ def _context(
         node.audit,
         Callers(name, node.access, node.access_commands.passwords, runtime, roles),
         catalogue,
-        Keeper(name, registrar, catalogue, node.access, node.audit),
+        Keeper(name, registrar, shortcut, catalogue, node.access, node.audit),
         ProxySettings("", config.http.trusted_proxies),
         connections_max(config, node.descriptors.most),
         node.descriptors,

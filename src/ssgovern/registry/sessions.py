@@ -271,19 +271,22 @@ class SessionTable:
 
     def open(self, session_id: SessionId, now_ms: float, shards: int = 0) -> ServerSession:
         """Add a new session with a full TTL."""
-        assert session_id not in self._sessions, f"session {session_id.hex()} opened twice"
-        session = ServerSession(session_id, self._running_ms(now_ms), self._timing.ttl_ms)
-        self._sessions[session_id] = session
+        session = self._add(session_id, now_ms, self._timing.ttl_ms)
         self.claim(session, shards)
-        self._schedule(session)
         return session
 
     def open_lease(self, session_id: SessionId, now_ms: float, ttl_ms: float) -> ServerSession:
         """Add a new lease with a full TTL."""
-        lease = self.open(session_id, now_ms)
+        lease = self._add(session_id, now_ms, ttl_ms)
         lease.is_lease = True
-        self._set_ttl(lease, ttl_ms)
         return lease
+
+    def _add(self, session_id: SessionId, now_ms: float, ttl_ms: float) -> ServerSession:
+        assert session_id not in self._sessions, f"session {session_id.hex()} opened twice"
+        session = ServerSession(session_id, self._running_ms(now_ms), ttl_ms)
+        self._sessions[session_id] = session
+        self._schedule(session)
+        return session
 
     def extend(self, lease: ServerSession, ttl_ms: float) -> None:
         """Raise a lease's TTL to `ttl_ms`; a granted TTL is never lowered."""

@@ -15,7 +15,7 @@ from ssgovern.errors import InvalidArgumentError
 from ssgovern.model.hosts import why_uncallable, without_brackets
 from ssgovern.registry.entries import StoredInstance
 from ssgovern.registry.state import ShardState
-from ssgovern.wire.pb import model_pb2, native_pb2
+from ssgovern.wire.pb import model_pb2
 from ssgovern.wire.records import InstanceToRegister
 
 log = logging.getLogger("ssgovern.service")
@@ -47,11 +47,8 @@ class Hosts:
                 *(len(found), first.id, first.key, _host_of(first)),
             )
 
-    def check(
-        self, registration: native_pb2.Registration, record: InstanceToRegister, state: ShardState
-    ) -> None:
+    def check(self, host: str, record: InstanceToRegister, state: ShardState) -> None:
         """Raise InvalidArgumentError if a new instance has an unusable host, such as 0.0.0.0."""
-        host = registration.instance.host
         why = why_uncallable(host)
         if not why:
             return

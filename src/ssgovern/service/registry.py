@@ -56,7 +56,7 @@ from ssgovern.service.placement import (
 from ssgovern.service.removals import NotifyOwners
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2, raw_pb2
-from ssgovern.wire.records import PartRecord, Record
+from ssgovern.wire.records import InstanceToRegister, PartRecord, Record
 
 _PAGE_TOKEN_JOINT = " "
 """Separates group and service in a page token. Names never contain a space."""
@@ -203,29 +203,56 @@ class RegistryService:
         ]
         if len(records) > 1:
             checks.distinct(records)
-        proposer = self._proposer
-        check_write = self.placement.check_write
         size_bytes = 0
         placed = []
         for index, record in enumerate(records):
-            shard = shard_of(*record.key)
-            check_write(shard)
-            state = self._states[shard]
-            self._hosts.check(registrations[index], record, state)
-            sizes.check_registered(state, record)
-            placed.append((shard, record))
+            placed.append((self._admit(record, registrations[index].instance.host), record))
             size_bytes += len(record.instance)
-        proposer.check_room(len(records), size_bytes)
-        ends_due = self._pending_ends.by_shard
-        proposals = []
-        for shard, record in placed:
-            if session is not None:
-                if ends_due:
-                    self._end_first(owner, shard)
-                self.sessions.claim(session, 1 << shard)
-            proposals.append(proposer.propose(shard, record, waiter))
-        self.registrations += len(proposals)
-        return proposals
+        self._proposer.check_room(len(records), size_bytes)
+        return [self._propose_registration(session, *each, waiter) for each in placed]
+
+    def register_one(
+        self,
+        session: ServerSession | None,
+        key: ServiceKey,
+        instance: model_pb2.Instance,
+        waiter: Waiter,
+        lease_ms: int = 0,
+    ) -> None:
+        """Like `register`, for a caller in this process that saves the time of building a request.
+
+        The key must be valid, and the instance must have no checks.
+        """
+        owner = NO_SESSION if session is None else session.id
+        record = checks.registered(
+            key, instance, owner, self._wall_ms(), lease_ms, None, self.placement.rules
+        )
+        shard = self._admit(record, instance.host)
+        self._proposer.check_room(1, len(record.instance))
+        self._propose_registration(session, shard, record, waiter)
+
+    def _admit(self, record: InstanceToRegister, host: str) -> ShardId:
+        """Return the shard of a registration; raise unless the shard accepts it here and now."""
+        shard = shard_of(*record.key)
+        self.placement.check_write(shard)
+        state = self._states[shard]
+        self._hosts.check(host, record, state)
+        sizes.check_registered(state, record)
+        return shard
+
+    def _propose_registration(
+        self,
+        session: ServerSession | None,
+        shard: ShardId,
+        record: InstanceToRegister,
+        waiter: Waiter,
+    ) -> Proposal:
+        if session is not None:
+            if self._pending_ends.by_shard:
+                self._end_first(session.id, shard)
+            self.sessions.claim(session, 1 << shard)
+        self.registrations += 1
+        return self._proposer.propose(shard, record, waiter)
 
     def begin_streak(self, session: ServerSession) -> RegistrationStreak:
         """Return the context in which the compiled path does the work of `register`."""

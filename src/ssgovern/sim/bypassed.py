@@ -14,7 +14,8 @@ _NAMES = """
     Items.refusal NativeConnection._on_push NativeConnection._on_register NativeConnection.flush
     NativeConnection.on_frame NativeConnection.take_slot Outcome.__init__ part_record
     Proposal.__init__ Proposal.answer pushed_version RecentEvents.note register_response registered
-    registered_instance registered_record RegistryService.register ReplicatedPrimary.propose
+    registered_instance registered_record RegistryService._admit
+    RegistryService._propose_registration RegistryService.register ReplicatedPrimary.propose
     service_key ShardLog.append ShardState._own ShardState._put ShardState._registered
     ShardState.part StoredInstance.__init__ TopicChange.__init__ TopicChange.note Topics.note unpack
     varint why_uncallable without_brackets

@@ -16,6 +16,7 @@ from typing import NamedTuple
 from ssgovern import limits
 from ssgovern.api.foreign.callers import Caller
 from ssgovern.api.foreign.catalogue import Catalogue
+from ssgovern.api.foreign.shortcut import Shortcut
 from ssgovern.client.registering.registrar import InstanceRef, LeaseGrant, Registrar
 from ssgovern.errors import NotOwnerError, RevisionConflictError, SsGovernError
 from ssgovern.model import ServiceKey, check_instance_id, valid_key
@@ -55,12 +56,14 @@ class Keeper:
         self,
         protocol: str,
         registrar: Registrar,
+        shortcut: Shortcut,
         catalogue: Catalogue,
         access: Access,
         audit: Audit,
     ) -> None:
         self._protocol = protocol
         self._registrar = registrar
+        self._shortcut = shortcut
         self._catalogue = catalogue
         self._access = access
         self._audit = audit
@@ -81,8 +84,11 @@ class Keeper:
         *,
         holder: str = "",
         condition: native_pb2.Condition | None = None,
-    ) -> native_pb2.RegisterResult:
-        """Register an instance, which must have an id. Repeating it only renews the lease."""
+    ) -> model_pb2.Instance | None:
+        """Register an instance, which must have an id; return the instance that it replaces.
+
+        Repeating it only renews the lease. `instance` is modified.
+        """
         name = LeaseName(key, instance.id, holder)
         self._check(caller, "register", name)
         unhealthy_ms, remove_ms = lifetime
@@ -92,13 +98,21 @@ class Keeper:
         instance.persistent = lingers or not ttl_ms
         if lingers and remove_ms:
             instance.remove_after_ms = min(remove_ms - unhealthy_ms, 2**32 - 1)
-        lease = self._lease(name, ttl_ms) if ttl_ms else None
-        result = await self._registrar.register(
-            key, instance, lease, condition, origin=caller.address
-        )
-        if not result.instance_revision:
-            self._catalogue.note_write(key, result.revision)
-        return result
+        secret, ttl_ms = (self._secret(name), _permitted(ttl_ms)) if ttl_ms else (b"", 0)
+        committed = None
+        if condition is None:
+            committed = await self._shortcut.register(key, instance, secret, ttl_ms)
+        if committed is None:
+            lease = LeaseGrant(secret, ttl_ms) if ttl_ms else None
+            result = await self._registrar.register(
+                key, instance, lease, condition, origin=caller.address
+            )
+            revision = 0 if result.instance_revision else result.revision
+            committed = revision, result.before.SerializeToString()
+        revision, before = committed
+        if revision:
+            self._catalogue.note_write(key, revision)
+        return model_pb2.Instance.FromString(before) if before else None
 
     async def renew(self, caller: Caller, name: LeaseName, *, revive_ms: int = 0) -> bool:
         """Renew a lease; return False if the client must register again.
@@ -185,11 +199,11 @@ class Keeper:
         self._access.check(caller.principal, action, *name.key)
 
     def _lease(self, name: LeaseName, ttl_ms: int = limits.LEASE_TTL_MS_DEFAULT) -> LeaseGrant:
+        return LeaseGrant(self._secret(name), _permitted(ttl_ms))
+
+    def _secret(self, name: LeaseName) -> bytes:
         text = "\0".join((self._protocol, *name.key, name.id, name.holder))
-        secret = hashlib.sha256(text.encode()).digest()[:SESSION_SECRET_BYTES]
-        return LeaseGrant(
-            secret, min(max(ttl_ms, limits.LEASE_TTL_MS_MIN), limits.LEASE_TTL_MS_MAX)
-        )
+        return hashlib.sha256(text.encode()).digest()[:SESSION_SECRET_BYTES]
 
     def _note(
         self, caller: Caller, action: str, name: LeaseName, changes: Sequence[Changed] = ()
@@ -198,3 +212,8 @@ class Keeper:
         self._audit.note(
             caller.principal, caller.address, self._protocol, action, target, changes=changes
         )
+
+
+def _permitted(ttl_ms: int) -> int:
+    """Return the nearest time to live that a lease may have."""
+    return min(max(ttl_ms, limits.LEASE_TTL_MS_MIN), limits.LEASE_TTL_MS_MAX)

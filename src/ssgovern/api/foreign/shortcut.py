@@ -7,85 +7,90 @@ routing, a retry or the sender's identity is left to the gateway.
 from __future__ import annotations
 
 import asyncio
-from typing import TypeVar
+from collections import deque
 
-from google.protobuf.message import Message
-
-from ssgovern.api.gateway import Gateway
-from ssgovern.api.native.replies import SingleRegisterReply
+from ssgovern import limits
 from ssgovern.api.native.server import NativeServer
 from ssgovern.errors import DeadlineExceededError, SsGovernError
-from ssgovern.model import ServiceKey
-from ssgovern.wire.pb import native_pb2
+from ssgovern.model import Outcome, ServiceKey, session_id_of
+from ssgovern.replication.primary import Proposal
+from ssgovern.wire.pb import model_pb2
 
-M = TypeVar("M", bound=Message)
+Committed = tuple[int, bytes]
+"""The revision of a registration (0 if it changed nothing), and the encoded instance before it."""
 
 
-class _AwaitedReply:
-    """Takes the place of a connection for one reply (`replies.ReplyTo`)."""
+class _Commit:
+    """The `Waiter` of one registration."""
 
-    __slots__ = ("body", "in_flight")
+    __slots__ = ("deadline_s", "result")
 
-    def __init__(self, body: asyncio.Future[bytes]) -> None:
-        self.body = body
-        self.in_flight = 1
+    def __init__(self, result: asyncio.Future[Committed | None], deadline_s: float) -> None:
+        self.result = result
+        self.deadline_s = deadline_s
 
-    def reply(self, type_: int, request_id: int, body: bytes) -> None:
-        if not self.body.done():
-            self.body.set_result(body)
-
-    def reply_error(self, type_: int, request_id: int, error: native_pb2.Error) -> None:
-        raise AssertionError("a registration's error is part of its result")
-
-    def expire(self) -> None:
-        if not self.body.done():
-            self.body.set_exception(DeadlineExceededError("the registration was not committed"))
+    def on_outcome(self, proposal: Proposal, outcome: Outcome) -> None:
+        if not self.result.done():
+            revision = 0 if outcome.instance_revision else proposal.revision
+            self.result.set_result((revision, outcome.before) if outcome.error is None else None)
 
 
 class Shortcut:
-    """Sends requests to shard primaries as the gateway does (`registrar.PrimaryCaller`)."""
+    """Proposes registrations to this node's log, and waits for them as long as the gateway does."""
 
-    def __init__(self, server: NativeServer, gateway: Gateway) -> None:
+    def __init__(self, server: NativeServer) -> None:
         self._server = server
-        self._gateway = gateway
+        self._loop = asyncio.get_running_loop()
+        self._commits: deque[_Commit] = deque()
+        """Oldest first. They share one timer, which is cheaper than a timer for each."""
+        self._timer: asyncio.TimerHandle | None = None
 
-    async def call(
-        self,
-        type_: int,
-        request: Message,
-        answer: type[M],
-        *,
-        repeatable: bool,
-        key: ServiceKey,
-        timeout_ms: int,
-    ) -> M:
-        """Return the response of the primary of the key's shard."""
-        if repeatable and isinstance(request, native_pb2.RegisterRequest):
-            response = await self._register_here(request, timeout_ms)
-            if isinstance(response, answer):
-                return response
-        return await self._gateway.call(
-            type_, request, answer, repeatable=repeatable, key=key, timeout_ms=timeout_ms
-        )
+    async def register(
+        self, key: ServiceKey, instance: model_pb2.Instance, secret: bytes, ttl_ms: int
+    ) -> Committed | None:
+        """Register an instance under the lease with this secret; with `ttl_ms` 0, under none.
 
-    async def _register_here(
-        self, request: native_pb2.RegisterRequest, timeout_ms: int
-    ) -> native_pb2.RegisterResponse | None:
-        """Return the response if the registration succeeds on this node; otherwise None."""
-        if len(request.registrations) != 1 or request.registrations[0].instance.checks:
+        Return None if the gateway must do it. Raises DeadlineExceededError.
+        """
+        if instance.checks:
             return None
-        server, loop = self._server, asyncio.get_running_loop()
-        reply = _AwaitedReply(loop.create_future())
-        waiter = SingleRegisterReply(reply, 0, request.tell_before)
+        server, now_s = self._server, self._loop.time()
+        commit = _Commit(self._loop.create_future(), now_s + limits.HTTP_FORWARD_MS / 1000.0)
         try:
-            ends = server.session_end_refused()
-            server.registry.leases.register(request, waiter, ends, server.now_ms())
+            if ttl_ms:
+                lease_id, ends = session_id_of(secret), server.session_end_refused()
+                server.registry.leases.register_one(
+                    lease_id, ttl_ms, key, instance, commit, ends, now_s * 1000.0
+                )
+            else:
+                server.registry.register_one(None, key, instance, commit)
         except SsGovernError:
             # The gateway finds the primary and retries, or raises the same error.
             return None
-        timer = loop.call_later(timeout_ms / 1000.0, reply.expire)
+        self._commits.append(commit)
+        if self._timer is None:
+            self._timer = self._loop.call_at(commit.deadline_s, self._expire, commit.deadline_s)
         try:
-            response = native_pb2.RegisterResponse.FromString(await reply.body)
+            return await commit.result
         finally:
-            timer.cancel()
-        return None if response.results[0].HasField("error") else response
+            self._forget_done()
+
+    def _forget_done(self) -> None:
+        commits = self._commits
+        while commits and commits[0].result.done():
+            commits.popleft()
+        if not commits and self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+    def _expire(self, due_s: float) -> None:
+        """Fail the registrations that are due, and set the timer for the next one."""
+        self._timer = None
+        for commit in self._commits:
+            if commit.deadline_s > due_s:
+                self._timer = self._loop.call_at(commit.deadline_s, self._expire, commit.deadline_s)
+                return
+            if not commit.result.done():
+                commit.result.set_exception(
+                    DeadlineExceededError("the registration was not committed")
+                )

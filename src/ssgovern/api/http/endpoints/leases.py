@@ -19,7 +19,7 @@ from ssgovern.api.http.context import ApiContext
 from ssgovern.api.http.endpoints.reads import is_here, key_of
 from ssgovern.api.http.problems import problem_of
 from ssgovern.api.http.request import ApiRequest
-from ssgovern.client.registering.registrar import LeaseGrant, PrimaryCaller, Registrar
+from ssgovern.client.registering.registrar import LeaseGrant, Registrar
 from ssgovern.errors import (
     InvalidArgumentError,
     SessionUnknownError,
@@ -126,7 +126,7 @@ def _result(outcome: int | SsGovernError) -> bodies.RenewalResult:
     return bodies.RenewalResult(renewed=True, ttl_ms=outcome, problem=None)
 
 
-def registrar_of(backend: Backend, primaries: PrimaryCaller | None = None) -> Registrar:
+def registrar_of(backend: Backend) -> Registrar:
     """Return a registrar that renews leases locally in shards whose primary is this node."""
 
     def renew_locally(
@@ -148,9 +148,7 @@ def registrar_of(backend: Backend, primaries: PrimaryCaller | None = None) -> Re
                 raise UnavailableError(f"this node is not ready: {why}") from None
             raise
 
-    return Registrar(
-        primaries or backend.gateway, renew_locally=renew_locally, admit_checks=admit_checks
-    )
+    return Registrar(backend.gateway, renew_locally=renew_locally, admit_checks=admit_checks)
 
 
 def _unknown() -> SsGovernError:

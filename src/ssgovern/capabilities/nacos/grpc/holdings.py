@@ -129,13 +129,13 @@ class NacosHoldings:
     ) -> None:
         published = holder.services[key]
         encoded = _encoded(instance)
-        result = await self._keeper.register(
+        before = await self._keeper.register(
             published.caller, key, instance, _lifetime_of(session), holder=session.id
         )
         holder.count += instance.id not in published.instances
         published.instances[instance.id] = encoded
-        if result.HasField("before"):
-            await self._take_over(session, published.caller, key, result.before)
+        if before is not None:
+            await self._take_over(session, published.caller, key, before)
 
     async def _take_over(
         self, session: NacosSession, caller: Caller, key: ServiceKey, instance: model_pb2.Instance
