@@ -13,9 +13,11 @@ import json
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager
+from functools import lru_cache
 from typing import NamedTuple, TypeAlias
 from urllib.parse import parse_qsl, unquote
 
+from pydantic_core import PydanticSerializationError, from_json, to_json
 from starlette.types import Receive, Scope, Send
 from uvicorn.protocols.http.httptools_impl import STATUS_LINE, RequestResponseCycle
 
@@ -59,22 +61,25 @@ def text_response(text: str, status: int = 200) -> Response:
 
 
 def json_bytes(value: object) -> bytes:
-    """Encode compact JSON."""
-    return _ENCODER.encode(value).encode(errors="replace")
+    """Encode compact JSON. A lone surrogate becomes a question mark."""
+    try:
+        return to_json(value)
+    except PydanticSerializationError:
+        return json.dumps(value, ensure_ascii=False, separators=(",", ":")).encode(errors="replace")
 
 
 def parse_json(text: bytes | str) -> object:
     """Parse JSON from a client. Raises InvalidArgumentError, also for text that is not Unicode."""
     try:
-        if isinstance(text, bytes):
-            text = text.decode(json.detect_encoding(text))
-        value = _DECODER.decode(text)
-        if text.count("[") + text.count("{") > limits.FOREIGN_JSON_DEPTH_MAX:
+        if isinstance(text, str):
+            text = text.encode()
+        elif (encoding := json.detect_encoding(text)) != "utf-8":
+            text = text.decode(encoding).encode()
+        # Unlike `json`, this parser rejects lone surrogates, which could not be encoded again.
+        value: object = from_json(text, allow_inf_nan=False, cache_strings="keys")
+        if text.count(b"[") + text.count(b"{") > limits.FOREIGN_JSON_DEPTH_MAX:
             _check_depth(value)
-        if "\\u" in text:
-            # An escaped lone surrogate would fail later, wherever the text is encoded.
-            json.dumps(value, ensure_ascii=False).encode()
-    except (ValueError, RecursionError) as error:
+    except ValueError as error:
         raise InvalidArgumentError(f"not valid JSON: {error}", field="body") from None
     return value
 
@@ -91,14 +96,6 @@ def _check_depth(value: object) -> None:
         level = [child for part in parts for child in part]
     if level:
         raise ValueError(f"nested deeper than {limits.FOREIGN_JSON_DEPTH_MAX} levels")
-
-
-def _reject_constant(name: str) -> None:
-    raise ValueError(f"{name} is no number")
-
-
-_ENCODER = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), check_circular=False)
-_DECODER = json.JSONDecoder(parse_constant=_reject_constant)
 
 
 def parse_pairs(encoded: bytes) -> list[tuple[str, str]]:
@@ -180,7 +177,7 @@ def answer_together(requests: Iterable[Request], response: Response) -> None:
         cycle = _writable_cycle(request)
         if cycle is None or request.method != "GET":
             continue
-        encoded = encoded or _encoded(cycle, response)
+        encoded = encoded or _encoded(response, cycle.default_headers)
         cycle.transport.write(encoded)
         request.is_answered = cycle.response_started = cycle.response_complete = True
         answered.append((request, cycle))
@@ -200,7 +197,7 @@ def _answer_empty(request: Request, response: Response) -> bool:
     cycle = _writable_cycle(request)
     if cycle is None:
         return False
-    cycle.transport.write(_encoded(cycle, response))
+    cycle.transport.write(_encoded_status(response.status, *cycle.default_headers))
     cycle.response_started = cycle.response_complete = True
     cycle.message_event.set()
     cycle.on_response()
@@ -218,8 +215,13 @@ def _writable_cycle(request: Request) -> RequestResponseCycle | None:
     return cycle
 
 
-def _encoded(cycle: RequestResponseCycle, response: Response) -> bytes:
-    head = [b"%b: %b\r\n" % each for each in cycle.default_headers + _headers(response)]
+@lru_cache(maxsize=16)
+def _encoded_status(status: int, *default_headers: tuple[bytes, bytes]) -> bytes:
+    return _encoded(Response(status), default_headers)
+
+
+def _encoded(response: Response, default_headers: Iterable[tuple[bytes, bytes]]) -> bytes:
+    head = [b"%b: %b\r\n" % each for each in (*default_headers, *_headers(response))]
     return b"".join((STATUS_LINE[response.status], *head, b"\r\n", response.body))
 
 
@@ -255,6 +257,23 @@ class Router:
                 node = node._fixed.setdefault(segment, Router())
         for method in methods.split():
             (node._here if table is None else table)[method] = handler, names
+
+    def route(self, method: str, raw_path: str) -> tuple[Handler, dict[str, str]] | None:
+        """Return `find(raw_path).get(method)`, in one descent if that leads to a handler."""
+        node, values = self, []
+        for segment in filter(None, raw_path.split("/")):
+            if segment in node._fixed:
+                node = node._fixed[segment]
+            elif node._one is not None:
+                node = node._one
+                values.append(_decoded(segment) if "%" in segment else segment)
+            else:
+                break
+        else:
+            if method in node._here:
+                handler, names = node._here[method]
+                return handler, dict(zip(names, values, strict=True))
+        return self.find(raw_path).get(method)
 
     def find(self, raw_path: str) -> dict[str, tuple[Handler, dict[str, str]]]:
         """Return, by method, each matching handler and its placeholders."""
@@ -359,9 +378,12 @@ class ForeignApp:
 
     async def _answer(self, request: Request, scope: Scope, receive: Receive) -> Response:
         self._check_browser(request.headers)
-        found = self._dialect.routes.find(request.raw_path)
-        route = found.get("GET" if request.method == "HEAD" else request.method)
+        routes = self._dialect.routes
+        route = routes.route(
+            "GET" if request.method == "HEAD" else request.method, request.raw_path
+        )
         if route is None:
+            found = routes.find(request.raw_path)
             response = self._dialect.rejection(request, 405 if found else 404, None)
             allowed = {"allow": ",".join(found)} if found else {}
             return response._replace(headers={**allowed, **response.headers})

@@ -76,15 +76,15 @@ def read_registration(app: str, info: object) -> EurekaRegistration:
     """Validate a registration for the application in the path. Raises InvalidArgumentError."""
     if not isinstance(info, dict):
         raise InvalidArgumentError("Missing instance")
-    host_name, address, named = (_text(info.get(each)) for each in ("hostName", "ipAddr", "app"))
+    extras = _extras(info)
+    address, named = _text(info.get("ipAddr")), _text(info.get("app"))
     center = info.get("dataCenterInfo")
-    for value, what in (
-        (host_name, "hostname"),
-        (address, "ip address"),
-        (named, "appName"),
-    ):
-        if not value:
-            raise InvalidArgumentError(f"Missing {what}")
+    if not extras.host_name:
+        raise InvalidArgumentError("Missing hostname")
+    if not address:
+        raise InvalidArgumentError("Missing ip address")
+    if not named:
+        raise InvalidArgumentError("Missing appName")
     if named.upper() != app.upper():
         raise InvalidArgumentError(
             f"Mismatched appName, expecting {app.upper()} but was {named.upper()}"
@@ -93,7 +93,6 @@ def read_registration(app: str, info: object) -> EurekaRegistration:
         raise InvalidArgumentError("Missing dataCenterInfo")
     if not _text(center.get("name")):
         raise InvalidArgumentError("Missing dataCenterInfo Name")
-    extras = _extras(info)
     metadata = _pairs(info.get("metadata"))
     port, is_open = extras.port
     if not is_open and extras.secure_port[1]:
@@ -101,15 +100,18 @@ def read_registration(app: str, info: object) -> EurekaRegistration:
     zone = extras.data_center.get("metadata", {}).get("availability-zone", "")
     zone = metadata.get("zone", zone)
     instance = model_pb2.Instance(
-        id=_text(info.get("instanceId")) or host_name,
+        id=_text(info.get("instanceId")) or extras.host_name,
         host=address,
         port=port,
         weight=_WEIGHT,
         status=NATIVE_STATUS[extras.status],
         # py-eureka-client sends "default" for no zone; Nacos would show that as a separate cluster.
         zone="" if zone == "default" else zone,
-        metadata=metadata,
     )
+    # The constructor would take twice as long to copy the pairs.
+    pairs = instance.metadata
+    for key, value in metadata.items():
+        pairs[key] = value
     instance.foreign.document = json_bytes(_stored(extras))
     vip = extras.texts.get("vipAddress", "")
     overridden = info.get("overriddenStatus") or info.get("overriddenstatus")
@@ -232,7 +234,7 @@ def _extras(info: Mapping[str, object]) -> Extras:
         renewal_s=_number(times.get("renewalIntervalInSecs"), 0) or _RENEWAL_S,
         duration_s=_number(times.get("durationInSecs"), 0) or _DURATION_S,
         dirty_ms=_number(info.get("lastDirtyTimestamp"), 0, _LONG_MAX),
-        texts={name: text for name in _TEXTS if (text := _text(info.get(name)))},
+        texts={name: text for name in _TEXTS if name in info and (text := _text(info[name]))},
     )
 
 
@@ -264,7 +266,9 @@ def _text(value: object) -> str:
 def _number(value: object, default: int, most: int = _INT_MAX) -> int:
     if type(value) is int:
         return value if 0 <= value <= most else default
-    text = value.strip() if isinstance(value, str) else ""
+    if not isinstance(value, str):
+        return default
+    text = value.strip()
     is_number = text.isascii() and text.isdigit() and len(text) < 20 and int(text) <= most
     return int(text) if is_number else default
 

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from ssgovern import limits
 from ssgovern.api.foreign.callers import Callers
 from ssgovern.api.foreign.catalogue import Catalogue, ChangeClock
-from ssgovern.api.foreign.http import Router, parse_json, parse_pairs
+from ssgovern.api.foreign.http import Router, json_bytes, parse_json, parse_pairs
 from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.errors import (
     ConfigError,
@@ -45,6 +45,8 @@ def test_routes(path: str, found: dict) -> None:
     router.add("GET POST", "/apps/{app}", "app")
     router.add("PUT", "/kv/{key...}", "kv")
     assert router.find(path) == found
+    for method in ("GET", "POST", "PUT"):
+        assert router.route(method, path) == found.get(method)
 
 
 @given(
@@ -58,6 +60,14 @@ def test_parsed_input_can_always_be_encoded(body: bytes) -> None:
     for parse in (parse_json, parse_pairs):
         with suppress(InvalidArgumentError):
             assert json.dumps(parse(body), ensure_ascii=False).encode()
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be", "utf-32"])
+def test_json_is_read_in_every_unicode_encoding(encoding: str) -> None:
+    """A BOM, UTF-16 or CRLF gives the same value, and writing it again gives compact UTF-8."""
+    value = parse_json('{"名":\r\n["é", 1.5]}'.encode(encoding))
+    assert json_bytes(value) == '{"名":["é",1.5]}'.encode()
+    assert json_bytes([value, "\ud800"]) == '[{"名":["é",1.5]},"?"]'.encode()
 
 
 def test_json_is_not_nested_deeply() -> None:

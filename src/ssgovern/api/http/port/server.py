@@ -107,7 +107,6 @@ class HttpServer:
             log_level="error",
             access_log=False,
             proxy_headers=False,
-            timeout_keep_alive=limits.HTTP_IDLE_MS // 1000 + 1,
         )
         self._config.load()
         self._state = ServerState()
@@ -394,7 +393,7 @@ class HttpConnection(HttpToolsProtocol):
         self._in_head = False
         self._head_bytes = 0
         version = self.parser.get_http_version()
-        hosts = sum(name == b"host" for name, _ in self.headers)
+        hosts = [name for name, _ in self.headers].count(b"host")
         if hosts > 1 or (hosts == 0 and version == "1.1"):
             self._end_with(RemoteProtocolError(f"one Host header is needed, not {hosts}"), 400)
         if not self.url.startswith(_HEALTH):
@@ -435,9 +434,10 @@ class HttpConnection(HttpToolsProtocol):
     def on_response_complete(self) -> None:
         if self.pipeline:
             self._answering = self.pipeline[-1][0]
-        super().on_response_complete()
-        # The server's sweep enforces the deadline; a timer per connection would cost memory.
-        self._unset_keepalive_if_required()
+            super().on_response_complete()
+        elif not self.transport.is_closing():
+            # Uvicorn would also start a keep-alive timer; the server's sweep does that job.
+            self.flow.resume_reading()
         self._set_timeout(self._host.bounds.request_ms)
         self._maybe_rest()
 
