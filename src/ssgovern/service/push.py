@@ -38,6 +38,7 @@ from ssgovern.service.companions import companions_of
 from ssgovern.service.placement import ALL_SHARDS, check_holds
 from ssgovern.service.receiver import PushReceiver
 from ssgovern.service.registry import RegistryService
+from ssgovern.wire import handmade
 from ssgovern.wire.codec import encode, key_to_wire
 from ssgovern.wire.frames import Kind, MessageType, encode_message
 from ssgovern.wire.pb import native_pb2, raw_pb2
@@ -103,9 +104,10 @@ class PushService:
             audience = self.subscriptions.audience(service.key)
             if audience:
                 self._in_flight = change
-                position = position_at(self._registry.state_of(service.key), change.revision)
+                state = self._registry.state_of(service.key)
+                position = position_at(state, change.revision)
                 self.applied.on_push(service.key, position, change.offered_s)
-                return change, self._encode_change(change), audience
+                return change, _change_frames(change, state, position.epoch), audience
         self._in_flight = None
         return None
 
@@ -136,29 +138,6 @@ class PushService:
         """Resend a topic's changes since `known`, or a full snapshot if `known` is ORIGIN."""
         subscriber.behind.setdefault(key, known)
         subscriber.schedule_catch_up()
-
-    def _encode_change(self, change: TopicChange) -> list[bytes]:
-        key = change.topic.key
-        state = self._registry.state_of(key)
-        epoch, _ = position_at(state, change.revision)
-        if not epoch:
-            # The change predates all remembered epochs, so use the epoch just before them. With
-            # epoch 0, subscribers would discard the change as older than their own state.
-            epoch = state.epoch_starts[0].epoch - 1
-        companions = companions_of(state, key)
-        if change.whole:
-            documents = change.upserted.values()
-            return _snapshot_frames(key, epoch, change.revision, documents, 0, companions)
-        body = raw_pb2.RawDelta(
-            service=key_to_wire(key),
-            epoch=epoch,
-            since=change.since,
-            revision=change.revision,
-            upserted=change.upserted.values(),
-            removed=change.removed,
-            companions=companions,
-        ).SerializeToString()
-        return encode_message(Kind.PUSH, MessageType.DELTA, 0, body)
 
     @property
     def waiting(self) -> int:
@@ -394,6 +373,22 @@ class SnapshotCache:
         kept = self._kept.pop(service, None)
         if kept is not None:
             self._bytes -= sum(map(len, kept[1]))
+
+
+def _change_frames(change: TopicChange, state: ShardState, epoch: int) -> list[bytes]:
+    key = change.topic.key
+    if not epoch:
+        # The change predates all remembered epochs, so use the epoch just before them. With
+        # epoch 0, subscribers would discard the change as older than their own state.
+        epoch = state.epoch_starts[0].epoch - 1
+    documents, companions = change.upserted.values(), companions_of(state, key)
+    if change.whole:
+        return _snapshot_frames(key, epoch, change.revision, documents, 0, companions)
+    body = handmade.delta(key, epoch, change.since, change.revision, documents, change.removed)
+    if companions is not None:
+        # Protobuf merges concatenated messages.
+        body += raw_pb2.RawDelta(companions=companions).SerializeToString()
+    return encode_message(Kind.PUSH, MessageType.DELTA, 0, body)
 
 
 def _snapshot_frames(

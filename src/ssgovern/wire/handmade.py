@@ -6,7 +6,7 @@ compare each encoder with protobuf.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from functools import lru_cache
 
 from ssgovern.model import ServiceKey
@@ -32,6 +32,11 @@ _RESPONSE_RESULTS = b"\x0a"
 _RESULT_INSTANCE_ID = b"\x0a"
 _RESULT_EPOCH = b"\x10"
 _RESULT_REVISION = b"\x18"
+_DELTA_EPOCH = b"\x10"
+_DELTA_SINCE = b"\x18"
+_DELTA_REVISION = b"\x20"
+_DELTA_UPSERTED = b"\x2a"
+_DELTA_REMOVED = b"\x32"
 
 
 _BATCH_NODE_EPOCH = b"\x08"
@@ -80,7 +85,7 @@ def _time_ms(number: int) -> bytes:
 
 @lru_cache(maxsize=16384)
 def service_field(key: ServiceKey) -> bytes:
-    """Return the `service` field of an `InstanceRegistered`."""
+    """Return the `service` field of an `InstanceRegistered` or a `Delta`."""
     message = model_pb2.ServiceKey(namespace=key.namespace, group=key.group, service=key.service)
     encoded = message.SerializeToString()
     return _REGISTERED_SERVICE + varint(len(encoded)) + encoded
@@ -172,6 +177,29 @@ def register_response(instance_id: str, epoch: int, revision: int) -> bytes:
         )
     )
     return _RESPONSE_RESULTS + _SHORT[len(result)] + result
+
+
+def delta(
+    key: ServiceKey,
+    epoch: int,
+    since: int,
+    revision: int,
+    upserted: Iterable[bytes],
+    removed: Iterable[str],
+) -> bytes:
+    """Return a `Delta`; `upserted` holds encoded documents."""
+    parts = [
+        service_field(key),
+        _DELTA_EPOCH + varint(epoch) if epoch else b"",
+        _DELTA_SINCE + varint(since) if since else b"",
+        _DELTA_REVISION + varint(revision) if revision else b"",
+    ]
+    for document in upserted:
+        parts += (_DELTA_UPSERTED, varint(len(document)), document)
+    for name in removed:
+        encoded = name.encode()
+        parts += (_DELTA_REMOVED, varint(len(encoded)), encoded)
+    return b"".join(parts)
 
 
 def replication_batch(node_epoch: int) -> bytes:

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from ssgovern.model import ServiceKey, SessionId
 from ssgovern.wire import handmade
 from ssgovern.wire.codec import encode, key_to_wire
-from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2, peer_pb2
+from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2, peer_pb2, raw_pb2
 from ssgovern.wire.records import InstanceToRegister, decode_record, encode_record, registered_of
 
 NUMBERS = st.one_of(st.integers(0, 300), st.integers(0, 2**63 - 1))
@@ -34,6 +34,23 @@ def test_varint(number: int) -> None:
     """Protobuf decodes a hand-encoded varint to the same number."""
     encoded = b"\x18" + handmade.varint(number)
     assert native_pb2.RegisterResult.FromString(encoded).revision == number
+
+
+@given(NAMES, NUMBERS, NUMBERS, NUMBERS, st.lists(st.binary(max_size=200)), st.lists(NAMES))
+def test_delta(
+    name: str, epoch: int, since: int, revision: int, upserted: list[bytes], removed: list[str]
+) -> None:
+    """A hand-encoded delta has the same bytes as protobuf's encoding."""
+    key = ServiceKey("n", "g", name)
+    message = raw_pb2.RawDelta(
+        service=key_to_wire(key),
+        epoch=epoch,
+        since=since,
+        revision=revision,
+        upserted=upserted,
+        removed=removed,
+    )
+    assert handmade.delta(key, epoch, since, revision, upserted, removed) == encode(message)
 
 
 @given(POSITIVE, NAMES, NAMES, NAMES, INSTANCES, IDENTITIES)

@@ -59,7 +59,8 @@ class ServiceCopy(ServiceView):
     def read(self, encoded: Iterable[bytes], service_revision: int) -> Iterable[Instance]:
         """Record the service's revision, and wrap the encoded instances with their ids."""
         self._pushed_revision = service_revision
-        found = (ReceivedDocument(decode(model_pb2.Instance, each).id, each) for each in encoded)
+        # An instance's id is where a document has it, and a document is faster to decode.
+        found = [ReceivedDocument(decode(model_pb2.Document, each).id, each) for each in encoded]
         return cast("Iterable[Instance]", found)
 
     def _moved(
@@ -153,7 +154,8 @@ class Followed:
         """Notify listeners and waiters."""
         self.changed_at = self._clock.tick()
         if self.listeners:
-            upserted, removed = _decoded(change.added + change.changed), _decoded(change.removed)
+            upserted = _decoded(change.added + change.changed)
+            removed = _decoded(change.removed) if change.removed else []
             for listener in list(self.listeners):
                 listener(change.key, upserted, removed)
         self.on_ended()

@@ -164,10 +164,14 @@ class ServiceView:
 
         by_id = self._by_id
         fresh = {instance.id: instance for instance in upserted}
-        added = [new for new in fresh.values() if new.id not in by_id]
-        changed = [new for new in fresh.values() if new.id in by_id and by_id[new.id] != new]
-        gone_ids = [gone for gone in removed_ids if gone not in fresh and gone in by_id]
-        removed = [by_id.pop(gone) for gone in dict.fromkeys(gone_ids)]
+        added, changed = [], []
+        for name, new in fresh.items():
+            old = by_id.get(name)
+            if old is None:
+                added.append(new)
+            elif old != new:
+                changed.append(new)
+        removed = [by_id.pop(gone) for gone in removed_ids if gone in by_id and gone not in fresh]
         by_id.update(fresh)
         return self._moved(position, added, changed, removed)
 
@@ -224,13 +228,7 @@ class ServiceView:
         if not (added or changed or removed):
             return None
         self._ordered = None
-        return Change(
-            self.key,
-            added=tuple(sorted(added, key=_id_of)),
-            changed=tuple(sorted(changed, key=_id_of)),
-            removed=tuple(sorted(removed, key=_id_of)),
-            revision=position.revision,
-        )
+        return Change(self.key, _by_id(added), _by_id(changed), _by_id(removed), position.revision)
 
 
 class PositionView(ServiceView):
@@ -277,6 +275,10 @@ class PositionView(ServiceView):
         self.position = position
         self.loaded = True
         return Change(self.key, (), (), (), position.revision)
+
+
+def _by_id(instances: list[Instance]) -> tuple[Instance, ...]:
+    return tuple(sorted(instances, key=_id_of) if len(instances) > 1 else instances)
 
 
 def _id_of(instance: Instance) -> str:

@@ -528,12 +528,13 @@ class Watches:
             return
         position = LogPosition(push.epoch, push.revision)
         waiting = _waiting_for(feeder, entry)
-        if overtaken := [feed for feed in waiting if feed.is_overtaken(entry.shard, position)]:
+        if waiting and (overtaken := [f for f in waiting if f.is_overtaken(entry.shard, position)]):
             for feed in overtaken:
                 feeder.ask(feed)
             return
-        upserted = entry.view.read(push.upserted, push.service_revision)
-        outcome = entry.view.on_delta(push.since, position, upserted, push.removed)
+        # Slices, because a loop over a protobuf container ends by raising an IndexError internally.
+        upserted = entry.view.read(push.upserted[:], push.service_revision)
+        outcome = entry.view.on_delta(push.since, position, upserted, push.removed[:])
         if push.HasField("companions"):
             _note_companions(entry.view, position, push.companions)
         self._after_update(feeder, entry, outcome, position)
@@ -617,9 +618,10 @@ def _note_companions(view: ServiceView, at: LogPosition, sent: native_pb2.Compan
 
 def _waiting_for(feeder: Feeder, entry: _Entry) -> list[Feed]:
     """Return the service's feeds on this node that are not current yet."""
+    shard = entry.shard
     return [
         feed
         for watch in entry.watches
-        for feed in watch.feeds_of(entry.shard)
-        if feed.feeder is feeder and not feed.is_current
+        for feed in (watch.serving.get(shard), watch.coming.get(shard))
+        if feed is not None and feed.feeder is feeder and not feed.is_current
     ]
