@@ -93,7 +93,8 @@ async def _register(
             answered += 1
 
 
-def _port_pair() -> int:
+def port_pair() -> int:
+    """Return a free port for Nacos, whose gRPC port is free too."""
     while True:
         port = free_port()
         with socket.socket() as probe, suppress(OSError, OverflowError):
@@ -106,7 +107,7 @@ async def _round(
 ) -> tuple[float, float]:
     """Return the registrations per second of the clock and of the node's CPU time."""
     place = bench.place(f"nacos-{depth}-{number}")
-    port, nacos_port = free_port(), _port_pair()
+    port, nacos_port = free_port(), port_pair()
     argv = [sys.executable, "-m", "ssgovern.cli.main", "server", "--listen-port", str(port)]
     argv += ["--data-dir", str(place.directory / "data"), "--http-port", str(free_port())]
     async with running([*argv, "--nacos-port", str(nacos_port)], place) as process:

@@ -102,6 +102,9 @@ class OurNode:
     warm_up_s = 2.0
     settings = "one node, defaults (durability = sync)"
 
+    def __init__(self, flags: Sequence[str] = ()) -> None:
+        self._flags = flags
+
     def absent(self) -> str | None:
         return None
 
@@ -113,7 +116,7 @@ class OurNode:
         port = free_port()
         argv = [sys.executable, "-m", "ssgovern.cli.main", "server"]
         argv += ["--data-dir", str(place.directory / "data"), "--listen-port", str(port)]
-        async with running(argv, place) as process:
+        async with running([*argv, *self._flags], place) as process:
             server = OurServer(process, port)
             await process.until_serving(server.open)
             yield server
