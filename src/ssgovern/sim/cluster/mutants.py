@@ -302,8 +302,8 @@ def client_never_asks(taps: Taps) -> None:
     """A client that has instances on a node sends it only one-way heartbeats."""
 
     def make(next_beat: Method) -> object:
-        def one_way(self: HeartbeatSchedule, now_s: float, *, only_follows: bool) -> object:
-            return next_beat(self, now_s, only_follows=True) if only_follows else Beat.ONE_WAY
+        def one_way(self: HeartbeatSchedule, now_s: float, **state: float) -> object:
+            return next_beat(self, now_s, **state) if state["only_follows"] else Beat.ONE_WAY
 
         return one_way
 
