@@ -49,19 +49,18 @@ _unreleased: dict[int, ColumnBatch] = {}
 """The batches that DuckDB has read and may still point to, by their `private_data`."""
 
 
-@CFUNCTYPE(None, POINTER(ArrowSchema))
 def _release_schema(schema: Any) -> None:
     schema[0].release = None
 
 
-@CFUNCTYPE(None, POINTER(ArrowArray))
 def _release_array(array: Any) -> None:
     array[0].release = None
     _unreleased.pop(array[0].private_data, None)
 
 
-_RELEASE_SCHEMA = ctypes.cast(_release_schema, c_void_p)
-_RELEASE_ARRAY = ctypes.cast(_release_array, c_void_p)
+_RELEASE_SCHEMA = ctypes.cast(CFUNCTYPE(None, POINTER(ArrowSchema))(_release_schema), c_void_p)
+_RELEASE_ARRAY = ctypes.cast(CFUNCTYPE(None, POINTER(ArrowArray))(_release_array), c_void_p)
+"""A cast keeps its function alive."""
 _capsule = ctypes.PYFUNCTYPE(ctypes.py_object, c_void_p, c_char_p, c_void_p)(
     ("PyCapsule_New", ctypes.pythonapi)
 )
@@ -137,7 +136,7 @@ class ColumnBatch:
         """Release the exports that a failed statement left. DuckDB clears the ones that it owns."""
         for array in self._exports:
             if array.release:
-                _release_array(array)
+                _release_array(ctypes.pointer(array))
 
 
 def append_columns(
