@@ -25,7 +25,7 @@ SANITIZE = ("-O1", "-g", "-Werror", "-fsanitize=address,undefined", "-fno-saniti
 def seeds() -> bytes:
     """Return valid and nearly valid inputs for each parser, as `fuzz_parse.c` reads them."""
     sys.path.insert(0, str(TESTS))
-    from random_requests import field, frame, instance, publish
+    from random_requests import field, frame, instance, otlp_span, publish
 
     from ssgovern.capabilities.configuration.plain import plain_entry
     from ssgovern.model import ServiceKey
@@ -46,7 +46,7 @@ def seeds() -> bytes:
     for _ in range(300):
         encoded = instance(rng)
         record = registered_record(1_700_000_000_000, key, encoded, bytes(16), 2)
-        found += (frame(rng), request(encoded), record, publish(rng))
+        found += (frame(rng), request(encoded), record, publish(rng), otlp_span(rng))
     return b"".join(len(each).to_bytes(2) + each for each in found if len(each) <= 4096)
 
 

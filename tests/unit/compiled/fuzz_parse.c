@@ -14,7 +14,7 @@ typedef struct {
 
 static Input corpus[CORPUS_CAPACITY];
 static size_t corpus_size;
-static uint64_t accepted[6];
+static uint64_t accepted[7];
 
 // --- coverage --------------------------------------------------------------------------------
 
@@ -73,6 +73,7 @@ static void check_parsers(Span input) {
     Envelope envelope;
     PlainText text;
     PublishedEntry entry;
+    OtlpSpan span;
     for (Span rest = input; parse_frame(&rest, 1000, &frame); accepted[0]++) {
         check_within(frame.body, input);
     }
@@ -94,6 +95,14 @@ static void check_parsers(Span input) {
         accepted[3]++;
         check_within(text.name, input);
         check_within(text.content, input);
+    }
+    if (parse_otlp_span(input, &span)) {
+        accepted[6]++;
+        check_within(span.name, input);
+        for (Span rest = input, whole, key; parse_next_attribute(&rest, &whole, &key);) {
+            check_within(whole, input);
+            check_within(key, whole);
+        }
     }
     if (parse_published_entry(input, &entry)) {
         accepted[4]++;

@@ -233,3 +233,30 @@ def frame(rng: random.Random) -> bytes:
     if draw < 0.997:
         return request(MessageType.GOODBYE, b"")
     return damaged(rng, HEARTBEAT_PUSH)
+
+
+def otlp_span(rng: random.Random) -> bytes:
+    """Return an OTLP span whose fields are in any order, and may be missing, repeated or odd."""
+
+    def size(usual: int) -> int:
+        return usual if rng.random() < 0.97 else rng.randrange(20)
+
+    def attribute() -> bytes:
+        key = rng.choice((b"http.route", b"server.port", b"http.rout", b"http.routes", b"x", b""))
+        value = field(1, b"v" * rng.choice((0, 1, 5, 5, 5, 200, 200, 2_100)))
+        return field(9, b"".join(rng.sample([field(1, key), field(2, value)], 2)))
+
+    fields = [field(1, rng.randbytes(size(16))), field(2, rng.randbytes(size(8)))]
+    others = [
+        field(4, rng.randbytes(size(8))),
+        field(5, rng.choice(("", "GET /", "订单")).encode()),
+        b"\x30" + rng.choice((*map(int.to_bytes, range(7)), b"\x82\x80\x80\x80\x10")),
+        b"\x39" + rng.randbytes(8),
+        b"\x41" + rng.randbytes(8),
+        field(15, rng.choice((b"", b"\x18\x01", b"\x18\x02", field(2, b"no") + b"\x18\x02"))),
+        b"\x85\x01" + rng.randbytes(4),
+        *(attribute() for _ in range(4)),
+    ]
+    fields += [each for each in others for _ in range(rng.choice((0, 1, 1, 1, 1, 1, 1, 2)))]
+    rng.shuffle(fields)
+    return b"".join(fields)

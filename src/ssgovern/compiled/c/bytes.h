@@ -23,6 +23,7 @@ static inline _Noreturn void assertion_failed(const char *condition, const char 
 #define TAG_VARINT(field) ((field) << 3 | 0)
 #define TAG_FIXED64(field) ((field) << 3 | 1)
 #define TAG_BYTES(field) ((field) << 3 | 2)
+#define TAG_FIXED32(field) ((field) << 3 | 5)
 
 // --- reading ---------------------------------------------------------------------------------
 

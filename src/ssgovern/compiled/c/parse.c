@@ -261,3 +261,68 @@ bool parse_published_entry(Span body, PublishedEntry *entry) {
            ) &&
            fields.size == 0 && entry->versions_kept > 0 && parse_version(version, entry);
 }
+
+// --- spans of OTLP ---------------------------------------------------------------------------
+
+enum { SPAN_TRACE_ID = 1, SPAN_ID = 2, SPAN_PARENT = 4, SPAN_NAME = 5, SPAN_KIND = 6 };
+enum { SPAN_START = 7, SPAN_END = 8, SPAN_ATTRIBUTE = 9, SPAN_STATUS = 15, ID_BYTES = 8 };
+
+// A field with its value in `number` or in `bytes`, depending on its wire type.
+typedef struct {
+    uint64_t tag, number;
+    Span bytes;
+} AnyField;
+
+// Senders write their fields in different orders, and may add unknown ones.
+static bool read_any_field(Span *from, AnyField *field) {
+    if (!read_varint(from, &field->tag) || field->tag < TAG_VARINT(1) || field->tag > UINT16_MAX) {
+        return false;
+    }
+    uint64_t type = field->tag & 7;
+    if (type == TAG_VARINT(0)) return read_varint(from, &field->number);
+    if (type == TAG_FIXED64(0)) return read_little_endian(from, 8, &field->number);
+    if (type == TAG_FIXED32(0)) return read_little_endian(from, 4, &field->number);
+    return type == TAG_BYTES(0) && read_sized(from, &field->bytes);
+}
+
+// `_ERROR` in capabilities/telemetry/ingest/span_fields.py.
+static bool is_error_status(Span status) {
+    Span message;
+    return status.size >= 2 && read_span(&status, status.size - 2, &message) &&
+           span_equals(status, SPAN_OF("\x18\x02"));
+}
+
+bool parse_otlp_span(Span body, OtlpSpan *span) {
+    Span trace = SPAN_OF(""), id = SPAN_OF(""), parent = SPAN_OF("");
+    *span = (OtlpSpan){.name = SPAN_OF("")};
+    for (AnyField field = {0}; body.size > 0;) {
+        if (!read_any_field(&body, &field)) return false;
+        // Python would check the encoding of an earlier name too.
+        if (field.tag == TAG_BYTES(SPAN_NAME) && span->name.size > 0) return false;
+        if (field.tag == TAG_BYTES(SPAN_NAME)) span->name = field.bytes;
+        if (field.tag == TAG_BYTES(SPAN_TRACE_ID)) trace = field.bytes;
+        if (field.tag == TAG_BYTES(SPAN_ID)) id = field.bytes;
+        if (field.tag == TAG_BYTES(SPAN_PARENT)) parent = field.bytes;
+        if (field.tag == TAG_VARINT(SPAN_KIND)) span->kind = field.number;
+        if (field.tag == TAG_FIXED64(SPAN_START)) span->start_ns = field.number;
+        if (field.tag == TAG_FIXED64(SPAN_END)) span->end_ns = field.number;
+        if (field.tag == TAG_BYTES(SPAN_STATUS)) span->has_failed = is_error_status(field.bytes);
+    }
+    return span->kind <= INT32_MAX && trace.size == 2 * ID_BYTES && id.size == ID_BYTES &&
+           read_big_endian(&trace, ID_BYTES, &span->trace_hi) &&
+           read_big_endian(&trace, ID_BYTES, &span->trace_lo) &&
+           read_big_endian(&id, ID_BYTES, &span->id) &&
+           (parent.size == 0 || read_big_endian(&parent, ID_BYTES, &span->parent));
+}
+
+bool parse_next_attribute(Span *from, Span *whole, Span *key) {
+    AnyField field = {0};
+    for (Span start = *from; read_any_field(from, &field); start = *from) {
+        if (field.tag == TAG_BYTES(SPAN_ATTRIBUTE) &&
+            read_bytes_field(&field.bytes, PAIR_KEY, key)) {
+            *whole = span_between(start, *from);
+            return true;
+        }
+    }
+    return false;
+}

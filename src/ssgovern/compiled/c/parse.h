@@ -1,4 +1,4 @@
-// Recognizes usual frames, registrations and log records. Knows nothing of Python.
+// Recognizes usual frames, registrations, log records and spans. Knows nothing of Python.
 //
 // A parser returns false for all that it is not sure of, valid or not, and Python decides. So it
 // may reject too much, but must never accept what Python rejects or would read differently.
@@ -118,6 +118,12 @@ typedef struct {
     Span type, content, size_and_checksum, texts;
 } PublishedEntry;
 
+typedef struct {
+    uint64_t trace_hi, trace_lo, id, parent, kind, start_ns, end_ns;
+    Span name;
+    bool has_failed;
+} OtlpSpan;
+
 // Consumes one whole frame without flags.
 bool parse_frame(Span *from, uint64_t body_bytes_max, Frame *frame);
 
@@ -135,6 +141,12 @@ bool parse_plain_text(Span body, PlainText *text);
 
 // Accepts a ConfigEntry that publishes open content to all, without a condition, schema or labels.
 bool parse_published_entry(Span body, PublishedEntry *entry);
+
+// Accepts an OTLP Span with valid ids. Its name is not checked, and its nested messages not read.
+bool parse_otlp_span(Span body, OtlpSpan *span);
+
+// Consumes an accepted Span up to the next attribute that begins with a key. `whole` has its tag.
+bool parse_next_attribute(Span *from, Span *whole, Span *key);
 
 // Encode an instance as `wire.codec.encode` does.
 size_t instance_size(const Instance *instance);

@@ -47,6 +47,7 @@
 // Constants, classes without slots, and functions. `limits` is the dict of that module.
 #define OBJECTS(X) \
     X(NO_LABELS) X(always) X(read_caller) \
+    X(INCOMING_KEYS) X(OUTGOING_KEYS) \
     X(DONE) X(ENTRY) X(NO_WAITER) X(PRESENT) X(REGISTERED) X(limits) \
     X(LogEntry) X(LogPosition) X(PushedVersion) X(SsGovernError) \
     X(decode_record) X(encode_record) X(key_of) X(place_of) X(run_limits) X(service_field) \

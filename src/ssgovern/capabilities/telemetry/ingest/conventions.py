@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from functools import lru_cache
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
 from opentelemetry.proto.common.v1.common_pb2 import KeyValue
+from opentelemetry.proto.trace.v1.trace_pb2 import Span
 
 from ssgovern.capabilities.telemetry.ingest.attributes import texts_of
 from ssgovern.capabilities.telemetry.ingest.batch import service_name, short
 from ssgovern.model import instance_id
+from ssgovern.wire.pb.otlp_views_pb2 import SpanFieldsView
 
 SERVER, CLIENT, PRODUCER, CONSUMER = 2, 3, 4, 5
 
@@ -26,21 +28,21 @@ _ROUTE = ("http.route", "url.template", "messaging.destination.name", "messaging
 _STATUS = ("http.response.status_code", "http.status_code")
 _RPC_STATUS = ("rpc.grpc.status_code", "rpc.response.status_code")
 _URL = ("url.full", "http.url")
-_ALWAYS = (
+INCOMING_KEYS = (
     *(*_METHOD, *_ROUTE, *_STATUS, *_RPC_STATUS, *_CLUSTER),
     *("rpc.service", "rpc.method", "ssg.lane"),
 )
+OUTGOING_KEYS = (*INCOMING_KEYS, *_PEER, *_SYSTEM, *_HOST, *_PORT)
+"""The attributes that `call_of` reads. They have few values, so it caches its result."""
 
 
-def _has_key(*keys: str) -> Callable[[bytes], object]:
+def has_key(*keys: str) -> Callable[[bytes], object]:
     """Return a test of whether an encoded attribute begins with one of the keys."""
     heads = (KeyValue(key=key).SerializeToString() for key in keys)
     return re.compile(b"|".join(map(re.escape, heads))).match
 
 
-_names_incoming = _has_key(*_ALWAYS)
-_names_outgoing = _has_key(*_ALWAYS, *_PEER, *_SYSTEM, *_HOST, *_PORT)
-_is_url = _has_key(*_URL)
+_is_url = has_key(*_URL)
 
 _RPC_CLIENT_FAULTS = (
     *("1", "CANCELLED", "3", "INVALID_ARGUMENT", "5", "NOT_FOUND", "6", "ALREADY_EXISTS"),
@@ -66,26 +68,13 @@ class SpanCall(NamedTuple):
     """The upstream cluster to which Envoy passed the call."""
 
 
-def naming_attributes(
-    attributes: Iterable[Iterable[bytes]],
-) -> tuple[frozenset[bytes], frozenset[bytes]]:
-    """Return the encoded attributes that `call_of` reads: of server spans, and of other spans.
-
-    Spans share most of their attributes, so each distinct one is tested once.
-    """
-    outgoing = frozenset(filter(_names_outgoing, set[bytes]().union(*attributes)))
-    return frozenset(filter(_names_incoming, outgoing)), outgoing
+def call_of(naming: bytes) -> SpanCall:
+    """Describe a call, given an encoded span that has only the attributes that name it."""
+    return _cached_call_of(naming) if len(naming) <= _CACHED_BYTES_MAX else _call_of(naming)
 
 
-def call_of(attributes: frozenset[bytes]) -> SpanCall:
-    """Describe a call by a span's naming attributes, which have few values and so are cached."""
-    is_small = sum(map(len, attributes)) <= _CACHED_BYTES_MAX
-    return _cached_call_of(attributes) if is_small else _call_of(attributes)
-
-
-def _call_of(attributes: frozenset[bytes]) -> SpanCall:
-    # Sorted, so that every collector reads a repeated key alike.
-    pairs = map(KeyValue.FromString, sorted(attributes))
+def _call_of(naming: bytes) -> SpanCall:
+    pairs = Span.FromString(naming).attributes
     texts = texts_of(each for each in pairs if each.value.WhichOneof("value") not in _NESTED)
 
     def first(keys: tuple[str, ...]) -> str:
@@ -121,9 +110,9 @@ def _address(host: str, port: int | None) -> str:
     return host if not host or port in (None, 80, 443) else instance_id(host, port or 0)
 
 
-def address_in_url(attributes: Iterable[bytes]) -> str:
+def address_in_url(encoded: bytes) -> str:
     """Return the address in a span's URL, because old HTTP clients record it nowhere else."""
-    for each in attributes:
+    for each in SpanFieldsView.Span.FromString(encoded).attributes[:]:
         if _is_url(each):
             url = short(KeyValue.FromString(each).value.string_value)
             return _address_of_origin("/".join(url.split("/", 3)[:3]))
