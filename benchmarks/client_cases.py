@@ -1,42 +1,28 @@
-"""The cost of real SDK clients: idling in a small and a large cluster, and reading a long list.
-
-The idle clients all run in this process. Each registers one service and follows ten.
-"""
+"""The cost of clients: idling in a small and a large cluster, and reading a long list."""
 
 import asyncio
-import contextlib
-import gc
 import os
-import random
+import signal
 import statistics
 import time
-from collections.abc import AsyncIterator
 from dataclasses import dataclass
-from unittest import mock
 
 from benchmarks.bench import OURS, Bench, Case
 from benchmarks.contender import HOST
 from benchmarks.cpu import keepalive_probes, process_cpu_s, resident_bytes, scheduled_s
+from benchmarks.idlers import idling
 from benchmarks.load import LoadError
 from benchmarks.nodes import NODES, Nodes, cluster, is_balanced
 from benchmarks.ours import OurNode, status
 from benchmarks.report import Figure, Result, humane
 from ssgovern import Instance, Registry, connect
-from ssgovern.client.connecting import links
-from ssgovern.client.following import watches
 from ssgovern.node.config.keys import SessionConfig
-from ssgovern.runtime.tasks import TaskGroup
 
-_CLIENTS = 2_500
-"""With six connections each while they start, they fit into 20,000 file descriptors."""
-_FOLLOWED = 10
-_CLIENTS_PER_SERVICE = 5
+_CLIENTS = 3_500
+"""With five connections each, they fit into 20,000 file descriptors."""
 _MANY_NODES = 16
-_STARTING_AT_ONCE = 32
 _BALANCE_S_MAX = 600.0
 _MOVES_AT_ONCE = 64
-_SETTLE_S = 3.0
-"""Replaces the clients' delays before they move subscriptions and close unused connections."""
 _CALL_S_MAX = 60.0
 _QUIET_S = SessionConfig().follower_interval_ms / 1000.0
 _LIST_BATCH = 1_000
@@ -131,7 +117,8 @@ async def _idle_cost(bench: Bench, size: int) -> IdleCost:
         empty_share = await _cores_used(nodes, window_s / 2)
         empty_bytes, empty_sessions = _resident(nodes), await _sessions(nodes)
         bench.say(f"    {size} nodes use {empty_share:.1%} of a core; starting {count:,} clients")
-        async with _idling(nodes, count, settle_s=0.5 if bench.quick else _SETTLE_S):
+        async with idling(nodes[1].address, count):
+            await asyncio.sleep(window_s / 4)
             bench.say(f"    the clients have subscribed; measuring for {window_s:.0f} s")
             probes, load_s = keepalive_probes(), process_cpu_s(os.getpid())
             loaded_share = await _cores_used(nodes, window_s)
@@ -142,6 +129,9 @@ async def _idle_cost(bench: Bench, size: int) -> IdleCost:
             registered = sum(each.instances for each in await nodes.registry.services())
         await asyncio.sleep(window_s / 4)
         empty_shares = (empty_share, await _cores_used(nodes, window_s / 2))
+        for node in nodes.all():
+            # In an orderly stop, each of many nodes would spend seconds handing its shards over.
+            await node.end(signal.SIGKILL)
     if registered != count:
         raise LoadError(f"{count} clients registered, but {registered} instances are left")
     cost = IdleCost(
@@ -149,48 +139,6 @@ async def _idle_cost(bench: Bench, size: int) -> IdleCost:
     )
     bench.say(f"    {humane(cost.per_client_s, 's')} per client: {cost}")
     return cost
-
-
-@contextlib.asynccontextmanager
-async def _idling(nodes: Nodes, count: int, *, settle_s: float) -> AsyncIterator[None]:
-    """Run clients that have registered, subscribed, and made their final choice of nodes."""
-    services = [f"service-{number}" for number in range(count // _CLIENTS_PER_SERVICE)]
-    clients = [
-        connect(nodes.seeds, namespace=nodes.registry.namespace, timeout=_CALL_S_MAX)
-        for _ in range(count)
-    ]
-    unstarted, unsubscribed = enumerate(clients), iter(clients)
-    chosen = random.Random(1)
-
-    async def register() -> None:
-        for number, client in unstarted:
-            await client.open()
-            await client.register(services[number % len(services)], host=HOST, port=1 + number)
-
-    async def subscribe() -> None:
-        for client in unsubscribed:
-            for service in chosen.sample(services, _FOLLOWED):
-                await client.subscribe(service).open()
-
-    # A full collection of so many clients' objects would stall all their heartbeats at once.
-    gc.disable()
-    try:
-        # With the usual delays, the clients would take a minute longer to reach the same state.
-        with (
-            mock.patch.multiple(watches, REBALANCE_FIRST_S=settle_s / 2, REBALANCE_LAST_S=settle_s),
-            mock.patch.object(links, "IDLE_CLOSE_S", settle_s),
-        ):
-            for step in (register, subscribe):
-                async with TaskGroup() as workers:
-                    for _ in range(_STARTING_AT_ONCE):
-                        workers.create_task(step())
-            await asyncio.sleep(4 * settle_s)
-        yield
-    finally:
-        async with TaskGroup() as closing:
-            for client in clients:
-                closing.create_task(client.close())
-        gc.enable()
 
 
 async def _cores_used(nodes: Nodes, seconds: float) -> float:
