@@ -102,8 +102,9 @@ case ${1:-all} in
     lint) lint ;;
     check) lint; fast ;;
     all)
-        lint
-        fast
+        other_lint
+        # Without its cache mypy takes half a minute, on one core.
+        concurrently fast types
         concurrently sanitizers pure_python
         concurrently real_processes simulations
         ;;
