@@ -7,9 +7,19 @@ from seed_search import SeedSearch
 
 from ssgovern.sim.cluster.harness import simulate_node
 from ssgovern.sim.cluster.node_mutants import NODE_MUTANTS
+from ssgovern.sim.cluster.one_node import draw_one_node
 
 _SEEDS = 100
 _SEEDS_OF_RARE_BUGS = {"retry_failed_sync": 300}
+_LIKELIEST_WITH = {
+    "ack_before_sync": "power",
+    "retry_failed_sync": "sync_error",
+    "disk_full_keeps_proposals": "disk_full",
+    "refused_batch_stays": "disk_full",
+    "expiry_ignores_stall": "pause_any",
+    "protection_never_ends": "mass_kill",
+}
+"""Seeds that draw this fault are tried first, because the other seeds rarely find the bug."""
 
 
 @pytest.mark.slow
@@ -20,6 +30,10 @@ def test_a_planted_bug_is_found_within_its_budget(name: str, search: SeedSearch)
     def violation_of(seed: int) -> str:
         return "\n".join(simulate_node(seed, mutant=NODE_MUTANTS[name], ends_early=True).violations)
 
-    _, violation = search.find(range(_SEEDS_OF_RARE_BUGS.get(name, _SEEDS)), violation_of)
+    seeds = sorted(
+        range(_SEEDS_OF_RARE_BUGS.get(name, _SEEDS)),
+        key=lambda seed: _LIKELIEST_WITH.get(name) not in draw_one_node(seed).faults,
+    )
+    _, violation = search.find(seeds, violation_of)
     assert "AttributeError" not in violation
     assert "TypeError" not in violation
