@@ -482,16 +482,23 @@ class SessionTable:
 
     def _take_due(self, running_ms: float) -> list[ServerSession]:
         due: list[ServerSession] = []
-        now_slot = int(running_ms // self._timing.tick_ms)
+        wheel, tick_ms = self._wheel, self._timing.tick_ms
+        now_slot = int(running_ms // tick_ms)
         first = self._next_slot
         if first is None:
-            first = min(self._wheel, default=now_slot)
+            first = min(wheel, default=now_slot)
         for slot in range(first, now_slot + 1):
-            for session in self._wheel.pop(slot, ()):
-                if self._deadline(session) <= running_ms:
+            for session in wheel.pop(slot, ()):
+                deadline = self._deadline(session)
+                if deadline <= running_ms:
                     due.append(session)
+                    continue
+                # This repeats `_schedule` for speed: every live session comes here once per TTL.
+                session.wheel_slot = later = int(deadline // tick_ms) + 1
+                if later in wheel:
+                    wheel[later][session] = None
                 else:
-                    self._schedule(session, after=now_slot)
+                    wheel[later] = {session: None}
         self._next_slot = now_slot + 1
         return due
 
@@ -501,12 +508,10 @@ class SessionTable:
             return min(deadline, session.closed_at_ms + self._timing.close_grace_ms)
         return deadline
 
-    def _schedule(self, session: ServerSession, after: int | None = None) -> None:
+    def _schedule(self, session: ServerSession) -> None:
         # Use the first slot that begins after the deadline.
         slot = int(self._deadline(session) // self._timing.tick_ms) + 1
-        if after is None:
-            after = -1 if self._next_slot is None else self._next_slot - 1
-        session.wheel_slot = max(slot, after + 1)
+        session.wheel_slot = max(slot, self._next_slot or 0)
         self._wheel.setdefault(session.wheel_slot, {})[session] = None
 
     def _reschedule(self, session: ServerSession) -> None:
