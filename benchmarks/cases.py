@@ -53,7 +53,8 @@ async def idle(bench: Bench) -> list[Result]:
         )
         await beat(listeners, 3.0)
         before, at = process_cpu_s(server.pid), time.perf_counter()
-        rate = await beat(listeners, seconds)
+        # No pause: real clients beat one by one, which can wake a node far more often than bursts.
+        rate = await beat(listeners, seconds, pause_s=0.0)
         share = (process_cpu_s(server.pid) - before) / (time.perf_counter() - at)
         lost = count - (await server.status()).instances
         close_all(listeners)

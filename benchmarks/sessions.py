@@ -145,10 +145,11 @@ async def _keep(listeners: list[Listener]) -> None:
                 listener.send(HEARTBEAT)
 
 
-async def beat(listeners: list[Listener], seconds: float) -> float:
+async def beat(listeners: list[Listener], seconds: float, pause_s: float = 0.002) -> float:
     """Let each listener send one heartbeat a second, evenly; return heartbeats a second.
 
     Requests and one-way beats alternate, as they do in the SDK with the default time to live.
+    The beats that fall due during a pause are sent together.
     """
     began = time.perf_counter()
     sent = 0
@@ -158,7 +159,7 @@ async def beat(listeners: list[Listener], seconds: float) -> float:
             second, index = divmod(number, len(listeners))
             listeners[index].send(HEARTBEAT_PUSH if (second + index) % 2 else HEARTBEAT)
         sent = due
-        await asyncio.sleep(0.002)
+        await asyncio.sleep(pause_s)
     return sent / (time.perf_counter() - began)
 
 
