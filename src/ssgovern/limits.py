@@ -232,6 +232,12 @@ CLIENT_READ_PAUSE_MS_MAX = 1_000
 """With more uncommitted entries, the line stops for up to this long after each iteration."""
 CLIENT_READ_FREE_BYTES = 512
 """A read up to this size, such as a heartbeat or a single request, never waits in line."""
+PARKING_CONNECTIONS_MIN = 2_000
+PARKED_AFTER_READS = 2
+PARKED_POLL_MS = 10
+"""A node with this many connections parks a connection after this many idle reads in a row, and
+reads parked connections at this interval.
+"""
 UNCOMMITTED_ENTRIES_MAX = 65_536
 UNCOMMITTED_BYTES_MAX = 64 << 20
 """Uncommitted entries and bytes per node. Writes beyond either limit fail with

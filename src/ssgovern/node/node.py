@@ -177,6 +177,7 @@ class Node:
         open_http: OpenHttp | None = None,
         serve_protocols: ServeProtocols | None = None,
         has_companions: bool = False,
+        has_real_sockets: bool = False,
         is_supervised: bool = False,
     ) -> None:
         """Create a node without starting it.
@@ -186,12 +187,14 @@ class Node:
         unknown. Pass `node.http.open_http` as `open_http` if the configuration has an HTTP port,
         and `node.protocols.serving` as `serve_protocols` if it has ports for other protocols.
         `has_companions` runs each `Capability.companion`, which only a real process may do.
+        `has_real_sockets` lets the native port use its sockets without the event loop.
         `is_supervised` means that this is one of a machine's `processes`.
         """
         assert open_http or not config.http.port, "an HTTP port needs `open_http`"
         self._open_http = open_http if config.http.port else None
         self._serve_protocols = serve_protocols
         self._has_companions = has_companions
+        self._has_real_sockets = has_real_sockets
         self._is_supervised = is_supervised
         self.protocol_responses: dict[str, Mapping[str, int]] = {}
         """For each protocol of another registry, the number of responses by outcome."""
@@ -458,6 +461,7 @@ class Node:
             status=self.status,
             end_refused=self._session_driver,
             is_backlogged=lambda: self.host.is_backlogged(),
+            has_real_sockets=self._has_real_sockets,
             wake_push=self._push_driver.wake,
             offloader=Offloader(self._runtime, self.gateway),
             connections_max=config.limits.connections_max,

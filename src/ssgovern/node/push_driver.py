@@ -90,7 +90,6 @@ class PushDriver:
         if pending is None:
             return False
         change, frames, audience = pending
-        tell = self._push.deliver
         for start in range(0, len(audience), limits.FAN_OUT_SLICE):
             batch = audience[start : start + limits.FAN_OUT_SLICE]
             if self._sent + len(batch) > limits.FAN_OUT_SLICE:
@@ -99,8 +98,7 @@ class PushDriver:
                 await asyncio.sleep(0)
                 self._sent = 0
             self._sent += len(batch)
-            for subscriber in batch:
-                tell(subscriber, change, frames)
+            self._push.deliver_all(batch, change, frames)
             self.delays.observe(self.clock() - change.offered_s, len(batch))
         return True
 

@@ -76,6 +76,7 @@ async def _run_node(
         open_http=open_http,
         serve_protocols=serve_protocols,
         has_companions=True,
+        has_real_sockets=True,
         is_supervised=lifeline is not None,
     )
     # A stopping node disconnects its own gateway, which is no reason for a warning.

@@ -20,6 +20,7 @@ from itertools import islice
 from typing import Any
 
 from ssgovern import limits
+from ssgovern.compiled import twin
 from ssgovern.errors import LimitExceededError, OverloadedError
 from ssgovern.model import (
     ORIGIN,
@@ -110,6 +111,15 @@ class PushService:
                 return change, _change_frames(change, state, position.epoch), audience
         self._in_flight = None
         return None
+
+    @twin()
+    def deliver_all(
+        self, subscribers: list[PushReceiver], change: TopicChange, frames: list[bytes]
+    ) -> None:
+        """Call `deliver` for each subscriber."""
+        deliver = self.deliver
+        for subscriber in subscribers:
+            deliver(subscriber, change, frames)
 
     def deliver(self, subscriber: PushReceiver, change: TopicChange, frames: list[bytes]) -> None:
         """Send a change to an up-to-date subscriber, or else mark the subscriber as behind."""

@@ -20,6 +20,8 @@ FIRST, LAST = map(int, os.environ.get("TWIN_SEEDS", "0-19").split("-"))
 
 OUTSIDE_NODES = {"admit_request", "fields_of_spans"}
 """Twins that no node runs; see test_twins_of_calls.py and test_twin_codecs.py."""
+OF_SOCKETS = ("Parking._read", "PushService.deliver_all")
+"""Twins that `test_socket_twins.py` compares."""
 
 
 def assert_same(seed: int, found: Seen, expected: Seen) -> None:
@@ -38,7 +40,7 @@ def test_twins_change_nothing_that_can_be_seen() -> None:
             expected = play(seed)
         assert_same(seed, play(seed), expected)
     idle = [name for name, count in compiled.handled_calls().items() if count < before[name] + 20]
-    assert [name for name in idle if name not in OUTSIDE_NODES] == []
+    assert [name for name in idle if name not in (*OUTSIDE_NODES, *OF_SOCKETS)] == []
 
 
 def test_the_shortcut_of_publishes_changes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -15,6 +15,7 @@ from typing import Any, Protocol
 from ssgovern import limits
 from ssgovern.api.native import replies
 from ssgovern.api.native.offloader import Offloader
+from ssgovern.api.native.parking import is_idle_read
 from ssgovern.api.native.read_queue import ReadQueue
 from ssgovern.api.native.work_queue import WorkQueue
 from ssgovern.compiled import twin
@@ -123,6 +124,9 @@ class ConnectionHost(Protocol):
     def leaving(self, connection: NativeConnection) -> None:
         """Start the timeout after which a connection that lost its session is closed by force."""
 
+    def idle(self, connection: NativeConnection) -> None:
+        """Handle a connection that has lately sent only heartbeats and applied positions."""
+
     def congested(self, connection: NativeConnection) -> None:
         """Handle a connection whose send buffer is over the limit."""
 
@@ -188,6 +192,7 @@ class NativeConnection(FrameConnection):
     """The server end of one client connection."""
 
     __slots__ = (
+        "_idle_reads",
         "_output",
         "_output_bytes",
         "_reading",
@@ -195,6 +200,7 @@ class NativeConnection(FrameConnection):
         "applied",
         "behind",
         "client_name",
+        "descriptor",
         "features",
         "host",
         "in_flight",
@@ -208,6 +214,10 @@ class NativeConnection(FrameConnection):
     def __init__(self, host: ConnectionHost) -> None:
         super().__init__(limits.HELLO_FRAME_BODY_BYTES_MAX)
         self.host = host
+        self.descriptor: int | None = None
+        """The socket, unless it is simulated or has TLS. Valid only while `transport` is set."""
+        self._idle_reads = 0
+        """Consecutive reads of heartbeats or applied positions."""
         self._output: list[bytes] = []
         self._output_bytes = 0
         self._reading = False
@@ -238,9 +248,14 @@ class NativeConnection(FrameConnection):
     def data_received(self, data: bytes) -> None:
         reads = self.host.reads
         if len(data) > limits.CLIENT_READ_FREE_BYTES or self in reads.waiting:
+            self._idle_reads = 0
             reads.offer(self, data)
-        else:
-            self.handle(data)
+            return
+        self.handle(data)
+        self._idle_reads = self._idle_reads + 1 if is_idle_read(data) else 0
+        if self._idle_reads == limits.PARKED_AFTER_READS:
+            self._idle_reads = 0
+            self.host.idle(self)
 
     def keep_alive(self) -> None:
         """Extend the session while this connection waits in the `ReadQueue`."""

@@ -21,6 +21,7 @@ from ssgovern.api.native.connection import HANDLERS, Handler, NativeConnection
 from ssgovern.api.native.connection_limits import ConnectionLimits
 from ssgovern.api.native.map_followers import MapFollowers
 from ssgovern.api.native.offloader import Offloader
+from ssgovern.api.native.parking import Parking
 from ssgovern.api.native.peer import PeerAcceptor
 from ssgovern.api.native.read_queue import ReadQueue
 from ssgovern.api.native.replies import RetryEnd
@@ -98,6 +99,7 @@ class NativeServer:
         audit: Audit | None = None,
         descriptors: Descriptors | None = None,
         is_backlogged: Callable[[], bool] = lambda: False,
+        has_real_sockets: bool = False,
     ) -> None:
         self.registry = registry
         self.push = push
@@ -127,6 +129,8 @@ class NativeServer:
         self._loop = asyncio.get_running_loop()
         self.work_queue = WorkQueue()
         self.reads = ReadQueue(is_backlogged)
+        self.parking = Parking()
+        self._has_real_sockets = has_real_sockets
         self.offloader = offloader
         self._server: Listening | None = None
         self._tls: TlsListener | None = None
@@ -274,6 +278,8 @@ class NativeServer:
             raise self._limits.refusal(address, self.now_ms())
         self._connections[connection] = None
         self._limits.open(address)
+        if self._has_real_sockets and self._tls is None and connection.transport is not None:
+            connection.descriptor = connection.transport.get_extra_info("socket").fileno()
         if self._strangers and self._descriptors.are_short(connection.transport):
             # Evict the oldest connection without a session, to free a descriptor for another node
             # or an HTTP health check.
@@ -308,6 +314,7 @@ class NativeServer:
         self._strangers.pop(connection, None)
         self._congested.pop(connection, None)
         self.lacking.pop(connection, None)
+        self.parking.unpark(connection)
         self._map_followers.remove(connection)
         self._shard_reads.forget(connection)
         if connection not in self._connections:
@@ -323,9 +330,16 @@ class NativeServer:
         self._strangers.pop(connection, None)
 
     def leaving(self, connection: NativeConnection) -> None:
+        # Parking would go on reading a connection that its transport has stopped reading.
+        self.parking.unpark(connection)
         # Reinsert at the end, to keep the dict ordered by deadline.
         self._strangers.pop(connection, None)
         self._strangers[connection] = self.now_ms() + limits.HELLO_TIMEOUT_MS
+
+    def idle(self, connection: NativeConnection) -> None:
+        # A connection without a session may still be handed over to the peer acceptor.
+        if len(self) >= limits.PARKING_CONNECTIONS_MIN and connection.session is not None:
+            self.parking.maybe_park(connection)
 
     def congested(self, connection: NativeConnection) -> None:
         self._congested[connection] = (self.now_ms(), connection.outbound_bytes)

@@ -3,11 +3,13 @@
 #include "twins.h"
 
 #include "frames.h"
+#include "heartbeat.h"
+#include "sockets.h"
 
-static bool is_lone_heartbeat(PyObject *connection, PyObject *received, Frame *frame) {
-    Span bytes, unread;
-    return as_span(received, &bytes) && bytes.size == FRAME_HEADER_BYTES &&
-           parse_frame(&bytes, 0, frame) && frame->type == TYPE_HEARTBEAT &&
+static bool is_lone_heartbeat(PyObject *connection, Span bytes, Frame *frame) {
+    Span unread;
+    return bytes.size == FRAME_HEADER_BYTES && parse_frame(&bytes, 0, frame) &&
+           frame->type == TYPE_HEARTBEAT &&
            (frame->kind == KIND_PUSH || frame->kind == KIND_REQUEST) &&
            is_a(connection, &NativeConnection.class) &&
            as_unread(get(connection, NativeConnection._reader), &unread) && unread.size == 0;
@@ -30,7 +32,17 @@ static bool is_answered_at_once(PyObject *connection) {
            get(connection, NativeConnection._write_paused) == Py_False;
 }
 
-static bool renew(PyObject *host, PyObject *session) {
+int find_usual_heartbeat(PyObject *connection, Span received, Frame *frame) {
+    if (!is_lone_heartbeat(connection, received, frame)) return 0;
+    if (!has_session(connection) || !is_answered_at_once(connection)) return 0;
+    OWNED transport = Py_NewRef(get(connection, NativeConnection.transport));
+    OWNED is_closing = CALL(transport, names.is_closing);
+    return is_closing == NULL ? -1 : is_closing == Py_False;
+}
+
+bool renew_session(PyObject *connection) {
+    OWNED host = Py_NewRef(get(connection, NativeConnection.host));
+    OWNED session = Py_NewRef(get(connection, NativeConnection.session));
     OWNED registry = PyObject_GetAttr(host, names.registry);
     OWNED sessions = registry == NULL ? NULL : PyObject_GetAttr(registry, names.sessions);
     OWNED now_ms = sessions == NULL ? NULL : CALL(host, names.now_ms);
@@ -38,27 +50,21 @@ static bool renew(PyObject *host, PyObject *session) {
            add_to_attribute(host, names.heartbeats, 1);
 }
 
-static bool answer(PyObject *host, PyObject *transport, uint64_t request_id) {
-    OWNED response = PyObject_GetAttr(host, names.heartbeat_body);
+bool answer_heartbeat(PyObject *connection, const Frame *frame) {
+    if (frame->kind == KIND_PUSH) return true;
+    OWNED transport = Py_NewRef(get(connection, NativeConnection.transport));
+    OWNED response = PyObject_GetAttr(get(connection, NativeConnection.host), names.heartbeat_body);
     Span body;
     if (response == NULL || !as_span(response, &body)) return raise_unexpected(response);
-    OWNED frame = new_response_frame(TYPE_HEARTBEAT, request_id, body);
-    return frame != NULL && PERFORM(transport, names.write, frame);
+    OWNED encoded = new_response_frame(TYPE_HEARTBEAT, frame->request_id, body);
+    return encoded != NULL && write_frame(connection, transport, encoded);
 }
 
 PyObject *twin_receive_heartbeat(PyObject *connection, PyObject *const *arguments) {
+    Span received;
     Frame frame;
-    if (!is_lone_heartbeat(connection, arguments[0], &frame)) return DECLINED;
-    if (!has_session(connection) || !is_answered_at_once(connection)) return DECLINED;
-
-    OWNED transport = Py_NewRef(get(connection, NativeConnection.transport));
-    OWNED host = Py_NewRef(get(connection, NativeConnection.host));
-    OWNED session = Py_NewRef(get(connection, NativeConnection.session));
-    OWNED is_closing = CALL(transport, names.is_closing);
-    if (is_closing == NULL) return NULL;
-    if (is_closing != Py_False) return DECLINED;
-
-    if (!renew(host, session)) return NULL;
-    if (frame.kind == KIND_REQUEST && !answer(host, transport, frame.request_id)) return NULL;
-    return NONE;
+    if (!as_span(arguments[0], &received)) return DECLINED;
+    int is_usual = find_usual_heartbeat(connection, received, &frame);
+    if (is_usual <= 0) return is_usual < 0 ? NULL : DECLINED;
+    return renew_session(connection) && answer_heartbeat(connection, &frame) ? NONE : NULL;
 }

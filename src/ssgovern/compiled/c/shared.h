@@ -21,15 +21,15 @@
       S(_closing) S(_epoch_starts) S(_epochs_refused) S(_primaries) S(_queue) S(_uncommitted) \
       S(_uncommitted_bytes)) \
     X(NativeConnection, false, \
-      S(_output) S(_output_bytes) S(_reader) S(_write_paused) S(host) S(in_flight) S(session) \
-      S(transport)) \
+      S(_output) S(_output_bytes) S(_reader) S(_write_paused) S(behind) S(descriptor) S(host) \
+      S(in_flight) S(session) S(transport)) \
     X(Outcome, true, S(error) S(removed) S(owners) S(encoded) S(before) S(instance_revision)) \
     X(PartRecord, false, S(capability) S(body) S(time_ms) S(rules)) \
     X(Proposal, true, S(shard) S(epoch) S(revision) S(body) S(record) S(waiter)) \
     X(RecentEvents, false, S(_events) S(_bytes) S(_entries_max) S(_bytes_max) S(last)) \
     X(ReplicatedPrimary, false, \
       S(shard) S(epoch) S(tail) S(deposed) S(_waiting) S(_log) S(_settings)) \
-    X(ServerSession, false, S(connection) S(quiet_ms)) \
+    X(ServerSession, false, S(connection) S(last_heard_ms) S(quiet_ms)) \
     X(Service, false, S(key) S(instances) S(available) S(size_bytes) S(decisions)) \
     X(ServiceGuard, false, S(entrances) S(identity) S(limits) S(surroundings) S(watches_lag)) \
     X(ShardLog, false, S(_entries)) \
@@ -63,8 +63,9 @@
     X(METADATA_PAIRS_MAX) X(METADATA_VALUE_BYTES_MAX) X(OUTBOUND_SOFT_BYTES) X(SERVICE_BYTES_MAX) \
     X(UNCOMMITTED_BYTES_MAX) X(UNCOMMITTED_ENTRIES_MAX) X(VERSION_BYTES_MAX) \
     X(WAL_RECORD_BYTES_MAX) X(WEIGHT_MAX) X(ZONE_BYTES_MAX) \
-    X(_admit_to_streak) X(_begin_streak) X(_wake) X(append) X(apply) X(check_room) X(compact) \
-    X(digest) X(forget_superseded) X(heartbeat_body) \
+    X(_admit_to_streak) X(_begin_streak) X(_parked) X(_unsent_frames) X(_wake) X(abort) \
+    X(append) X(apply) X(check_room) X(compact) X(deliver) X(digest) X(forget_superseded) \
+    X(get_write_buffer_size) X(handle) X(heartbeat_body) \
     X(heartbeats) X(in_flight) X(is_closing) X(is_needed) \
-    X(now_ms) X(on_frame) X(on_outcome) X(pop) X(popleft) X(propose) \
-    X(registrations) X(registry) X(reply) X(retains) X(sessions) X(touch) X(write)
+    X(now_ms) X(on_frame) X(on_outcome) X(pop) X(popleft) X(propose) X(pushes) \
+    X(registrations) X(registry) X(reply) X(retains) X(sessions) X(touch) X(unpark) X(write)

@@ -40,6 +40,8 @@ enum { ENTRY_SHARD, ENTRY_EPOCH, ENTRY_REVISION, ENTRY_BODY, ENTRY_KIND, ENTRY_I
     X(reply, "NativeConnection.reply", 3, "NativeConnection limits") \
     X(receive_heartbeat, "NativeConnection.handle", 1, \
       "FrameReader NativeConnection ServerSession") \
+    X(read_parked, "Parking._read", 1, "") \
+    X(deliver_all, "PushService.deliver_all", 3, "") \
     X(encode_run, "encode_run", 1, "Proposal") \
     X(decode_runs, "decode_runs", 1, "ENTRY LogEntry run_limits") \
     X(apply_entries, "_apply_entries", 2, "LogEntry decode_record") \

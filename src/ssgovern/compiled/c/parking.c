@@ -1,0 +1,109 @@
+// Reads the parked sockets that are ready: the twin of `Parking._read`.
+#include "twins.h"
+
+#include <poll.h>
+#include <sys/socket.h>
+
+#include "heartbeat.h"
+#include "sockets.h"
+
+// The items of an event of `epoll.poll`.
+enum { READY_DESCRIPTOR, READY_EVENTS, READY_ITEMS };
+enum { READ_BYTES = 512, TYPE_OFFSET = 6 };
+
+// `parking.is_idle_read`.
+static bool is_idle_read(Span received) {
+    Span before;
+    uint64_t type;
+    return received.size < READ_BYTES && read_span(&received, TYPE_OFFSET, &before) &&
+           read_big_endian(&received, 2, &type) && (type == TYPE_HEARTBEAT || type == TYPE_APPLIED);
+}
+
+// Whether an item of `ready` is a descriptor and its events.
+static bool as_event(PyObject *item, uint64_t *descriptor, uint64_t *events) {
+    return is_tuple_of(item, READY_ITEMS) &&
+           as_number(PyTuple_GetItem(item, READY_DESCRIPTOR), descriptor) &&
+           *descriptor <= INT_MAX && as_number(PyTuple_GetItem(item, READY_EVENTS), events);
+}
+
+// Consecutive usual heartbeats. They share the time that Python has recorded for the first one.
+typedef struct {
+    PyObject *host, *heard_ms; // owned; NULL between streaks
+    int64_t uncounted;
+} Streak;
+
+static void clear_streak(Streak *streak) {
+    Py_CLEAR(streak->host);
+    Py_CLEAR(streak->heard_ms);
+    streak->uncounted = 0;
+}
+
+static bool end_streak(Streak *streak) {
+    bool is_counted = streak->uncounted == 0 ||
+                      add_to_attribute(streak->host, names.heartbeats, streak->uncounted);
+    clear_streak(streak);
+    return is_counted;
+}
+
+static bool renew_in_streak(Streak *streak, PyObject *connection) {
+    OWNED session = Py_NewRef(get(connection, NativeConnection.session));
+    if (streak->host == get(connection, NativeConnection.host)) {
+        set(session, ServerSession.last_heard_ms, streak->heard_ms);
+        streak->uncounted++;
+        return true;
+    }
+    if (!end_streak(streak) || !renew_session(connection)) return false;
+    streak->host = Py_NewRef(get(connection, NativeConnection.host));
+    streak->heard_ms = Py_NewRef(get(session, ServerSession.last_heard_ms));
+    return true;
+}
+
+static bool
+read_one(PyObject *parking, Streak *streak, PyObject *connection, int descriptor, uint64_t events) {
+    if (is_a(connection, &NativeConnection.class)) {
+        prefetch(get(connection, NativeConnection._output), SMALL_OBJECT_BYTES);
+        prefetch(get(connection, NativeConnection._reader), SMALL_OBJECT_BYTES);
+        prefetch(get(connection, NativeConnection.session), LARGE_OBJECT_BYTES);
+        prefetch(get(connection, NativeConnection.transport), LARGE_OBJECT_BYTES);
+    }
+    uint8_t buffer[READ_BYTES];
+    // POLLIN equals EPOLLIN, which only Linux defines.
+    ssize_t size = events == POLLIN ? recv(descriptor, buffer, sizeof buffer, 0) : 0;
+    Span bytes = {buffer, size < 0 ? 0 : (size_t)size};
+
+    Frame frame;
+    int is_usual = find_usual_heartbeat(connection, bytes, &frame);
+    if (is_usual > 0) {
+        return renew_in_streak(streak, connection) && answer_heartbeat(connection, &frame);
+    }
+    if (is_usual < 0 || !end_streak(streak)) return false;
+    if (!is_idle_read(bytes) && !PERFORM(parking, names.unpark, connection)) return false;
+    if (bytes.size == 0) return true;
+    OWNED received = new_bytes(bytes);
+    return received != NULL && PERFORM(connection, names.handle, received);
+}
+
+PyObject *twin_read_parked(PyObject *parking, PyObject *const *arguments) {
+    OWNED parked = PyObject_GetAttr(parking, names._parked);
+    if (parked == NULL) return NULL;
+    if (!PyDict_CheckExact(parked) || !PyList_CheckExact(arguments[0])) return DECLINED;
+    OWNED ready = PyList_AsTuple(arguments[0]);
+    if (ready == NULL) return NULL;
+
+    uint64_t descriptor, events;
+    for (Py_ssize_t i = 0; i < PyTuple_Size(ready); i++) {
+        PyObject *item = PyTuple_GetItem(ready, i);
+        if (!as_event(item, &descriptor, &events)) return DECLINED;
+        PyObject *connection = PyDict_GetItem(parked, PyTuple_GetItem(item, READY_DESCRIPTOR));
+        if (connection != NULL) prefetch(connection, LARGE_OBJECT_BYTES);
+    }
+    __attribute__((cleanup(clear_streak))) Streak streak = {0};
+    for (Py_ssize_t i = 0; i < PyTuple_Size(ready); i++) {
+        PyObject *item = PyTuple_GetItem(ready, i);
+        OWNED connection =
+            Py_XNewRef(PyDict_GetItem(parked, PyTuple_GetItem(item, READY_DESCRIPTOR)));
+        if (connection == NULL || !as_event(item, &descriptor, &events)) continue;
+        if (!read_one(parking, &streak, connection, (int)descriptor, events)) return NULL;
+    }
+    return end_streak(&streak) ? NONE : NULL;
+}
