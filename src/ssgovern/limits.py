@@ -144,7 +144,8 @@ no longer registered is evicted.
 DECISION_KEPT_MS = 7 * 24 * 3_600_000
 """How long an instance's operator overrides are kept after the instance is removed."""
 LOST_REMOVALS_MAX = 1_000
-"""How many persistent instances one cleanup pass removes for having been lost too long."""
+LOST_CHECKS_MAX = 2_000
+"""How many lost persistent instances one step of the cleanup removes, and how many it checks."""
 OWNERS_PER_INSTANCE_MAX = 256
 """Sessions and leases that own one instance. A further owner evicts the oldest."""
 SUBSCRIPTIONS_PER_SESSION_MAX = 10_000

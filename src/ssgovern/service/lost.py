@@ -5,12 +5,12 @@ time is the instance's `remove_after_ms`, or else the node's configured retentio
 is unhealthy only because of a check is removed only if it sets `remove_after_ms`.
 
 Invariants: removal is conditional on the revision, so an instance that came back stays; only a
-shard's primary removes, and only a bounded number per pass.
+shard's primary removes; one call checks and removes a bounded number of instances.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from ssgovern import limits
@@ -41,22 +41,36 @@ class LostInstances:
         self._rules = tuple(rules)
         self._began_ms = now_ms
         """Used in place of `unhealthy_since_ms` where an older version did not record that time."""
+        self._scan: Iterator[StoredInstance] | None = None
+        """The rest of the current pass, if one is under way."""
+        self.is_behind = False
+        """Whether `remove` should be called again soon, because it has left instances unchecked."""
 
     def remove(self, states: Sequence[ShardState], now_ms: int) -> int:
-        """Propose removing the instances past their retention time; return their number."""
-        count = 0
-        for state in states:
-            for entry in _unhealthy(state):
-                if count >= limits.LOST_REMOVALS_MAX:
-                    return count
-                if self._is_over(entry, now_ms):
-                    try:
-                        self._registry.deregister(None, _removal(entry), self)
-                    except SsGovernError:
-                        # The shard has moved or rejects writes: retry in the next pass.
-                        break
-                    count += 1
+        """Propose removing instances past their retention time; return their number.
+
+        Continues the pass over all shards where the last call stopped, or begins a new one.
+        """
+        if self._scan is None:
+            self._scan = (entry for state in states for entry in _unhealthy(state))
+        count = checked = 0
+        for entry in self._scan:
+            checked += 1
+            if self._is_over(entry, now_ms):
+                count += self._propose_removal(entry)
+            if count >= limits.LOST_REMOVALS_MAX or checked >= limits.LOST_CHECKS_MAX:
+                self.is_behind = count < limits.LOST_REMOVALS_MAX
+                return count
+        self._scan, self.is_behind = None, False
         return count
+
+    def _propose_removal(self, entry: StoredInstance) -> bool:
+        try:
+            self._registry.deregister(None, _removal(entry), self)
+        except SsGovernError:
+            # The shard has moved or rejects writes: retry in the next pass.
+            return False
+        return True
 
     def on_outcome(self, proposal: Proposal, outcome: Outcome) -> None:
         """Ignore the outcome: if the removal failed, the next pass retries it."""

@@ -6,6 +6,7 @@ import pytest
 from builders import BILLING, ORDERS, instance
 from rig import Answer, Rig, Wire
 
+from ssgovern import limits
 from ssgovern.model import ServiceKey
 from ssgovern.node.config.values import parse_keeping
 from ssgovern.service.lost import LostInstances
@@ -57,6 +58,22 @@ def test_one_that_comes_back_stays(rig: Rig) -> None:
     assert lost.remove(rig.states, rig.wall_ms + HOUR_MS) == 1
     rig.commit()
     assert rig.ids(ORDERS) == ["a"]
+
+
+def test_a_long_scan_continues_in_later_calls(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each call checks a few instances, and one that returns before its turn is kept."""
+    monkeypatch.setattr(limits, "LOST_CHECKS_MAX", 2)
+    lost = LostInstances(rig.registry, parse_keeping("*=1s"), rig.wall_ms)
+    for name in "abcde":
+        register(rig, name)
+        end(rig, name)
+    later_ms = rig.wall_ms + HOUR_MS
+    assert (lost.remove(rig.states, later_ms), lost.is_behind) == (2, True)
+    register(rig, "d")
+    assert (lost.remove(rig.states, later_ms), lost.is_behind) == (2, True)
+    assert (lost.remove(rig.states, later_ms), lost.is_behind) == (1, False)
+    rig.commit()
+    assert rig.ids(ORDERS) == ["d"]
 
 
 @pytest.mark.parametrize("text", ["prod", "prod=1", "prod=1w", "a/b/c/d=1h", "/=1h", "x = y"])
