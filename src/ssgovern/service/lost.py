@@ -53,9 +53,8 @@ class LostInstances:
         """
         if self._scan is None:
             self._scan = (entry for state in states for entry in _unhealthy(state))
-        count = checked = 0
-        for entry in self._scan:
-            checked += 1
+        count = 0
+        for checked, entry in enumerate(self._scan, 1):
             if self._is_over(entry, now_ms):
                 count += self._propose_removal(entry)
             if count >= limits.LOST_REMOVALS_MAX or checked >= limits.LOST_CHECKS_MAX:
