@@ -8,6 +8,7 @@ import asyncio
 import itertools
 import json
 import os
+import resource
 import shlex
 import shutil
 import statistics
@@ -22,7 +23,7 @@ import httptools
 
 from benchmarks.bench import OURS, Bench, Case
 from benchmarks.contender import HOST, Process, free_port, running
-from benchmarks.cpu import Observer
+from benchmarks.cpu import Observer, resident_bytes
 from benchmarks.load import ClosedLoop, LoadError, Shape, Tally, Timing, drive
 from benchmarks.report import Figure, NotMeasured, Result, Unit
 
@@ -30,7 +31,9 @@ _SHAPE = Shape(64, 1)
 _SERVICES = 200
 _METADATA = {"lane": "base", "region": "eu-1", "protocol": "http", "owner": "orders-team"}
 _JVM_WARM_UP_S = 20.0
-_WAITERS = 1_000
+_WAITERS, _IDLE_WAITERS = 1_000, 10_000
+_AGENTS = 100
+_WAVES = 3
 _CONSUL_SETTINGS = """
 server = true
 bootstrap_expect = 1
@@ -110,8 +113,9 @@ class _Exchange(asyncio.Protocol):
         self.index = b"0"
 
     @classmethod
-    async def to(cls, port: int) -> "_Exchange":
-        transport, exchange = await asyncio.get_running_loop().create_connection(cls, HOST, port)
+    async def to(cls, port: int, source: str = HOST) -> "_Exchange":
+        loop = asyncio.get_running_loop()
+        transport, exchange = await loop.create_connection(cls, HOST, port, local_addr=(source, 0))
         exchange.transport = transport
         return exchange
 
@@ -253,4 +257,41 @@ async def blocking_queries(bench: Bench) -> list[Result]:
     return [Result(what, {OURS: figure}, wanted="≤ 50 ms", met=figure.value <= 0.05)]
 
 
-CASES = [Case("eureka", eureka), Case("consul", consul), Case("consul-blocking", blocking_queries)]
+async def idle_queries(bench: Bench) -> list[Result]:
+    """Waves of blocking queries on new connections, each wave woken at its end."""
+    _, descriptors = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (descriptors, descriptors))
+    # A port gets half of the node's descriptors, and keeps some for new addresses.
+    count = min(_IDLE_WAITERS // (10 if bench.quick else 1), descriptors // 2 - _AGENTS)
+    port, grown = free_port(), []
+    command = _Command(_our_command("consul", port), {})
+    async with _serving(bench, OURS, "consul", command, port) as node:
+        before = resident_bytes(node.pid)
+        for wave in range(_WAVES):
+            writer = await _Exchange.to(port)
+            await writer.send(_request("GET", "/v1/health/service/web"))
+            query = _request("GET", f"/v1/health/service/web?index={writer.index.decode()}")
+            waiters, woken = [], []
+            for number in range(count):
+                waiters.append(await _Exchange.to(port, f"127.0.0.{2 + number % _AGENTS}"))
+                woken.append(waiters[-1].send(query))
+            # The node gives no sign that a query waits.
+            await asyncio.sleep(2.0)
+            if any(each.done() for each in woken):
+                raise LoadError("a blocking query returned without a change")
+            grown.append(resident_bytes(node.pid) - before)
+            await writer.send(_to_consul(wave, "web"))
+            await asyncio.gather(*woken)
+            for each in (writer, *waiters):
+                each.transport.abort()
+    what = f"Consul: {count:,} idle blocking queries, growth of resident memory"
+    note = "in each wave: " + ", ".join(f"{each / 1e6:.0f} MB" for each in grown)
+    return [Result(what, {OURS: Figure(max(grown), "bytes")}, notes=[note])]
+
+
+CASES = [
+    Case("eureka", eureka),
+    Case("consul", consul),
+    Case("consul-blocking", blocking_queries),
+    Case("consul-idle", idle_queries),
+]
