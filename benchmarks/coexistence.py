@@ -8,7 +8,7 @@ import contextlib
 import itertools
 import statistics
 import time
-from collections.abc import Mapping
+from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
@@ -18,7 +18,7 @@ from benchmarks.compare import ALONE, LOADED, Loader
 from benchmarks.contender import HOST, Place, Process, free_port, running
 from benchmarks.load import LoadError, Timing
 from benchmarks.nacos_cases import port_pair
-from benchmarks.ours import OurNode
+from benchmarks.ours import OurNode, OurServer
 from benchmarks.protocol_cases import figure_of
 from benchmarks.report import Figure, NotMeasured, Result, Unit
 
@@ -51,8 +51,19 @@ def _protocol_ports() -> dict[str, int]:
     return {"nacos": port_pair()} | {name: free_port() for name in ("eureka", "consul", "dns")}
 
 
-def _node_with(ports: Mapping[str, int]) -> OurNode:
-    return OurNode([f"--{name}-port={port}" for name, port in ports.items()])
+@contextlib.asynccontextmanager
+async def _node_with(bench: Bench, ports: Mapping[str, int]) -> AsyncIterator[OurServer]:
+    """Run a node, and wait for the protocols' ports, which open after the native one."""
+
+    async def probe() -> None:
+        for port in ports.values():
+            _, writer = await asyncio.open_connection(HOST, port)
+            writer.close()
+
+    node = OurNode([f"--{name}-port={port}" for name, port in ports.items()])
+    async with node.start(bench.place(OURS)) as server:
+        await server.process.until_serving(probe)
+        yield server
 
 
 async def protocols_idle(bench: Bench) -> list[Result]:
@@ -61,9 +72,8 @@ async def protocols_idle(bench: Bench) -> list[Result]:
     delays: dict[str, list[float]] = {OURS: [], _WITHOUT: []}
     for _, name in itertools.product(range(1 if bench.quick else _RUNS), rates):
         bench.say(f"  {name}")
-        node = _node_with(_protocol_ports() if name == OURS else {})
-        async with node.start(bench.place(node.name)) as server:
-            loader = Loader(bench, node, server)
+        async with _node_with(bench, _protocol_ports() if name == OURS else {}) as server:
+            loader = Loader(bench, OurNode(), server)
             delays[name].append((await loader.run(ALONE, _ALONE_TIMING)).p50_s)
             rates[name].append((await loader.run(LOADED, loader.first_timing)).rate)
     return [
@@ -90,7 +100,7 @@ async def spring_clients(bench: Bench) -> list[Result]:
         return [Result("Spring Cloud sees a new instance", {OURS: missing})]
     ports = _protocol_ports()
     async with contextlib.AsyncExitStack() as stack:
-        server = await stack.enter_async_context(_node_with(ports).start(bench.place(OURS)))
+        server = await stack.enter_async_context(_node_with(bench, ports))
         registry = await stack.enter_async_context(ssgovern.connect(f"{HOST}:{server.address[1]}"))
         await registry.configuration.publish("orders.properties", "greeting=hello")
         programs = []
