@@ -44,7 +44,14 @@ from ssgovern.api.http.console.calls import (
 from ssgovern.api.http.console.extensions import extensions
 from ssgovern.api.http.console.live import Streams
 from ssgovern.api.http.console.query_cache import QueryCache
-from ssgovern.api.http.console.rendering import View, part, points_json, renderers, service_url
+from ssgovern.api.http.console.rendering import (
+    View,
+    compile_templates,
+    part,
+    points_json,
+    renderers,
+    service_url,
+)
 from ssgovern.api.http.console.site import Page, Site, action_response, html
 from ssgovern.api.http.console.summary import ClusterSummary
 from ssgovern.api.http.console.texts import LANGUAGES
@@ -199,6 +206,8 @@ class Console:
             scope["method"], raw_path, {}, query, headers, renderer, receive, scope, self._queries
         )
         is_live = raw_path.startswith("/live/")
+        if not raw_path.startswith(_OPEN):
+            await compile_templates(self._site.worker_queue)
         try:
             if self._gate is not None and not raw_path.startswith(_OPEN):
                 call = call._replace(who=self._gate.who(headers))

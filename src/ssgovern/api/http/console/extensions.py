@@ -35,11 +35,6 @@ class ConsoleExtension(NamedTuple):
     """Size limit for its form submissions."""
     service_link: Callable[[ServiceKey], str] | None = None
     """Returns the URL of its page about a service. The link's text is `MENU_of_service`."""
-    compiles_late: bool = False
-    """Whether its templates `MENU_*` are compiled at first use, so that nodes start sooner.
-
-    Keep each file small then, because compiling it stalls the event loop.
-    """
 
 
 @cache

@@ -23,6 +23,7 @@ from ssgovern.api.http.console.extensions import extensions
 from ssgovern.api.http.console.texts import LANGUAGES, TEXTS, Language, say
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey, instance_id
+from ssgovern.transport.worker_queue import WorkerQueue
 
 
 @dataclass(slots=True)
@@ -39,15 +40,16 @@ class _Compiled(BytecodeCache):
     """An in-memory bytecode cache, so that all languages share one compilation."""
 
     def __init__(self) -> None:
-        self._by_key: dict[str, bytes] = {}
+        self.by_key: dict[str, bytes] = {}
+        self.is_complete = False
 
     def load_bytecode(self, bucket: Bucket) -> None:
-        code = self._by_key.get(bucket.key)
+        code = self.by_key.get(bucket.key)
         if code is not None:
             bucket.bytecode_from_string(code)
 
     def dump_bytecode(self, bucket: Bucket) -> None:
-        self._by_key[bucket.key] = bucket.bytecode_to_string()
+        self.by_key[bucket.key] = bucket.bytecode_to_string()
 
 
 _COMPILED = _Compiled()
@@ -59,6 +61,21 @@ def renderers() -> dict[Language, Renderer]:
     """Return the renderer of each language, created once per process."""
     assets = Assets()
     return {each: Renderer(each, assets) for each in LANGUAGES}
+
+
+async def compile_templates(worker_queue: WorkerQueue) -> None:
+    """Have the worker process compile the templates, unless that has been done.
+
+    Compiling takes most of a second, which would delay a node's start or stall its event loop.
+    """
+    if not _COMPILED.is_complete:
+        _COMPILED.by_key |= await worker_queue.do("templates", _bytecode)
+        _COMPILED.is_complete = True
+
+
+def _bytecode() -> dict[str, bytes]:
+    renderers()["en"].compile()
+    return _COMPILED.by_key
 
 
 def add_list(view: View, name: str, items: Iterable[tuple[str, str]]) -> None:
@@ -108,15 +125,16 @@ class Renderer:
         for capability, each in extensions():
             if each.template_globals:
                 self._environment.globals |= capability.load(each.template_globals)(self)
-        # Compile at startup: doing it on first use would stall the event loop.
-        late = tuple(f"{each.menu}_" for _, each in extensions() if each.compiles_late)
         self._files_of: dict[str, list[str]] = {}
         for name in self._environment.list_templates(["html"]):
-            if not name.startswith(late):
-                self._environment.get_template(name)
             if name.endswith("pieces.html"):
                 for macro in _MACRO.findall(loader.get_source(self._environment, name)[0]):
                     self._files_of.setdefault(macro, []).append(name)
+
+    def compile(self) -> None:
+        """Compile every template now instead of at its first use."""
+        for name in self._environment.list_templates(["html"]):
+            self._environment.get_template(name)
 
     def say(self, key: str, **values: object) -> str:
         """Return a text in this language."""

@@ -13,5 +13,4 @@ CONSOLE = ConsoleExtension(
     package=__name__,
     template_globals=f"{__name__}.routes:template_globals",
     form_bytes_max=limits.HTTP_CONFIG_BODY_BYTES_MAX,
-    compiles_late=True,
 )

@@ -14,5 +14,4 @@ CONSOLE = ConsoleExtension(
     package=__name__,
     template_globals=f"{__name__}.formats:template_globals",
     service_link=of_service,
-    compiles_late=True,
 )
