@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import sys
 
 from ssgovern.cli.exits import EXIT_USAGE
@@ -9,6 +10,8 @@ from ssgovern.cli.exits import EXIT_USAGE
 
 def main() -> None:
     """Run the command line and exit with its code."""
+    # Imports create only objects that live on, so frequent collections would just slow the start.
+    gc.set_threshold(200_000)
     try:
         import click  # noqa: F401
     except ModuleNotFoundError:

@@ -19,7 +19,7 @@ CheckStateName = Literal["critical", "warning", "passing"]
 class Body(BaseModel):
     """The base of every document."""
 
-    model_config = ConfigDict(frozen=True, extra="forbid")
+    model_config = ConfigDict(frozen=True, extra="forbid", defer_build=True)
 
 
 class Problem(Body):

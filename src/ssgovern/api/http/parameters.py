@@ -28,7 +28,7 @@ Pair = Annotated[
 class Query(BaseModel):
     """Base class of query parameters. Used directly, it accepts none."""
 
-    model_config = ConfigDict(frozen=True, extra="forbid")
+    model_config = ConfigDict(frozen=True, extra="forbid", defer_build=True)
 
     @property
     def waits(self) -> bool:
@@ -222,7 +222,7 @@ class AuditQuery(Query):
 class Ask(BaseModel):
     """Base class of request bodies."""
 
-    model_config = ConfigDict(frozen=True, extra="forbid", allow_inf_nan=False)
+    model_config = ConfigDict(frozen=True, extra="forbid", allow_inf_nan=False, defer_build=True)
     in_audit: ClassVar[bool] = True
     """Whether the audit records the fields. False if any of them is a secret."""
     null_is_absent: ClassVar[bool] = True

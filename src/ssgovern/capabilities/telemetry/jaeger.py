@@ -57,8 +57,6 @@ Microseconds = Annotated[int, Field(ge=0, lt=10**16, description="microseconds s
 class JaegerRange(Query):
     """A range of time."""
 
-    model_config = ConfigDict(defer_build=True)
-
     start: Microseconds = 0
     end: Microseconds = 0
 
@@ -77,8 +75,6 @@ class JaegerSearch(JaegerRange):
 
 class JaegerWindow(Query):
     """A range of time, by its end and its length."""
-
-    model_config = ConfigDict(defer_build=True)
 
     endTs: int = Field(default=0, ge=0, lt=10**13, description="milliseconds since 1970")  # noqa: N815
     lookback: int = Field(default=_DAY_MS, ge=1, lt=10**13, description="milliseconds")

@@ -27,8 +27,6 @@ TraceId = Annotated[str, Field(pattern=r"^([0-9a-fA-F]{16}|[0-9a-fA-F]{32})?$")]
 class TelemetryQuery(Query, Generic[A]):
     """A query about one namespace and one range of time, whose answer has the type `A`."""
 
-    model_config = ConfigDict(defer_build=True)
-
     kind: ClassVar[str]
     action: ClassVar[str] = "read"
     """The right that a caller needs for the services in the answer."""

@@ -65,7 +65,7 @@ DirectoryPath = Annotated[str, AfterValidator(values.printable), Allowed("the pa
 class Section(BaseModel):
     """A table of the configuration file."""
 
-    model_config = ConfigDict(frozen=True, extra="forbid", strict=True)
+    model_config = ConfigDict(frozen=True, extra="forbid", strict=True, defer_build=True)
 
 
 class NodeConfig(Section):

@@ -14,13 +14,13 @@ import logging
 import ssl
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 from ssgovern import limits
 from ssgovern.errors import ConfigError, InvalidArgumentError
 from ssgovern.model.hosts import folded
 from ssgovern.node.config.keys import TlsConfig
 from ssgovern.node.config.topology import is_any, is_loopback
-from ssgovern.node.tls.certificates import CertificateFields, read_certificates
 from ssgovern.transport.tls import TlsListener, Trust
 from ssgovern.transport.tls_context import (
     Marks,
@@ -30,6 +30,9 @@ from ssgovern.transport.tls_context import (
     marks_of,
     pinned_context,
 )
+
+if TYPE_CHECKING:
+    from ssgovern.node.tls.certificates import CertificateFields
 
 log = logging.getLogger("ssgovern.tls")
 
@@ -58,6 +61,9 @@ def read_material(config: TlsConfig, wall_ms: int) -> Material:
     own = OwnCertificate(config.cert, config.key)
     ca = config.ca or None
     listening = listening_context(own, ca, _VERIFY_MODES[config.client_auth])
+    # Imported here, so that a node without TLS starts without loading `cryptography`.
+    from ssgovern.node.tls.certificates import read_certificates
+
     facts = read_certificates(config.cert)[0]
     now = datetime.datetime.fromtimestamp(wall_ms / 1000.0, datetime.UTC)
     if facts.not_after <= now:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Literal
 
-from pydantic import ConfigDict, Field
+from pydantic import Field
 
 from ssgovern import limits
 from ssgovern.api.http.parameters import Ask, Name, Query
@@ -25,8 +25,6 @@ COMMENT_CHARS_MAX = 200
 class AlarmsQuery(Query):
     """Selects alarms."""
 
-    model_config = ConfigDict(defer_build=True)
-
     namespace: Name = Field(default=DEFAULT_NAMESPACE, min_length=1)
     service: Name = Field(default="", description="empty: all")
 
@@ -39,8 +37,6 @@ class AlarmHistoryQuery(AlarmsQuery):
 
 class SilenceAsk(Ask):
     """A new silence."""
-
-    model_config = ConfigDict(defer_build=True)
 
     namespace: Name = Field(default=DEFAULT_NAMESPACE, min_length=1)
     service: Name = Field(min_length=1, description="`*`: all")
