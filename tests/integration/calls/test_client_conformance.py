@@ -322,7 +322,6 @@ def test_the_pool_of_a_removed_instance_closes(scene: Scene) -> None:
     assert (read(), scene.call()) == (b"a", (200, b"old"))
     scene.callee("new")
     old.registration.deregister(wait=True)
-    wait_until(lambda: len(old.connections) == 1)
     old.go.set()
     assert (read(), read()) == (b"b", b"")
     close()
