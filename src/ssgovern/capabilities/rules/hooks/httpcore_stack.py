@@ -29,14 +29,19 @@ class ConnectionStack:
 
     def handle_request(self, request: Any) -> Any:
         """Return the response; closing its stream frees the connection."""
-        connection = self._take_idle() or self._take_any(request)
-        try:
-            response = connection.handle_request(request)
-        except BaseException:
-            self._discard(connection)
-            raise
-        response.stream = _StackedStream(response.stream, connection, self.give_back)
-        return response
+        while True:
+            connection = self._take_idle() or self._take_any(request)
+            try:
+                response = connection.handle_request(request)
+            except self._core.ConnectionNotAvailable:
+                # httpcore2 notices only now, before sending, that the server has closed it.
+                self._discard(connection)
+                continue
+            except BaseException:
+                self._discard(connection)
+                raise
+            response.stream = _StackedStream(response.stream, connection, self.give_back)
+            return response
 
     def give_back(self, connection: Any) -> None:
         """Keep a connection for the next request, if it can serve one."""
