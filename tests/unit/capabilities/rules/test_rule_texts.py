@@ -118,6 +118,17 @@ def test_exports_are_converted(tool: str) -> None:
     assert read_documents([str(expected)])
 
 
+@pytest.mark.parametrize(
+    "file", ["sentinel-actuator.json", "polaris-clients.json", "istio-flagger.yaml"]
+)
+def test_the_shapes_of_other_programs_are_converted(file: str) -> None:
+    """Spring's actuator, Polaris' console and clients, and Flagger write shapes of their own."""
+    tool = file.partition("-")[0]
+    carry_over = import_module(f"ssgovern.capabilities.rules.importers.{tool}").carry_over
+    found = convert(carry_over, {"file": (EXPORTS / file).read_text()}, "")
+    assert found.text == (EXPORTS / file).with_suffix(".expected.yaml").read_text()
+
+
 def test_comments_in_json_change_no_import() -> None:
     """Java's comments are skipped, and slashes within a string are kept."""
     plain = '[{"resource": "GET:http://orders/a/*", "count": 5, "grade": 1}]'

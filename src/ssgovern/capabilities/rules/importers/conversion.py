@@ -68,6 +68,14 @@ class ForeignFields:
         for name in names.split():
             self.take(name)
 
+    def ignore_all(self, *names: str) -> None:
+        """Declare these fields, or all, as read, with everything in them."""
+        names = names or tuple(self.raw)
+        paths = {_plain(f"{self._path}{name}.") for name in names}
+        self._children = [each for each in self._children if _plain(each._path) not in paths]
+        for name in names:
+            self.take(name)
+
     def text(self, name: str, default: str = "") -> str:
         """Return a field as text."""
         value = self.take(name)
@@ -152,6 +160,15 @@ class Conversion:
             self.note(f"left out: {error}")
         finally:
             self._origin = outer
+
+    @contextmanager
+    def converting_part(self, number: int, fields: ForeignFields) -> Iterator[None]:
+        """Leave out only this part of the present rule if it has no counterpart."""
+        try:
+            yield
+        except NotCarriedError as error:
+            self.note(f"left out its part {number}: {error}")
+            fields.ignore_all()
 
     def note(self, sentence: str) -> None:
         """Record a loss or a difference."""

@@ -183,13 +183,28 @@ def _virtual_service(
         for index, route in enumerate(routes):
             fields = ForeignFields(route)
             with conversion.converting(f"{origin}, http[{index}]", fields):
-                matches = [_match(each) for each in fields.children("match")]
+                every = fields.children("match")
+                if not (kept := [each for each in every if _is_for_mesh(each)]) and every:
+                    raise NotCarriedError("it is for a gateway, not for calls between services")
+                matches = [_match(each) for each in kept]
                 head = {"name": fields.text("name"), "match": any_of(matches)}
-                target = _target(fields, service, destination, conversion)
+                try:
+                    target = _target(fields, service, destination, conversion)
+                    conversion.add(service, "route", head | target)
+                except NotCarriedError as error:
+                    # Flagger's routes lead to other services, but their retries still apply.
+                    conversion.note(f"left out its route: {error}")
+                    fields.ignore_all("route", "redirect", "delegate")
                 call = _call(fields, conversion)
-                conversion.add(service, "route", head | target)
                 if tuned and index <= tuned[-1]:
                     conversion.add(service, "call", head | call | destination.policy)
+
+
+def _is_for_mesh(match: ForeignFields) -> bool:
+    is_for_mesh = "mesh" in (as_list(match.take("gateways")) or ["mesh"])
+    if not is_for_mesh:
+        match.ignore_all()
+    return is_for_mesh
 
 
 def _pattern(fields: ForeignFields) -> str:

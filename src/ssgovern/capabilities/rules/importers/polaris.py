@@ -26,7 +26,7 @@ from ssgovern.capabilities.rules.language.reference import fits
 
 _BOOKKEEPING = (
     "@type id namespace revision ctime mtime etime editable deleteable metadata service_token "
-    "extendInfo"
+    "extendInfo report cluster"
 )
 _ENVELOPES = ("data", "responses", "rateLimits", "rateLimit", "routings", "routing", "rules")
 _COMPARISONS = ("EXACT", "REGEX", "NOT_EQUALS", "IN", "NOT_IN", "RANGE")
@@ -79,7 +79,11 @@ def _patterns(condition: ForeignFields) -> str | list[str]:
     if value in ("", "*"):
         return ""
     if comparison == "REGEX":
-        # Polaris searches the value, whereas our expressions fit all of it.
+        if value == ".+":
+            return "~.+"
+        # Polaris searches the value, whereas our expressions fit all of it. A search ignores the
+        # last `+`, which before our `.*` would make the expression too slow.
+        value = value if "|" in value else re.sub(r"(?<=[\w\].])\+$", "", value)
         start = "" if value[0] == "^" and "|" not in value else ".*"
         end = "" if re.search(r"(?<!\\)(\$|\.\*)$", value) and "|" not in value else ".*"
         body = f"(?:{value})" if "|" in value else value
@@ -128,6 +132,9 @@ def _caller(fields: ForeignFields) -> str:
 
 def _interface(condition: ForeignFields) -> Plain:
     patterns = _patterns(condition)
+    if isinstance(patterns, str) and re.fullmatch(r"\w+", patterns):
+        # A bare name is the method of an RPC, and would never fit a path.
+        return {"rpc": f"*/{patterns}"}
     first = as_list(patterns)[0].lstrip("!~^.*(?:")
     is_rpc = bool(re.match(r"\w+(\\?\.\w+)+/", first))
     return {"rpc" if is_rpc else "path": patterns} if patterns else {}
@@ -146,21 +153,48 @@ def _routing(fields: ForeignFields, conversion: Conversion) -> None:
         raise NotCarriedError("only RulePolicy is converted; callers prefer their zone by default")
     head, config = _head(fields, is_on=fields.flag("enable")), fields.child("routing_config")
     config.ignore("@type")
-    for rule in config.children("rules") or [config]:
-        sources = [
-            _match(each.children("arguments"), conversion, caller=_caller(each))
-            for each in rule.children("sources")
-        ]
+    caller = _caller(config.child("caller"))
+    callee = config.child("callee")
+    callee.ignore("namespace")
+    service = callee.text("service", "*")
+    for number, rule in enumerate(config.children("rules") or [config], 1):
         name = " ".join(filter(None, (head["name"], rule.text("name"))))
-        if rule.has("arguments"):
-            raise NotCarriedError("its arguments are not within 'sources'")
-        _route(head | {"name": name, "match": any_of(sources)}, rule, "labels", "*", conversion)
+        with conversion.converting_part(number, rule):
+            match = _sources(rule, caller, conversion)
+            _route(head | {"name": name, "match": match}, rule, "labels", service, conversion)
+
+
+def _sources(rule: ForeignFields, caller: str, conversion: Conversion) -> Plain:
+    """Return a route's match. Newer consoles keep its conditions beside `sources`."""
+    traffic = rule.child("arguments")
+    if 0 < traffic.number("randomPercent") < 100:
+        raise NotCarriedError("it applies to a random share of the calls: write a split")
+    groups = _alternatives(traffic)
+    return any_of(
+        [
+            _match(
+                [*source.children("arguments"), *group],
+                conversion,
+                caller=_caller(source) or caller,
+            )
+            for source in rule.children("sources") or [ForeignFields(None)]
+            for group in groups
+        ]
+    )
+
+
+def _alternatives(traffic: ForeignFields) -> list[list[ForeignFields]]:
+    """Return the groups of arguments of which one must hold."""
+    arguments = traffic.children("arguments")
+    is_any = traffic.word("matchMode", ("AND", "OR")) == "OR"
+    return [[each] for each in arguments] if is_any and arguments else [arguments]
 
 
 def _old_routing(fields: ForeignFields, conversion: Conversion) -> None:
     service = fields.text("service", "*")
-    for direction in ("inbounds", "outbounds"):
-        for rule in fields.children(direction):
+    rules = [(way, each) for way in ("inbounds", "outbounds") for each in fields.children(way)]
+    for number, (direction, rule) in enumerate(rules, 1):
+        with conversion.converting_part(number, rule):
             rule.ignore("extendInfo")
             sources = []
             for source in rule.children("sources"):
@@ -194,7 +228,10 @@ def _route(
         services.add(callee if each.text("service", "*") == "*" else each.text("service"))
         portion = {"to": _labels(each, labels), "weight": int(each.number("weight"))}
         priority = each.number("priority")
-        if not each.flag("isolate"):
+        if each.flag("isolate"):
+            # Without this, calls would go to the isolated instances when the others are gone.
+            rule = rule | {"otherwise": "fail"}
+        else:
             by_priority.setdefault(priority, []).append(portion)
     if len(services) != 1 or not by_priority:
         raise NotCarriedError("its destinations are isolated, or are not in one service")
@@ -219,6 +256,9 @@ def _rate_limit(fields: ForeignFields, conversion: Conversion) -> None:
         is_single = isinstance(patterns, str) and patterns and exactly(patterns) == patterns
         if not is_single and place[0] in _KEYS:
             by.append(_KEYS[place[0]] + "".join(place[1:]))
+        elif place[0] == "caller-labels":
+            counted = "" if is_single else ", and all its values share one counter"
+            conversion.note(f"the custom argument {place[1]} became a label of the caller{counted}")
     if match.get("ip") == "*":
         del match["ip"]
     rule = head | {"match": match, "by": [] if fields.flag("regex_combine") else by}
@@ -287,12 +327,16 @@ def _breaker(fields: ForeignFields, conversion: Conversion) -> None:
         api.ignore("protocol")
         method = api.text("method", "*")
         own = _interface(api.child("path")) | ({} if method == "*" else {"method": method})
-        rule = head | {"match": match | own, "level": level.lower(), "failure": _failure(block)}
+        rule = head | {
+            "match": match | own,
+            "level": level.lower(),
+            "failure": _failure(block, conversion),
+        }
         rule["open-when"] = _open_when(block)
         conversion.add(callee.text("service", "*"), "breaker", rule | tail)
 
 
-def _failure(fields: ForeignFields) -> Plain:
+def _failure(fields: ForeignFields, conversion: Conversion) -> Plain:
     failure: Plain = {}
     for each in fields.children("error_conditions"):
         condition = each.child("condition")
@@ -300,8 +344,13 @@ def _failure(fields: ForeignFields) -> Plain:
             condition.ignore("type value_type")
             failure["slower-than"] = seconds(condition.number("value") / 1000)
             failure.setdefault("status", [])
-        else:
-            failure.setdefault("status", []).extend(_statuses(condition))
+            continue
+        statuses = _statuses(condition)
+        if not statuses or {"2xx", "200"} & set(statuses):
+            # For example "not 0", which as a status would make every answer a failure.
+            conversion.note("its return codes are no HTTP statuses: 5xx counts as a failure")
+            statuses = ["5xx"]
+        failure.setdefault("status", []).extend(statuses)
     return failure
 
 
@@ -345,10 +394,7 @@ def _lane_group(fields: ForeignFields, conversion: Conversion) -> None:
     for rule in fields.children("rules"):
         rule.ignore(f"{_BOOKKEEPING} group_name")
         head, traffic = _head(rule, is_on=rule.flag("enable")), rule.child("traffic_match_rule")
-        arguments = traffic.children("arguments")
-        is_any = traffic.word("matchMode", ("AND", "OR")) == "OR"
-        groups = [[each] for each in arguments] if is_any else [arguments]
-        match = any_of([_match(each, conversion) for each in groups])
+        match = any_of([_match(each, conversion) for each in _alternatives(traffic)])
         value = rule.text("default_label_value") or head["name"]
         values = [exactly(str(each)) for each in as_list(rule.take("label_values")) or [value]]
         is_strict = rule.word("match_mode", ("STRICT", "PERMISSIVE")) == "STRICT"
@@ -364,10 +410,15 @@ def _lane_group(fields: ForeignFields, conversion: Conversion) -> None:
             conversion.note(f"{value} is strict for all services, not only for those of its group")
 
 
+def _detection(_fields: ForeignFields, _conversion: Conversion) -> None:
+    raise NotCarriedError("it probes instances: add probe.http to the service's breaker rule")
+
+
 _KINDS = (
     (("routing_config",), _routing),
     (("amounts", "concurrency_amount"), _rate_limit),
     (("rule_matcher",), _breaker),
     (("entries",), _lane_group),
     (("inbounds", "outbounds"), _old_routing),
+    (("target_service",), _detection),
 )

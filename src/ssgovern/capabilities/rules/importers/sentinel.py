@@ -1,7 +1,7 @@
 """Converts Sentinel's flow, degrade, parameter, system and authority rules.
 
 They are read as data sources, the dashboard's API and `getRules` write them: a JSON list whose
-entries do not name their type.
+entries do not name their type. Spring's `/actuator/sentinel` has several such lists.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from ssgovern.capabilities.rules.importers.conversion import (
 )
 
 _SYSTEM = ("highestSystemLoad", "highestCpuUsage", "avgRt", "maxThread", "qps")
-_HTTP = re.compile(r"(?:([A-Z]+):)?(?:https?://([^/:]+)(?::\d+)?)?(/.*)")
+_HTTP = re.compile(r"(?:([A-Z]+):)?(?:https?://([^/:]+)(?::\d+)?|(?=/))(/.*)?")
 _RPC = re.compile(r"(\w+(?:\.\w+)+)(?:[:/](\w+)(?:\(.*\))?)?")
 
 
@@ -39,12 +39,7 @@ class _Resource(NamedTuple):
 
 def carry_over(values: list[Any], conversion: Conversion) -> None:
     """Convert the rules of all files."""
-    entries = [
-        entry
-        for value in values
-        for entry in as_list(value.get("data", value) if isinstance(value, dict) else value)
-        if isinstance(entry, dict)
-    ]
+    entries = [entry for value in values for entry in _entries_in(value) if isinstance(entry, dict)]
     # The dashboard wraps parameter and authority rules.
     rules = [
         each | each["rule"] if isinstance(each.get("rule"), dict) else each for each in entries
@@ -54,6 +49,15 @@ def carry_over(values: list[Any], conversion: Conversion) -> None:
         if fields.has("resource", *_SYSTEM):
             with conversion.converting(f"rule {number} ({rule.get('resource', 'system')})", fields):
                 _convert(fields, rules, conversion)
+
+
+def _entries_in(value: object) -> list[Any]:
+    if not isinstance(value, dict):
+        return as_list(value)
+    if not isinstance(value.get("rules"), dict):
+        return as_list(value.get("data", value))
+    listed = (entry for each in value["rules"].values() for entry in as_list(each))
+    return [{"app": value.get("appName"), **each} for each in listed if isinstance(each, dict)]
 
 
 def _convert(fields: ForeignFields, rules: list[Plain], conversion: Conversion) -> None:
@@ -81,13 +85,17 @@ def _resource(fields: ForeignFields, app: str) -> _Resource:
     if fields.flag("regex") and name.startswith("/"):
         return _Resource(name, app, {"path": f"~{name}"})
     if http := _HTTP.fullmatch(name):
-        match = ({"method": http[1]} if http[1] else {}) | {"path": path_pattern(http[3])}
+        match = ({"method": http[1]} if http[1] else {}) | {"path": path_pattern(http[3] or "/")}
+        if http[2] and ("." in http[2] or http[2] == "localhost"):
+            raise NotCarriedError(f"{http[2]} is a host and not a service, so no rule governs it")
         if http[2]:
             return _Resource(name, http[2], {"caller": exactly(app), **match}, "caller")
         return _Resource(name, app, match)
     if rpc := _RPC.fullmatch(name):
         return _Resource(name, app, {"rpc": f"{rpc[1]}/{rpc[2] or '*'}"})
-    raise NotCarriedError("its resource is a name in the code, not a path or an RPC method")
+    raise NotCarriedError(
+        "its resource is a name in the code, not a path or an RPC method: replace it by the path"
+    )
 
 
 def _flow(

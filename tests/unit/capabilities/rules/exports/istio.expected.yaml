@@ -1,6 +1,6 @@
 # DestinationRule orders: not carried over: spec.trafficPolicy.tls, spec.trafficPolicy.connectionPool.http.http1MaxPendingRequests
 # VirtualService orders, http[1]: left out: match.authority has no counterpart
-# VirtualService orders, http[2]: left out: it sends calls to another service, monolith
+# VirtualService orders, http[2]: left out its route: it sends calls to another service, monolith
 # VirtualService orders, http[3]: not carried over: retryOn cancelled
 # VirtualService orders, http[3]: only idempotent methods are retried: see retry.methods
 # VirtualService orders, http[3]: not carried over: headers
@@ -43,6 +43,9 @@ rules:
     - path: /v2/*
       headers: {end-user: ann}
     - caller-labels: {app: tester}
+  balance: {by: hash, key: 'header:x-user'}
+  connections: {max: 50}
+- match: {path: /legacy*}
   balance: {by: hash, key: 'header:x-user'}
   connections: {max: 50}
 - name: canary

@@ -1,4 +1,4 @@
-# rule by parameter: left out: it compares with a parameter or an environment variable
+# rule by parameter: left out its part 1: it compares with a parameter or an environment variable
 # rule per user: not carried over: adjuster
 # rule payments: not carried over: faultDetectConfig
 # rule canary: only the first priority is kept: without it, calls go to any instance

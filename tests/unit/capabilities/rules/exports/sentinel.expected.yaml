@@ -1,6 +1,6 @@
 # rule 4 (GET:http://stock/items/**): the limit has no warm-up: see balance.warmup in a call rule
 # rule 5 (/search): left out: it depends on another resource (strategy relate or chain)
-# rule 6 (getTemplate): left out: its resource is a name in the code, not a path or an RPC method
+# rule 6 (getTemplate): left out: its resource is a name in the code, not a path or an RPC method: replace it by the path
 # rule 9 (/items): turned off: in 'by', name the header or query parameter of its argument
 # rule 9 (/items): not carried over: paramFlowItemList
 # rule 10 (system): not carried over: highestCpuUsage; an adaptive limit protects a process
