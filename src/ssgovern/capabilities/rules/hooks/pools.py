@@ -52,6 +52,8 @@ class InstancePools(Generic[Pool]):
 
     retired: list[InstancePool[Pool]]
     _services: dict[str, _ServicePools[Pool]]
+    _loop: asyncio.AbstractEventLoop | None
+    _next_sweep: asyncio.TimerHandle | None
 
     def __init__(
         self,
@@ -182,9 +184,9 @@ class InstancePools(Generic[Pool]):
         self._lock = threading.Lock()
         self._services = {}
         self.retired = []
-        self._loop: asyncio.AbstractEventLoop | None = None
+        self._loop = None
         self._closing: set[asyncio.Task[None]] = set()
-        self._next_sweep: asyncio.TimerHandle | None = None
+        self._next_sweep = None
 
 
 def _addresses(target: CallTarget) -> set[str]:
