@@ -208,6 +208,36 @@ def small_in_failover(seed: int) -> tuple[int, int]:
         return story.extremes(since)
 
 
+def crowded(seed: int) -> dict[str, tuple[int, int]]:
+    """A fifth of the limit, which is too little to divide among the instances, in three phases."""
+
+    def pair(first: int) -> Load:
+        return lambda number: 0.12 * LIMIT * (number in (first, first + 1)) + 3.0
+
+    with told(seed, f"rate: {LIMIT // 5}/s") as story:
+        since = story.world.now
+        story.begin(even(0.6), 1.5)
+        found = {"cold": story.extremes(since)}
+        since = story.world.now
+        story.wait(1.0)
+        story.fail_over(power=True)
+        found["failover"] = story.extremes(since)
+        since = story.world.now
+        for first in (0, 2):
+            story.begin(pair(first), 1.2)
+        found["jumps"] = story.extremes(since)
+        assert 0 < max(story.waits) <= limits.QUOTA_ASK_MS / 1000 + 0.001
+        return {phase: (5 * least, 5 * most) for phase, (least, most) in found.items()}
+
+
+def in_cold_start(seed: int, rate: int) -> int:
+    """Return the most calls admitted in a second when five times the limit arrives at once."""
+    with told(seed, f"rate: {rate}/s") as story:
+        since = story.world.now
+        story.begin(even(5 * rate / LIMIT), 1.3)
+        return story.extremes(since)[1]
+
+
 def holds(extremes: tuple[int, int], least: float = 0.95, most: float = 1.02) -> bool:
     return least * LIMIT <= extremes[0] and extremes[1] <= most * LIMIT
 
@@ -223,6 +253,20 @@ def test_shares_follow_a_jump_of_demand() -> None:
     """At least 80 % are admitted in the worst second."""
     extremes = after_jumps(0)
     assert holds(extremes, 0.8, 1.1), extremes
+
+
+def test_a_limit_with_many_clients_asks_and_holds() -> None:
+    """Its calls ask the primary, and fall back to their shares during a failover."""
+    found = crowded(0)
+    assert found["cold"][1] <= LIMIT, found
+    assert holds(found["failover"]), found
+    assert holds(found["jumps"], 0.8, 1.2), found
+
+
+@pytest.mark.parametrize("rate", [LIMIT, 50])
+def test_a_cold_start_stays_within_the_limit(rate: int) -> None:
+    """The burst is part of the first second's calls, not an addition to them."""
+    assert 0.8 * rate <= in_cold_start(0, rate) <= rate
 
 
 def test_the_shares_of_killed_instances_are_reassigned() -> None:
@@ -292,6 +336,12 @@ def test_a_new_primary_that_forgets_absent_holders_is_found(
     """Planted bug: the first client that reports gets the whole limit."""
     monkeypatch.setattr(shares, "_recovery_end", lambda _held, now_s, _took_over_s: now_s)
     assert not holds(in_failover(0, even(3), power=False))
+
+
+def test_a_burst_on_top_of_a_cold_start_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Planted bug: clients keep the tokens that they started with."""
+    monkeypatch.setattr(allowance.Allowance, "_keep_cold_start", lambda *_: None)
+    assert in_cold_start(0, LIMIT) > 1.1 * LIMIT
 
 
 def test_shares_that_never_expire_are_found(monkeypatch: pytest.MonkeyPatch) -> None:

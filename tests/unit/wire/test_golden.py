@@ -16,6 +16,7 @@ import cluster_messages
 import configuration_messages
 import observing_messages
 import pytest
+import quota_messages
 from builders import deregistered, ended, epoch_started, instance, registered, updated
 from google.protobuf.descriptor import Descriptor
 from google.protobuf.message import Message
@@ -31,6 +32,7 @@ from ssgovern.wire.pb import (
     model_pb2,
     native_pb2,
     peer_pb2,
+    quota_pb2,
 )
 
 GOLDEN = Path(__file__).parent / "golden"
@@ -331,6 +333,7 @@ def _cases() -> dict[str, tuple[Message, bytes]]:
         changing_messages,
         checking_messages,
         configuration_messages,
+        quota_messages,
     ):
         for name, part in messages.PARTS.items():
             cases[name] = part, encode(part)
@@ -408,7 +411,7 @@ def _reached(message: Message, found: dict[str, set[str]]) -> None:
 def _defined() -> dict[str, Descriptor]:
     found: dict[str, Descriptor] = {}
     files = (access_pb2, applied_pb2, configuration_pb2, log_pb2, metadata_pb2, model_pb2)
-    for file in (*files, native_pb2, peer_pb2):
+    for file in (*files, native_pb2, peer_pb2, quota_pb2):
         descriptors: dict[str, Descriptor] = file.DESCRIPTOR.message_types_by_name
         found |= {descriptor.full_name: descriptor for descriptor in descriptors.values()}
     return found

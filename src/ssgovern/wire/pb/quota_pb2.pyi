@@ -28,16 +28,20 @@ class SharesRequest(_message.Message):
     def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., reports: _Optional[_Iterable[_Union[ShareReport, _Mapping]]] = ...) -> None: ...
 
 class ShareGrant(_message.Message):
-    __slots__ = ("share", "due", "holders", "contended")
+    __slots__ = ("share", "due", "holders", "contended", "cold", "recovering")
     SHARE_FIELD_NUMBER: _ClassVar[int]
     DUE_FIELD_NUMBER: _ClassVar[int]
     HOLDERS_FIELD_NUMBER: _ClassVar[int]
     CONTENDED_FIELD_NUMBER: _ClassVar[int]
+    COLD_FIELD_NUMBER: _ClassVar[int]
+    RECOVERING_FIELD_NUMBER: _ClassVar[int]
     share: int
     due: int
     holders: int
     contended: bool
-    def __init__(self, share: _Optional[int] = ..., due: _Optional[int] = ..., holders: _Optional[int] = ..., contended: _Optional[bool] = ...) -> None: ...
+    cold: bool
+    recovering: bool
+    def __init__(self, share: _Optional[int] = ..., due: _Optional[int] = ..., holders: _Optional[int] = ..., contended: _Optional[bool] = ..., cold: _Optional[bool] = ..., recovering: _Optional[bool] = ...) -> None: ...
 
 class SharesResponse(_message.Message):
     __slots__ = ("grants",)
@@ -46,7 +50,7 @@ class SharesResponse(_message.Message):
     def __init__(self, grants: _Optional[_Iterable[_Union[ShareGrant, _Mapping]]] = ...) -> None: ...
 
 class TakeRequest(_message.Message):
-    __slots__ = ("service", "counter", "calls_per_s", "burst", "wait_s", "used", "asked", "share")
+    __slots__ = ("service", "counter", "calls_per_s", "burst", "wait_s", "used", "asked", "share", "cold_calls", "cold_s", "taken")
     SERVICE_FIELD_NUMBER: _ClassVar[int]
     COUNTER_FIELD_NUMBER: _ClassVar[int]
     CALLS_PER_S_FIELD_NUMBER: _ClassVar[int]
@@ -55,6 +59,9 @@ class TakeRequest(_message.Message):
     USED_FIELD_NUMBER: _ClassVar[int]
     ASKED_FIELD_NUMBER: _ClassVar[int]
     SHARE_FIELD_NUMBER: _ClassVar[int]
+    COLD_CALLS_FIELD_NUMBER: _ClassVar[int]
+    COLD_S_FIELD_NUMBER: _ClassVar[int]
+    TAKEN_FIELD_NUMBER: _ClassVar[int]
     service: _model_pb2.ServiceKey
     counter: bytes
     calls_per_s: float
@@ -63,7 +70,10 @@ class TakeRequest(_message.Message):
     used: float
     asked: float
     share: float
-    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., counter: _Optional[bytes] = ..., calls_per_s: _Optional[float] = ..., burst: _Optional[float] = ..., wait_s: _Optional[float] = ..., used: _Optional[float] = ..., asked: _Optional[float] = ..., share: _Optional[float] = ...) -> None: ...
+    cold_calls: float
+    cold_s: float
+    taken: int
+    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., counter: _Optional[bytes] = ..., calls_per_s: _Optional[float] = ..., burst: _Optional[float] = ..., wait_s: _Optional[float] = ..., used: _Optional[float] = ..., asked: _Optional[float] = ..., share: _Optional[float] = ..., cold_calls: _Optional[float] = ..., cold_s: _Optional[float] = ..., taken: _Optional[int] = ...) -> None: ...
 
 class TakeResponse(_message.Message):
     __slots__ = ("admitted", "used", "asked")

@@ -1,7 +1,8 @@
 """A client's part of a divided limit: admits calls from its share, and measures the demand.
 
 Pure, and not thread-safe. No call waits for the primary. A client that has no share yet uses an
-even part of the limit, and repays those calls from its first share if the limit is contended.
+even part of the limit, and repays those calls from its first share if the limit is contended. In
+the first second of a limit's use, a client admits no more than its shares earn in that second.
 """
 
 from __future__ import annotations
@@ -11,13 +12,20 @@ from typing import NamedTuple
 
 from ssgovern import limits
 from ssgovern.capabilities.rules.language.model import LimitRule
-from ssgovern.capabilities.rules.quota.shares import DEMAND_MAX, WHOLE, GrantedShare
+from ssgovern.capabilities.rules.quota.shares import COLD_S, DEMAND_MAX, WHOLE, GrantedShare
 
-_BURST_S = 0.2
+BURST_S = 0.2
 """The default burst, in seconds of the rate. It evens out the noise between two reports."""
 _SPARE_CALLS = 3.0
 """Added to every client's burst, because calls come in clusters even at a low rate."""
+CROWDED_PER_S = 50.0
+"""With less of the limit than this for each client, chance makes shares inexact."""
+COLD_PART = 0.9
+"""The part of the limit that a cold start admits. The rest covers calls before the first shares."""
+_CROWDED_PART = 0.99
+"""The part that crowded clients use under overload, so that chance seldom exceeds the limit."""
 _IDLE_S = 1.0
+_JOINING_S = 0.2
 _PEAK_S = 0.5
 _RECENT_S, _USUAL_S = 0.3, 2.0
 _JUMP_DEVIATIONS = 4.0
@@ -97,7 +105,9 @@ class Allowance:
         self._filled_s = self._reported_s = self._called_s = self._trusted_until_s = 0.0
         self._asked = 0
         self._meter = _DemandMeter()
-        self._is_cut_off = self._is_contended = False
+        self._is_cut_off = self._is_contended = self._is_recovering = False
+        self._cold_until_s = self._cold_calls = 0.0
+        """During a cold start, the calls that the shares have earned less those admitted."""
         self.configure(rule)
 
     def __repr__(self) -> str:
@@ -108,13 +118,38 @@ class Allowance:
         assert rule.rate is not None, "only rate limits are shared"
         self._rule = rule
         self._calls_per_s = rule.rate.calls / rule.rate.per_s
-        self._burst = rule.burst or self._calls_per_s * _BURST_S
+        self._burst = rule.burst or self._calls_per_s * BURST_S
         self._tokens = min(self._tokens, self._capacity)
 
     @property
     def is_hurried(self) -> bool:
         """Whether to report early, because other clients are about to free this client's due."""
         return self._share < 0.75 * self._due
+
+    @property
+    def is_cold(self) -> bool:
+        """Whether the limit came into use less than a second before the last report."""
+        return self._reported_s < self._cold_until_s
+
+    @property
+    def is_new(self) -> bool:
+        """Whether a cold start has just begun, so that further clients are probably joining."""
+        return self._cold_until_s - self._reported_s > COLD_S - _JOINING_S
+
+    @property
+    def is_crowded(self) -> bool:
+        """Whether the limit has too many clients to be divided exactly."""
+        return self._calls_per_s < CROWDED_PER_S * self._holders
+
+    @property
+    def may_ask(self) -> bool:
+        """Whether the primary knows all clients, so that one counter can decide for them."""
+        return self._held is not None and not (self._is_recovering or self._is_cut_off)
+
+    @property
+    def overload_share(self) -> float | None:
+        """The share, if the limit is under overload and past its cold start."""
+        return self._share if self._is_contended and not self.is_cold else None
 
     @property
     def _share(self) -> float:
@@ -138,6 +173,8 @@ class Allowance:
         if now_s >= self._trusted_until_s and self._rule.alone != "last-share":
             return ADMITTED if self._rule.alone == "open" else CLOSED
         calls_per_s = self._fill(now_s)
+        if self._cold_until_s and self._held is not None:
+            self._keep_cold_start(now_s)
         verdict = ADMITTED
         if self._tokens < 1.0:
             if not calls_per_s:
@@ -147,19 +184,30 @@ class Allowance:
                 return CallVerdict(admitted=False, delay_s=min(delay_s, CLOSED.delay_s))
             verdict = CallVerdict(admitted=True, delay_s=delay_s)
         self._tokens -= 1.0
+        self._cold_calls -= 1.0
         self._borrowed += 1
         return verdict
+
+    def _keep_cold_start(self, now_s: float) -> None:
+        left_s = self._cold_until_s - now_s
+        if left_s <= 0.0:
+            self._cold_until_s = 0.0
+            return
+        coming = left_s * self._calls_per_s * max(self._share, self._due) * COLD_PART
+        self._tokens = min(self._tokens, max(0.0, self._cold_calls + coming))
 
     def give_back(self) -> None:
         """Undo an admission, because another rule rejected the call."""
         self._tokens = min(self._tokens + 1.0, self._capacity)
         self._borrowed = max(0, self._borrowed - 1)
+        self._cold_calls += 1.0
         self._asked = max(0, self._asked - 1)
 
     def _wake(self, now_s: float) -> None:
         self.is_active = True
         self._filled_s = self._reported_s = now_s
         self._asked = self._borrowed = 0
+        self._cold_until_s, self._cold_calls = now_s + COLD_S, 0.0
         self._meter = _DemandMeter()
         self._tokens = self._capacity
         if not self._is_cut_off:
@@ -167,8 +215,12 @@ class Allowance:
 
     def _fill(self, now_s: float) -> float:
         calls_per_s = self._calls_per_s * self._share
+        if self._is_contended and self.is_crowded:
+            calls_per_s *= _CROWDED_PART
         if now_s > self._filled_s:
             earned = (now_s - self._filled_s) * calls_per_s
+            if self._held is not None:
+                self._cold_calls += earned * COLD_PART
             if (advance_s := min(now_s, self._advance_until_s) - self._filled_s) > 0.0:
                 earned += advance_s * self._calls_per_s * (self._due - self._share)
             self._tokens = min(self._tokens + earned, self._capacity)
@@ -198,6 +250,9 @@ class Allowance:
         self._fill(now_s)
         if self._held is None and grant.contended:
             self._tokens = -min(self._borrowed, self._capacity)
+        if self._held is None and (self._rule.burst is not None or not grant.cold):
+            self._cold_until_s = 0.0
+        self._is_recovering = grant.recovering
         self._held, self._holders = min(grant.share, WHOLE), max(1, grant.holders)
         self._is_contended = grant.contended
         self._due = min(grant.due, WHOLE) / WHOLE

@@ -16,7 +16,7 @@ from ssgovern import limits
 
 _MEMORY_S = 5.0
 _MEMORY_CALLS = 20
-_RECOVERING_CLIENTS_MAX = 32
+_RECOVERING_CLIENTS_MAX = 64
 _ROUNDING = 1e-9
 
 
@@ -26,6 +26,9 @@ class Bucket(NamedTuple):
     calls_per_s: float
     burst: float
     wait_s: float = 0.0
+    cold_calls: float = 0.0
+    cold_s: float = 0.0
+    """A new counter admits `cold_calls` in all during this time, so its burst is no addition."""
 
     def has_room(self, used: float) -> bool:
         """Whether one more call is admitted, possibly after a delay."""
@@ -57,6 +60,8 @@ class CounterClaim(NamedTuple):
     session: bytes = b""
     reading: Reading = Reading()
     share: float = 1.0
+    taken: int = 0
+    """The calls that the client has admitted without the counter since its last request."""
 
 
 class _Recovery(NamedTuple):
@@ -70,6 +75,13 @@ class _Counter(NamedTuple):
     at_s: float
     unneeded_s: float
     recovery: _Recovery | None
+    cold_until_s: float
+
+
+def _has_cooled(counter: _Counter, bucket: Bucket, now_s: float) -> bool:
+    """Whether a counter has drained, and has not been asked for as long as a cold start lasts."""
+    drained_s = max(counter.at_s, counter.cold_until_s) + counter.used / bucket.calls_per_s
+    return now_s >= max(drained_s, counter.at_s + bucket.cold_s)
 
 
 class CounterTable:
@@ -97,16 +109,21 @@ class CounterTable:
             counters = self._owners[owner] = OrderedDict()
         self._owners.move_to_end(owner)
         counter = counters.pop(name, None)
-        if counter is None:
-            self.counters += 1
+        self.counters += counter is None
+        if counter is None or (bucket.cold_s and _has_cooled(counter, bucket, now_s)):
             used, asked = min(claim.reading.used, bucket.burst), claim.reading.asked
             recovery = _Recovery(now_s + limits.QUOTA_RECOVERY_MS / 1000.0, {}) if used else None
+            cold_until_s = now_s
+            if bucket.cold_s and not used:
+                used, cold_until_s = bucket.burst - bucket.cold_calls, now_s + bucket.cold_s
         else:
-            recovery, seconds = counter.recovery, now_s - counter.at_s
+            recovery, cold_until_s, used = counter.recovery, counter.cold_until_s, counter.used
+            seconds = now_s - max(counter.at_s, cold_until_s)
             if recovery is not None:
                 reserved = max(0.0, 1.0 - sum(recovery.shares.values()))
                 seconds -= reserved * (min(now_s, recovery.until_s) - counter.at_s)
-            used = bucket.drained(counter.used, seconds)
+            if now_s >= cold_until_s:
+                used = bucket.drained(used, seconds)
             # The rule may have been changed to a smaller burst.
             used = min(used, bucket.burst + bucket.wait_s * bucket.calls_per_s)
             asked = bucket.faded(counter.asked, now_s - counter.at_s)
@@ -117,17 +134,19 @@ class CounterTable:
                 used = max(used, min(claim.reading.used, bucket.burst))
             if now_s >= recovery.until_s or len(recovery.shares) > _RECOVERING_CLIENTS_MAX:
                 recovery = None
+        if recovery is None:
+            used = max(used, min(used + claim.taken, bucket.burst))
         admitted = bucket.has_room(used)
         reading = Reading(used + admitted, asked + 1.0)
-        unneeded_s = now_s + max(_MEMORY_S, reading.used / bucket.calls_per_s)
-        counters[name] = _Counter(*reading, now_s, unneeded_s, recovery)
+        unneeded_s = max(now_s, cold_until_s) + max(_MEMORY_S, reading.used / bucket.calls_per_s)
+        counters[name] = _Counter(*reading, now_s, unneeded_s, recovery, cold_until_s)
         if len(counters) >= len(self._owners.get(self._largest, ())):
             self._largest = owner
         if self.counters > limits.QUOTA_COUNTERS_MAX:
             # A flood of keys at one service must not reset the counters of another.
             self._drop_oldest(self._largest)
             self.evicted += 1
-        return admitted, reading
+        return admitted, reading._replace(used=max(0.0, reading.used))
 
     def _drop_unneeded(self, owner: Hashable, now_s: float) -> None:
         """Drop up to two drained counters, so that the table shrinks as it is used."""

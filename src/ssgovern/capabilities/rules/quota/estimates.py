@@ -11,8 +11,15 @@ from dataclasses import dataclass
 
 from ssgovern import limits
 from ssgovern.capabilities.rules.language.model import LimitRule
-from ssgovern.capabilities.rules.quota.allowance import ADMITTED, CLOSED, CallVerdict
+from ssgovern.capabilities.rules.quota.allowance import (
+    ADMITTED,
+    BURST_S,
+    CLOSED,
+    COLD_PART,
+    CallVerdict,
+)
 from ssgovern.capabilities.rules.quota.counters import Bucket, Reading
+from ssgovern.capabilities.rules.quota.shares import COLD_S
 
 
 @dataclass(slots=True)
@@ -33,7 +40,9 @@ class Estimate:
 class Estimates:
     """The most recently used counters of one rule."""
 
-    def __init__(self, rule: LimitRule) -> None:
+    def __init__(self, rule: LimitRule, *, is_divided: bool = False) -> None:
+        """If the limit `is_divided`, it is asked only while it has many clients."""
+        self._is_divided = is_divided
         self._known: OrderedDict[bytes, Estimate] = OrderedDict()
         self.configure(rule)
 
@@ -42,7 +51,17 @@ class Estimates:
         assert rule.rate is not None, "only rate limits are shared"
         self._alone = rule.alone
         calls, per_s = rule.rate
-        self.bucket = Bucket(calls / per_s, rule.burst or calls, rule.wait_s)
+        rate = calls / per_s
+        if rule.burst is not None:
+            self.bucket = Bucket(rate, rule.burst, rule.wait_s)
+        elif self._is_divided:
+            self.bucket = Bucket(
+                rate, rate * BURST_S, rule.wait_s, rate * COLD_S * COLD_PART, COLD_S
+            )
+        elif rule.wait_s:
+            self.bucket = Bucket(rate, calls, rule.wait_s)
+        else:
+            self.bucket = Bucket(rate, calls, 0.0, calls, min(per_s, COLD_S))
         for each in self._known.values():
             each.used = min(each.used, self.bucket.burst)
             each.used_alone = min(each.used_alone, self.bucket.burst)

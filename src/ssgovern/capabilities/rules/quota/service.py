@@ -58,9 +58,7 @@ class QuotaService:
                     limit, session, report.demand, report.held, now_s, took_over_s
                 )
                 self.answers["share" if grant.holders else "no-room"] += 1
-            response.grants.add(
-                share=grant.share, due=grant.due, holders=grant.holders, contended=grant.contended
-            )
+            response.grants.add(**grant._asdict())
         return response
 
     def take(
@@ -73,9 +71,11 @@ class QuotaService:
             _number("calls_per_s", request.calls_per_s, 1.0 / _NUMBER_MAX),
             _number("burst", request.burst, 1.0),
             _number("wait_s", request.wait_s, 0.0),
+            _number("cold_calls", request.cold_calls, 0.0),
+            _number("cold_s", request.cold_s, 0.0),
         )
         estimate = Reading(_number("used", request.used, 0.0), _number("asked", request.asked, 0.0))
-        claim = CounterClaim(session, estimate, _number("share", request.share, 0.0))
+        claim = CounterClaim(session, estimate, _number("share", request.share, 0.0), request.taken)
         admitted, reading = self.counters.on_take(
             (key, side), request.counter, bucket, claim, now_s
         )

@@ -18,6 +18,8 @@ from ssgovern import limits
 
 WHOLE = 1_000_000
 DEMAND_MAX = 1_000 * WHOLE
+COLD_S = 1.0
+"""The start of a limit's use, in which its burst is part of its rate and not an addition."""
 _UNCLAIMED = WHOLE // 10
 """The part that a recovering primary divides until a client shows a share of its predecessor."""
 
@@ -29,6 +31,8 @@ class GrantedShare(NamedTuple):
     due: int
     holders: int
     contended: bool
+    cold: bool = False
+    recovering: bool = False
 
 
 NO_GRANT = GrantedShare(0, 0, 0, contended=False)
@@ -40,6 +44,7 @@ class _Division:
     """The sums over the holders of one limit."""
 
     recovers_until_s: float
+    cold_until_s: float
     claimed: int = 0
     """The shares that holders brought from an earlier primary."""
     holders: int = 0
@@ -126,7 +131,14 @@ class ShareTable:
         holding.share, holding.sent = max(share, kept), share
         holding.reported_s, holding.demand = now_s, demand
         division.granted = others + holding.share
-        return GrantedShare(share, due, division.holders, contended=division.demand > capacity)
+        return GrantedShare(
+            share,
+            due,
+            division.holders,
+            contended=division.demand > capacity,
+            cold=now_s < division.cold_until_s and not division.claimed,
+            recovering=now_s < division.recovers_until_s,
+        )
 
     def on_leave(self, limit: Hashable, session: bytes) -> None:
         """Free a client's share, if it has one."""
@@ -161,7 +173,8 @@ class ShareTable:
     ) -> _Holding:
         division = self._divisions.get(limit)
         if division is None:
-            division = self._divisions[limit] = _Division(_recovery_end(held, now_s, took_over_s))
+            recovers_until_s = _recovery_end(held, now_s, took_over_s)
+            division = self._divisions[limit] = _Division(recovers_until_s, now_s + COLD_S)
         division.holders += 1
         division.claimed += held
         self._per_session[session] += 1

@@ -1,7 +1,9 @@
 """Rate limits that all processes share: the client's requests to the primary of the service.
 
 A limit of `DIVIDED_PER_S` or more without `by` is divided, and its calls never wait for a node.
-Other limits ask for each call, which waits `QUOTA_ASK_MS` at most. The decisions are in `quota/`.
+Other limits ask for each call, which waits `QUOTA_ASK_MS` at most. So does a divided limit up to
+`ASKED_PER_S_MAX` while it has too many clients; their shares then serve when no primary answers.
+The decisions are in `quota/`.
 
 `take` and `give_back` may run in any thread; everything else runs on the registry's loop.
 Invariant: a client whose limits see no calls sends nothing and has no task.
@@ -16,14 +18,14 @@ from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from contextvars import Context
 from hashlib import blake2b
-from math import inf
+from math import ceil, inf
 from typing import TypeVar
 
 from google.protobuf.message import Message
 
 from ssgovern import limits
 from ssgovern.capabilities.rules.language.model import LimitRule
-from ssgovern.capabilities.rules.quota.allowance import Allowance, CallVerdict
+from ssgovern.capabilities.rules.quota.allowance import ADMITTED, Allowance, CallVerdict
 from ssgovern.capabilities.rules.quota.counters import Reading
 from ssgovern.capabilities.rules.quota.estimates import Estimates
 from ssgovern.capabilities.rules.quota.shares import GrantedShare
@@ -42,6 +44,8 @@ M = TypeVar("M", bound=Message)
 
 DIVIDED_PER_S = 100.0
 """Below this rate, there are too few calls between two reports to divide them."""
+ASKED_PER_S_MAX = 1000.0
+"""Above this rate, a request for each call would cost the primary too much."""
 _ASK_S = limits.QUOTA_ASK_MS / 1000.0
 _REQUEST_S = 0.5
 _HURRIED_S = 0.025
@@ -59,6 +63,29 @@ def _kind_of(rule: LimitRule) -> type[Allowance | Estimates | RateLimiter]:
     if not calls:
         return RateLimiter
     return Estimates if rule.by or calls < DIVIDED_PER_S * per_s else Allowance
+
+
+class _Crowd:
+    """A divided limit's way to the counter that decides while the limit has many clients."""
+
+    def __init__(self, rule: LimitRule, allowance: Allowance) -> None:
+        self._allowance = allowance
+        self.estimates = Estimates(rule, is_divided=True)
+        self.by_share = ADMITTED
+        """The share's verdict on the present call."""
+        self.taken = 0
+        """The calls that the share has admitted since the last request."""
+
+    def claim(self, request: quota_pb2.TakeRequest, *, is_sent: bool) -> None:
+        """Describe this client's use of its share, so that the counter continues from it."""
+        share = self._allowance.overload_share
+        request.used, request.share = (0.0, 1.0) if share is None else (request.burst, share)
+        if not self._allowance.is_cold:
+            request.cold_s = 0.0
+        if is_sent:
+            request.taken, self.taken = min(self.taken, ceil(request.calls_per_s)), 0
+        else:
+            self.taken += self.by_share.admitted
 
 
 class SharedLimits:
@@ -177,15 +204,17 @@ class SharedLimits:
                 if grant is not None and request.reports[index].leaves:
                     allowance.on_left()
                 elif grant is not None and grant.holders:
-                    share = GrantedShare(grant.share, grant.due, grant.holders, grant.contended)
+                    share = GrantedShare(*(getattr(grant, name) for name in GrantedShare._fields))
                     allowance.on_grant(share, sent_s, now_s)
                 else:
                     allowance.on_failure(is_final=now_s < self._paused_until_s)
-            return bool(grants) and any(each.is_hurried for _, each in batch)
+            return bool(grants) and any(each.is_hurried or each.is_new for _, each in batch)
 
     # --- small limits ----------------------------------------------------------------------
 
-    def ask(self, estimates: Estimates, counter: bytes) -> CallVerdict | Ticket:
+    def ask(
+        self, estimates: Estimates, counter: bytes, crowd: _Crowd | None = None
+    ) -> CallVerdict | Ticket:
         """Decide on one call under a small limit. The caller holds the lock."""
         now_s = self.now_s()
         estimate, bucket = estimates.of(counter, now_s), estimates.bucket
@@ -205,8 +234,12 @@ class SharedLimits:
             used=estimate.used_alone if estimate.asked else 0.0,
             asked=estimate.asked,
             share=estimate.share,
+            cold_calls=bucket.cold_calls,
+            cold_s=bucket.cold_s,
         )
-        alone = estimates.take_alone(estimate)
+        alone = estimates.take_alone(estimate) if crowd is None else crowd.by_share
+        if crowd is not None:
+            crowd.claim(request, is_sent=may_send)
         if not may_send:
             return alone
         # While the primary is silent, one request at a time looks for it, and no call waits.
@@ -251,6 +284,14 @@ class SharedLimits:
             ticket.settle(verdict.admitted)
 
 
+def _crowd_of(rule: LimitRule, state: object) -> _Crowd | None:
+    assert rule.rate is not None, "only rate limits are shared"
+    calls, per_s = rule.rate
+    if isinstance(state, Allowance) and calls <= ASKED_PER_S_MAX * per_s:
+        return _Crowd(rule, state)
+    return None
+
+
 class SharedLimiter:
     """One shared limit; implements `limiting.Limiter`."""
 
@@ -258,6 +299,7 @@ class SharedLimiter:
         self._shared = shared
         self._name = blake2b(rule.id.encode(errors="replace"), digest_size=16).digest()
         self._state = _kind_of(rule)(rule)
+        self._crowd = _crowd_of(rule, self._state)
 
     def __repr__(self) -> str:
         return f"<SharedLimiter {self._state!r}>"
@@ -272,7 +314,7 @@ class SharedLimiter:
             if isinstance(state, Allowance):
                 if not state.is_active:
                     shared.activate(self._name, state)
-                found: CallVerdict | Ticket = state.take(shared.now_s())
+                found: CallVerdict | Ticket = self._take_divided(state)
             else:
                 # Keys may be credentials, and of any length.
                 text = key.encode(errors="replace")
@@ -282,6 +324,17 @@ class SharedLimiter:
         if not found.admitted:
             return found.delay_s
         return Ticket(found.delay_s, granted=True) if found.delay_s else None
+
+    def _take_divided(self, allowance: Allowance) -> CallVerdict | Ticket:
+        # The share sees every call, so that it can take over at any moment.
+        verdict, crowd = allowance.take(self._shared.now_s()), self._crowd
+        if crowd is None:
+            return verdict
+        if not (allowance.is_crowded and allowance.may_ask):
+            crowd.taken += verdict.admitted
+            return verdict
+        crowd.by_share = verdict
+        return self._shared.ask(crowd.estimates, self._name, crowd)
 
     def give_back(self, _key: str, /) -> None:
         """Undo an admission. A call that the primary has counted stays counted."""
@@ -297,6 +350,7 @@ class SharedLimiter:
                 self._state.configure(rule)
             else:
                 self._state = kind(rule)
+            self._crowd = _crowd_of(rule, self._state)
 
     def close(self) -> None:
         """Do nothing: a limit without calls returns its share."""

@@ -59,7 +59,7 @@ def test_a_share_grows_only_after_another_has_shrunk() -> None:
     table = ShareTable()
     assert table.on_report("l", b"a", WHOLE, 0, 0.0).share == WHOLE
     assert table.on_report("l", b"b", 3 * WHOLE, 0, 0.0) == GrantedShare(
-        0, 750_000, 2, contended=True
+        0, 750_000, 2, contended=True, cold=True
     )
     assert table.on_report("l", b"a", WHOLE, WHOLE, 0.1).share == 250_000
     assert table.on_report("l", b"b", 3 * WHOLE, 0, 0.1).share == 750_000
