@@ -10,13 +10,15 @@ import sys
 import time
 from typing import Literal
 
+import uvloop
+
 from benchmarks.contender import HOST
 from benchmarks.load import LoadError
 
 SPANS, SENDERS, WANTED = 512, 16, 50_000
 """A request has OpenTelemetry's default batch size."""
 SLICE_S = 1.5
-_PACE = 1.1 * WANTED
+_PACE = 1.2 * WANTED
 """Higher than the wanted rate, because a slice also waits for its last answers."""
 
 Neighbour = Literal["idle", "loop", "spans"]
@@ -94,7 +96,7 @@ def main() -> None:
     for neighbour in map(str.strip, sys.stdin):
         sent, end_s = 0, time.perf_counter() + SLICE_S
         if neighbour == "spans":
-            sent = asyncio.run(_send_slice(int(sys.argv[1]), templates))
+            sent = uvloop.run(_send_slice(int(sys.argv[1]), templates))
         elif neighbour == "idle":
             time.sleep(SLICE_S)
         while time.perf_counter() < end_s:

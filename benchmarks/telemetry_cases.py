@@ -4,8 +4,10 @@ import asyncio
 import contextlib
 import gzip
 import json
+import os
 import re
 import shutil
+import signal
 import statistics
 import sys
 import time
@@ -228,6 +230,7 @@ async def _registering(server: OurServer) -> AsyncIterator[Tally]:
 
 async def _run_beside(bench: Bench, first: int) -> dict[Neighbour, _Slices]:
     """Load a fresh node while its neighbours take turns, each once in every position."""
+    bench.say(f"run {first + 1}")
     run, count = {each: _Slices() for each in _NEIGHBOURS}, len(_NEIGHBOURS)
     turns = range(first, first + (1 if bench.quick else count))
     order = [_NEIGHBOURS[(turn + place) % count] for turn in turns for place in range(count)]
@@ -251,6 +254,9 @@ async def _run_beside(bench: Bench, first: int) -> dict[Neighbour, _Slices]:
                     del tally.latencies[:]
                 watched.sent += run["spans"].spans
                 await watched.confirm()
+        # An orderly stop would end the sessions of a million instances, which takes long.
+        for pid in (watched.pid, watched.server.pid):
+            os.kill(pid, signal.SIGKILL)
     return run
 
 
