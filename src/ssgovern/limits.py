@@ -930,5 +930,5 @@ QUOTA_COUNTERS_MAX = 200_000
 """Counters of small limits on one node. Beyond it, the service that has the most loses one."""
 QUOTA_CLIENT_KEYS_MAX = 10_000
 """Keys of one rule that a client remembers; the most recently used stay."""
-QUOTA_CLIENT_ASKS_MAX = 256
+QUOTA_CLIENT_REQUESTS_MAX = 256
 """Unanswered requests of one client for one service. Further calls follow `alone`."""

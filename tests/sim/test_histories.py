@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from ssgovern.model import ServiceKey
-from ssgovern.sim.judges.histories import Answer, Histories, Request, describe
+from ssgovern.sim.judges.histories import Answer, Histories, RecordedRequest, describe
 from ssgovern.sim.judges.linearizability import Verdict
 
 KEY = ServiceKey("default", "default", "recorded")
@@ -18,13 +18,15 @@ class Clock:
         return self.now
 
 
-def _say(histories: Histories, request: Request, answer: Answer | None, who: str = "a") -> None:
+def _say(
+    histories: Histories, request: RecordedRequest, answer: Answer | None, who: str = "a"
+) -> None:
     call = histories.begin(who, KEY, request)
     if answer is not None:
         histories.answered(call, answer=answer)
 
 
-def _verdict(*said: tuple[Request, Answer | None]) -> Verdict:
+def _verdict(*said: tuple[RecordedRequest, Answer | None]) -> Verdict:
     histories = Histories(Clock())
     for request, answer in said:
         _say(histories, request, answer)
@@ -35,15 +37,15 @@ def test_reads_reflect_earlier_writes() -> None:
     """Registrations, updates and removals show in the reads after them."""
     assert (
         _verdict(
-            (Request("get"), ()),
-            (Request("register", "x", 1.0), True),
-            (Request("register", "y", 2.0), True),
-            (Request("update", "x", 3.0), True),
-            (Request("get"), (("x", 3.0), ("y", 2.0))),
-            (Request("deregister", "y"), True),
-            (Request("deregister", "y"), False),
-            (Request("update", "y", 9.0), False),
-            (Request("get"), (("x", 3.0),)),
+            (RecordedRequest("get"), ()),
+            (RecordedRequest("register", "x", 1.0), True),
+            (RecordedRequest("register", "y", 2.0), True),
+            (RecordedRequest("update", "x", 3.0), True),
+            (RecordedRequest("get"), (("x", 3.0), ("y", 2.0))),
+            (RecordedRequest("deregister", "y"), True),
+            (RecordedRequest("deregister", "y"), False),
+            (RecordedRequest("update", "y", 9.0), False),
+            (RecordedRequest("get"), (("x", 3.0),)),
         )
         is Verdict.LINEARIZABLE
     )
@@ -51,22 +53,22 @@ def test_reads_reflect_earlier_writes() -> None:
 
 def test_answers_that_do_not_fit_are_found() -> None:
     """Stale reads, and successful updates or removals of missing instances, are violations."""
-    registered = (Request("register", "x", 1.0), True)
+    registered = (RecordedRequest("register", "x", 1.0), True)
     for wrong in (
-        (Request("deregister", "y"), True),
-        (Request("deregister", "x"), False),
-        (Request("update", "y", 1.0), True),
-        (Request("update", "x", 1.0), False),
-        (Request("get"), ()),
-        (Request("get"), (("x", 2.0),)),
+        (RecordedRequest("deregister", "y"), True),
+        (RecordedRequest("deregister", "x"), False),
+        (RecordedRequest("update", "y", 1.0), True),
+        (RecordedRequest("update", "x", 1.0), False),
+        (RecordedRequest("get"), ()),
+        (RecordedRequest("get"), (("x", 2.0),)),
     ):
         assert _verdict(registered, wrong) is Verdict.IMPOSSIBLE, wrong
 
 
 def test_a_write_without_an_answer_may_show_or_not() -> None:
     """An unanswered write may or may not be visible, but must not appear and then vanish."""
-    lost: tuple[Request, Answer | None] = (Request("register", "x", 1.0), None)
-    there, gone = (Request("get"), (("x", 1.0),)), (Request("get"), ())
+    lost: tuple[RecordedRequest, Answer | None] = (RecordedRequest("register", "x", 1.0), None)
+    there, gone = (RecordedRequest("get"), (("x", 1.0),)), (RecordedRequest("get"), ())
     assert _verdict(lost, gone, there) is Verdict.LINEARIZABLE
     assert _verdict(lost, there, gone) is Verdict.IMPOSSIBLE
 
@@ -74,8 +76,8 @@ def test_a_write_without_an_answer_may_show_or_not() -> None:
 def test_a_rejected_write_has_no_effect() -> None:
     """A write known to have failed must not be visible."""
     histories = Histories(Clock())
-    histories.begin("a", KEY, Request("register", "x", 1.0)).refused()
-    _say(histories, Request("get"), (("x", 1.0),))
+    histories.begin("a", KEY, RecordedRequest("register", "x", 1.0)).refused()
+    _say(histories, RecordedRequest("get"), (("x", 1.0),))
     [judgement] = histories.judge().values()
     assert judgement.verdict is Verdict.IMPOSSIBLE
     assert "recorded" in describe(KEY, judgement)
@@ -85,8 +87,8 @@ def test_a_rejected_write_has_no_effect() -> None:
 def test_a_read_without_an_answer_says_nothing() -> None:
     """Unanswered reads are ignored when a history is checked."""
     histories = Histories(Clock())
-    histories.begin("a", KEY, Request("get"))
-    _say(histories, Request("register", "x", 1.0), True, who="b")
+    histories.begin("a", KEY, RecordedRequest("get"))
+    _say(histories, RecordedRequest("register", "x", 1.0), True, who="b")
     [judgement] = histories.judge().values()
     assert judgement.verdict is Verdict.LINEARIZABLE
     assert judgement.placed == 1

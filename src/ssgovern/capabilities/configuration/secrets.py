@@ -28,7 +28,6 @@ if TYPE_CHECKING:
 
 _logger = logging.getLogger("ssgovern.config")
 
-KEY_BYTES = 32
 _NONCE_BYTES = 12
 _NEW_KEY_HINT = (
     "`ss-govern config new-key FILE` makes one; name the file as config.keys_file on every node"

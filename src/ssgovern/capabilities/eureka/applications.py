@@ -33,7 +33,7 @@ class Format(Enum):
     XML = "application/xml"
 
 
-class Listed:
+class ListedInstance:
     """One version of an instance. It is encoded when first needed, and then only once."""
 
     __slots__ = ("_encoded", "_extras", "action", "app", "instance", "service", "status")
@@ -81,11 +81,11 @@ class Applications:
     """The instances of one group. Services whose names differ only in case are one application."""
 
     def __init__(self) -> None:
-        self._apps: dict[str, dict[str, Listed]] = {}
-        self._hidden: dict[tuple[str, str], dict[str, Listed]] = {}
+        self._apps: dict[str, dict[str, ListedInstance]] = {}
+        self._hidden: dict[tuple[str, str], dict[str, ListedInstance]] = {}
         """Instances shadowed by the same id in a service whose name differs only in case."""
         self._statuses: Counter[str] = Counter()
-        self._recent: OrderedDict[tuple[str, str], tuple[int, Listed]] = OrderedDict()
+        self._recent: OrderedDict[tuple[str, str], tuple[int, ListedInstance]] = OrderedDict()
         """The last change of each instance and its time, oldest first."""
 
     def __repr__(self) -> str:
@@ -97,7 +97,7 @@ class Applications:
         """Add or replace an instance. If `now_ms` is None, deltas omit the change."""
         old = self.find(service, instance.id)
         is_new = old is None or old.instance.registered_at_ms != instance.registered_at_ms
-        listed = Listed(service, instance, ADDED if is_new else MODIFIED)
+        listed = ListedInstance(service, instance, ADDED if is_new else MODIFIED)
         if old is not None and old.service != service:
             hidden = self._hidden.setdefault((listed.app, instance.id), {})
             hidden.pop(service, None)
@@ -118,11 +118,11 @@ class Applications:
             if not self._apps[old.app]:
                 del self._apps[old.app]
             self._statuses[old.status] -= 1
-            self._note(Listed(service, old.instance, DELETED), now_ms)
+            self._note(ListedInstance(service, old.instance, DELETED), now_ms)
         if not hidden:
             self._hidden.pop(place, None)
 
-    def _show(self, listed: Listed, old: Listed | None, now_ms: int | None) -> None:
+    def _show(self, listed: ListedInstance, old: ListedInstance | None, now_ms: int | None) -> None:
         if old is not None:
             self._statuses[old.status] -= 1
         self._statuses[listed.status] += 1
@@ -130,7 +130,7 @@ class Applications:
         if now_ms is not None:
             self._note(listed, now_ms)
 
-    def _note(self, listed: Listed, now_ms: int) -> None:
+    def _note(self, listed: ListedInstance, now_ms: int) -> None:
         place = listed.app, listed.instance.id
         self._recent.pop(place, None)
         self._recent[place] = now_ms, listed
@@ -143,23 +143,23 @@ class Applications:
 
     # --- reads -----------------------------------------------------------------------------
 
-    def find(self, app: str, instance_id: str) -> Listed | None:
+    def find(self, app: str, instance_id: str) -> ListedInstance | None:
         """Return an instance of an application. `app` is matched case-insensitively."""
         return self._apps.get(app.upper(), {}).get(instance_id)
 
-    def find_anywhere(self, instance_id: str) -> list[Listed]:
+    def find_anywhere(self, instance_id: str) -> list[ListedInstance]:
         """Return the instances with this id, of all applications."""
         return [each[instance_id] for each in self._apps.values() if instance_id in each]
 
-    def of(self, app: str) -> list[Listed]:
+    def of(self, app: str) -> list[ListedInstance]:
         """Return the instances of an application."""
         return list(self._apps.get(app.upper(), {}).values())
 
-    def all(self) -> list[Listed]:
+    def all(self) -> list[ListedInstance]:
         """Return all instances."""
         return [listed for each in self._apps.values() for listed in each.values()]
 
-    def recent(self, now_ms: int) -> list[Listed]:
+    def recent(self, now_ms: int) -> list[ListedInstance]:
         """Return the instances that were changed or removed within the delta's window."""
         self._forget(now_ms)
         return [listed for _, listed in self._recent.values()]
@@ -178,23 +178,23 @@ def hash_of(statuses: Counter[str]) -> str:
 # --- rendering ----------------------------------------------------------------------------
 
 
-def render_instance(listed: Listed, form: Format) -> bytes:
+def render_instance(listed: ListedInstance, form: Format) -> bytes:
     """Return the document of one instance."""
     encoded = listed.encoded(form)
     return encoded if form is Format.XML else b'{"instance":%b}' % encoded
 
 
-def render_application(instances: Sequence[Listed], form: Format) -> bytes:
+def render_application(instances: Sequence[ListedInstance], form: Format) -> bytes:
     """Return the document of one application."""
     encoded = _application(instances, form)
     return encoded if form is Format.XML else b'{"application":%b}' % encoded
 
 
 def render_applications(
-    instances: Iterable[Listed], version: int, hashed: str, form: Format
+    instances: Iterable[ListedInstance], version: int, hashed: str, form: Format
 ) -> bytes:
     """Return the document of a full list or a delta."""
-    by_app: dict[str, list[Listed]] = {}
+    by_app: dict[str, list[ListedInstance]] = {}
     for listed in instances:
         by_app.setdefault(listed.app, []).append(listed)
     apps = [_application(each, form) for each in by_app.values()]
@@ -208,7 +208,7 @@ def render_applications(
     )
 
 
-def _application(instances: Sequence[Listed], form: Format) -> bytes:
+def _application(instances: Sequence[ListedInstance], form: Format) -> bytes:
     encoded = [each.encoded(form) for each in instances]
     if form is Format.XML:
         name = xml.element("name", instances[0].app).encode()

@@ -29,7 +29,7 @@ from ssgovern.api.foreign.keeper import LeaseName, Lifetime
 from ssgovern.capabilities.eureka import document
 from ssgovern.capabilities.eureka.applications import (
     Format,
-    Listed,
+    ListedInstance,
     hash_of,
     render_application,
     render_applications,
@@ -193,7 +193,7 @@ class EurekaRoutes:
         return await self._change(call, listed, change)
 
     async def _change(
-        self, call: _Call, listed: Listed, change: native_pb2.InstanceChange
+        self, call: _Call, listed: ListedInstance, change: native_pb2.InstanceChange
     ) -> Response:
         await self._keeper.update(call.caller, call.key(listed.service), listed.instance.id, change)
         return Response()
@@ -204,7 +204,7 @@ class EurekaRoutes:
             raise RejectedError(self._rejection(call.request, 500, None))
         return value
 
-    async def _named(self, call: _Call, action: str) -> Listed:
+    async def _named(self, call: _Call, action: str) -> ListedInstance:
         """Return the instance in the path. Raises NotFoundError if it is missing or forbidden."""
         reach = self._reach(call, action)
         app, instance_id = call.request.path["app"], call.request.path["id"]
@@ -275,7 +275,7 @@ def _listing(
     view: NamespaceView,
     reach: Reach | None,
     version: int,
-    select: Callable[[], list[Listed]],
+    select: Callable[[], list[ListedInstance]],
 ) -> Response:
     """Return a full list or a delta. It is cached for callers that may read everything."""
     slot = version == _FULL_VERSION, call.form, call.accepts_gzip
@@ -299,13 +299,15 @@ def _groups_of(reach: Reach) -> Reach:
     return Reach(each._replace(service="*") for each in reach.patterns)
 
 
-def _within(call: _Call, reach: Reach | None, instances: Iterable[Listed]) -> list[Listed]:
+def _within(
+    call: _Call, reach: Reach | None, instances: Iterable[ListedInstance]
+) -> list[ListedInstance]:
     if reach is None:
         return list(instances)
     return [each for each in instances if reach.matches(call.key(each.service))]
 
 
-def _hash(instances: Iterable[Listed]) -> str:
+def _hash(instances: Iterable[ListedInstance]) -> str:
     return hash_of(Counter(each.status for each in instances))
 
 

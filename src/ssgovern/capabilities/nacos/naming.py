@@ -31,7 +31,7 @@ _RESYNC_MS = 10_000
 ChangeOf = Callable[[model_pb2.Instance], native_pb2.InstanceChange]
 
 
-class Selection(NamedTuple):
+class ServiceSelection(NamedTuple):
     """The part of a service's list that a client asks for."""
 
     service: Spelled
@@ -75,11 +75,13 @@ class Selection(NamedTuple):
         return b'%b,"hosts":%b}' % (json_bytes(head)[:-1], self.hosts(copy))
 
 
-def selection_of(service: Spelled, clusters: str, *, healthy_only: bool = False) -> Selection:
+def selection_of(
+    service: Spelled, clusters: str, *, healthy_only: bool = False
+) -> ServiceSelection:
     """Return a selection. Raises InvalidArgumentError for an overlong list of clusters."""
     if clusters:
         check_name("clusters", clusters)
-    return Selection(service, clusters, healthy_only)
+    return ServiceSelection(service, clusters, healthy_only)
 
 
 class Naming:
@@ -96,7 +98,9 @@ class Naming:
         self._context.check_read(caller, key)
         return await self._context.catalogue.service(key)
 
-    async def service_info(self, caller: Caller, selection: Selection, *, is_http: bool) -> bytes:
+    async def service_info(
+        self, caller: Caller, selection: ServiceSelection, *, is_http: bool
+    ) -> bytes:
         """Return the current ServiceInfo of a selection."""
         copy = await self.copy_of(caller, selection.service.key)
         return selection.service_info(copy, self._context.catalogue.clock.now(), is_http=is_http)

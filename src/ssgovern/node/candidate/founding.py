@@ -47,10 +47,11 @@ class Waits(NamedTuple):
     """Whether the wait will last until an operator intervenes."""
 
 
-def claims_of(me: PeerIdentity, said: Mapping[NodeId, PeerHello]) -> dict[NodeId, Claim]:
+def claims_of(me: PeerIdentity, hellos: Mapping[NodeId, PeerHello]) -> dict[NodeId, Claim]:
     """Return which cluster this node and each connected peer claim to belong to."""
     claims = {
-        node: Claim(hello.cluster_id, hello.single_node_cluster_id) for node, hello in said.items()
+        node: Claim(hello.cluster_id, hello.single_node_cluster_id)
+        for node, hello in hellos.items()
     }
     claims[me.node_id] = Claim(me.cluster_id, me.single_node_cluster_id)
     return claims

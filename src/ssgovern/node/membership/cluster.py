@@ -382,22 +382,22 @@ class ClusterMembership:
     def on_peer_lost(self, source: NodeId) -> None:
         self._host.on_peer_lost(source)
 
-    def on_peer_hello(self, said: PeerHello, address: str) -> None:
-        self.metadata.check_directory(said)
-        dialled = self.links.hello(said.node_id)
-        if dialled is not None and dialled.boot_id != said.boot_id:
+    def on_peer_hello(self, hello: PeerHello, address: str) -> None:
+        self.metadata.check_directory(hello)
+        dialled = self.links.hello(hello.node_id)
+        if dialled is not None and dialled.boot_id != hello.boot_id:
             # Another process with this node id still has an open link, so assume that it is
             # running. A link closes as soon as its process dies, or soon after a power failure.
             raise PeerRefusedError(
-                f"node {said.node_id} runs already, as another process that answers at its "
+                f"node {hello.node_id} runs already, as another process that answers at its "
                 "address: a copied data directory? Start the copy with another node.id and an "
                 "empty data directory"
             )
-        if address and said.node_id not in self.metadata.state.nodes:
+        if address and hello.node_id not in self.metadata.state.nodes:
             # Dial back a caller that the local metadata does not list. It may have joined and
             # become leader while this node was down, and it cannot replicate the newer metadata
             # here unless this node has a link to reply on.
-            self._callers[said.node_id] = address
+            self._callers[hello.node_id] = address
             while len(self._callers) > limits.PEER_CANDIDATES_MAX:
                 del self._callers[next(iter(self._callers))]
             self._dial()

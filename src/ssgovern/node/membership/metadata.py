@@ -73,21 +73,21 @@ class Metadata:
     def map_version(self) -> int:
         return self.state.map_version
 
-    def check_directory(self, said: PeerHello) -> None:
+    def check_directory(self, hello: PeerHello) -> None:
         """Reject a peer, inbound or outbound, that has a known id but another data directory.
 
         Such a peer has lost the votes and log entries that were acknowledged under its id. Raises
         PeerRefusedError.
         """
-        known = self.state.nodes.get(said.node_id)
+        known = self.state.nodes.get(hello.node_id)
         if known is None:
-            directory_id = self.remembered_directories.get(said.node_id, said.directory_id)
+            directory_id = self.remembered_directories.get(hello.node_id, hello.directory_id)
             where = ""
         else:
             directory_id, where = known.directory_id, f" ({known.name}, {known.address})"
-        if directory_id != said.directory_id:
+        if directory_id != hello.directory_id:
             raise PeerRefusedError(
-                f"node id {said.node_id} belongs to another data directory{where}: two nodes "
+                f"node id {hello.node_id} belongs to another data directory{where}: two nodes "
                 "with one id? A node that lost its directory needs a new id, and the old one "
                 "leaves the cluster"
             )
@@ -181,12 +181,12 @@ class Metadata:
 
         Raises InvalidArgumentError or UnsupportedVersionError if it cannot be read.
         """
-        said = decode(peer_pb2.Metadata, body)
-        self.note_controller(NodeId(said.controller_id), said.term)
-        if said.snapshot:
-            self.restore(said.snapshot)
-        in_order = said.after <= self.index
-        for item in said.entries:
+        message = decode(peer_pb2.Metadata, body)
+        self.note_controller(NodeId(message.controller_id), message.term)
+        if message.snapshot:
+            self.restore(message.snapshot)
+        in_order = message.after <= self.index
+        for item in message.entries:
             in_order = self.apply(item.index, item.body) and in_order
         return in_order
 

@@ -13,7 +13,7 @@ from ssgovern.model import ServiceKey, shard_of
 from ssgovern.sim.clients.raw import RawClient
 from ssgovern.sim.clients.workload import Stage, key_of
 from ssgovern.sim.judges.followers import check_list
-from ssgovern.sim.judges.histories import Answer, Histories, RecordedCall, Request
+from ssgovern.sim.judges.histories import Answer, Histories, RecordedCall, RecordedRequest
 from ssgovern.sim.plans import ClientPlan
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.transport.channel import Channel
@@ -154,20 +154,20 @@ class Recorder(RawClient):
         channel = await self._channel(address)
         draw = self.rng.random()
         if draw < 0.4 or not self.stage.is_writing or self.plan.kind == "reader":
-            await self._ask(channel, key, Request("get"))
+            await self._ask(channel, key, RecordedRequest("get"))
             return
         name = self.rng.choice(_IDS)
         self._number += 1
         number = float(self._number * 100 + int(self.plan.name.removeprefix("c")))
         if draw < 0.7:
             self.checker.may_register(key, name, b"")
-            await self._ask(channel, key, Request("register", name, number))
+            await self._ask(channel, key, RecordedRequest("register", name, number))
         elif draw < 0.85:
-            await self._ask(channel, key, Request("update", name, number))
+            await self._ask(channel, key, RecordedRequest("update", name, number))
         else:
-            await self._ask(channel, key, Request("deregister", name))
+            await self._ask(channel, key, RecordedRequest("deregister", name))
 
-    async def _ask(self, channel: Channel, key: ServiceKey, request: Request) -> None:
+    async def _ask(self, channel: Channel, key: ServiceKey, request: RecordedRequest) -> None:
         call = self._histories.begin(self.plan.name, key, request)
         type_, body = _encoded(key, request)
         try:
@@ -221,7 +221,7 @@ class Recorder(RawClient):
         self._seen[address, life, key] = response.revision
 
 
-def _encoded(key: ServiceKey, request: Request) -> tuple[MessageType, bytes]:
+def _encoded(key: ServiceKey, request: RecordedRequest) -> tuple[MessageType, bytes]:
     service = key_to_wire(key)
     match request.kind:
         case "get":
@@ -252,7 +252,7 @@ def _encoded(key: ServiceKey, request: Request) -> tuple[MessageType, bytes]:
             return MessageType.UPDATE, encode(changed)
 
 
-def _answer(request: Request, body: bytes) -> Answer:
+def _answer(request: RecordedRequest, body: bytes) -> Answer:
     """Decode a response. Raises the error of a rejected registration."""
     match request.kind:
         case "get":

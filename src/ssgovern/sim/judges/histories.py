@@ -19,7 +19,7 @@ Table = tuple[tuple[str, float], ...]
 EMPTY: Table = ()
 
 
-class Request(NamedTuple):
+class RecordedRequest(NamedTuple):
     kind: str
     """One of "register", "deregister", "update" and "get"."""
     instance_id: str = ""
@@ -33,7 +33,7 @@ Answer = bool | Table
 class RecordedCall:
     """One recorded request. It is answered once, refused once, or left open."""
 
-    def __init__(self, client: str, request: Request, invoked: float) -> None:
+    def __init__(self, client: str, request: RecordedRequest, invoked: float) -> None:
         self.client = client
         self.request = request
         self.invoked = invoked
@@ -59,7 +59,7 @@ class RecordedCall:
             return False
         return self.answer is not None or self.request.kind != "get"
 
-    def operation(self) -> TimedOperation[Request, Answer]:
+    def operation(self) -> TimedOperation[RecordedRequest, Answer]:
         return TimedOperation(self.client, self.invoked, self.returned, self.request, self.answer)
 
 
@@ -73,7 +73,7 @@ class Histories:
     def __len__(self) -> int:
         return sum(len(calls) for calls in self._calls.values())
 
-    def begin(self, client: str, key: ServiceKey, request: Request) -> RecordedCall:
+    def begin(self, client: str, key: ServiceKey, request: RecordedRequest) -> RecordedCall:
         call = RecordedCall(client, request, self._now())
         self._calls.setdefault(key, []).append(call)
         return call
@@ -89,7 +89,7 @@ class Histories:
         }
 
 
-def apply(state: Table, request: Request, answer: Answer | None) -> Table | None:
+def apply(state: Table, request: RecordedRequest, answer: Answer | None) -> Table | None:
     """Return the table after a request, or None if `answer` is impossible in this state."""
     if request.kind == "get":
         return state if answer in (None, state) else None

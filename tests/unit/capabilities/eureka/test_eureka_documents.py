@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from ssgovern.capabilities.eureka.applications import (
     Applications,
     Format,
-    Listed,
+    ListedInstance,
     hash_of,
     render_applications,
 )
@@ -45,7 +45,7 @@ MINIMAL = {"hostName": "h", "ipAddr": "h", "app": "A", "dataCenterInfo": {"name"
 
 def assert_readable(instance: model_pb2.Instance) -> None:
     """Assert what Spring's mapper and py-eureka-client demand of every instance."""
-    listed = Listed("a", instance, "ADDED")
+    listed = ListedInstance("a", instance, "ADDED")
     info = json.loads(listed.encoded(Format.JSON))
     assert all(isinstance(info[name], str) for name in info.keys() - set(OBJECTS))
     assert info.keys() <= {*TEXTS, *OBJECTS}
@@ -149,4 +149,4 @@ def test_a_deeply_nested_document_never_raises() -> None:
         instance.foreign.document = (
             b'{"dataCenterInfo":{"name":"Amazon","metadata":{"a":%b}}}' % nested
         )
-        assert Listed("web", instance, "ADDED").status == "OUT_OF_SERVICE"
+        assert ListedInstance("web", instance, "ADDED").status == "OUT_OF_SERVICE"

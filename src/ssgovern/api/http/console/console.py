@@ -380,9 +380,9 @@ class Console:
         filters, renderer = table_query_of(call), call.renderer
         found = await views.read_service(self._backend, key, filters)
         view = views.service(renderer, self._summary, key, found, filters)
-        lately = await call.queries.events(_TIMELINE, key)
+        recent = await call.queries.events(_TIMELINE, key)
         nothing = renderer.say("timeline_none")
-        view.pieces["timeline"] = event_views.timeline(renderer, "timeline", lately, nothing)
+        view.pieces["timeline"] = event_views.timeline(renderer, "timeline", recent, nothing)
         followers = await call.queries.subscribers(key)
         names = views.node_names(self._summary)
         view.pieces["subscribers"] = client_views.subscribers(renderer, followers, names)

@@ -50,19 +50,19 @@ def item_of(request: ApiRequest) -> ServiceKey:
 # --- reading ------------------------------------------------------------------------------
 
 
-async def items(context: ApiContext, asked: ApiRequest) -> Answer:
+async def items(context: ApiContext, request: ApiRequest) -> Answer:
     """Return a page of the items of a group."""
-    query = asked.query
+    query = request.query
     assert isinstance(query, parameters.ConfigItemsQuery), "parsed as the operation declares"
-    request = pb.ListConfigRequest(
-        namespace=asked.path["namespace"],
-        group=asked.path["group"],
+    listing = pb.ListConfigRequest(
+        namespace=request.path["namespace"],
+        group=request.path["group"],
         prefix=query.prefix,
         search=query.search,
         page_size=query.page_size,
         page_token=query.page_token,
     )
-    return Answer(await page_of_items(context.backend.gateway, request, asked.reach))
+    return Answer(await page_of_items(context.backend.gateway, listing, request.reach))
 
 
 async def page_of_items(

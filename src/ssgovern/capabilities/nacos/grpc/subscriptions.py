@@ -23,7 +23,7 @@ from ssgovern.capabilities.nacos.grpc.session import NacosPush, NacosSession
 from ssgovern.capabilities.nacos.items import READ
 from ssgovern.capabilities.nacos.listening import changed_items, open_readable
 from ssgovern.capabilities.nacos.names import Spelled
-from ssgovern.capabilities.nacos.naming import Selection
+from ssgovern.capabilities.nacos.naming import ServiceSelection
 from ssgovern.capabilities.nacos.shared import NacosParts
 from ssgovern.errors import LimitExceededError
 
@@ -60,10 +60,10 @@ class NacosSubscriptions:
         self._copies = parts.copies
         self._loop = asyncio.get_running_loop()
         self._ids = itertools.count(1)
-        self._selected: dict[Selection, _Selected] = {}
-        self._services: dict[NacosSession, dict[Selection, Caller]] = {}
+        self._selected: dict[ServiceSelection, _Selected] = {}
+        self._services: dict[NacosSession, dict[ServiceSelection, Caller]] = {}
         self._items: dict[NacosSession, dict[Spelled, _Listened]] = {}
-        self._due: dict[Selection, None] = {}
+        self._due: dict[ServiceSelection, None] = {}
         self._has_due = asyncio.Event()
 
     def new_push(self, type_: str, fields: Mapping[str, object], more: bytes = b"") -> NacosPush:
@@ -74,7 +74,9 @@ class NacosSubscriptions:
 
     # --- services --------------------------------------------------------------------------
 
-    async def subscribe(self, session: NacosSession, caller: Caller, selection: Selection) -> bytes:
+    async def subscribe(
+        self, session: NacosSession, caller: Caller, selection: ServiceSelection
+    ) -> bytes:
         """Subscribe to a selection and return its ServiceInfo."""
         key, catalogue = selection.service.key, self._context.catalogue
         self._context.check_read(caller, key)
@@ -95,7 +97,7 @@ class NacosSubscriptions:
             self._make_due(selection)
         return selection.service_info(followed.copy_of(key), catalogue.clock.now())
 
-    def unsubscribe(self, session: NacosSession, selection: Selection) -> None:
+    def unsubscribe(self, session: NacosSession, selection: ServiceSelection) -> None:
         """End a subscription, if it exists."""
         if self._services.get(session, {}).pop(selection, None) is None:
             return
@@ -106,11 +108,11 @@ class NacosSubscriptions:
         if not selected.sessions:
             del self._selected[selection], selected.followed.listeners[selected.listener]
 
-    def _on_change(self, selection: Selection, *_change: object) -> None:
+    def _on_change(self, selection: ServiceSelection, *_change: object) -> None:
         self._selected[selection].has_changed = True
         self._make_due(selection)
 
-    def _make_due(self, selection: Selection) -> None:
+    def _make_due(self, selection: ServiceSelection) -> None:
         self._due[selection] = None
         self._has_due.set()
 
@@ -126,7 +128,7 @@ class NacosSubscriptions:
                     self._push(selection, self._selected[selection])
                     await asyncio.sleep(0)
 
-    def _push(self, selection: Selection, selected: _Selected) -> None:
+    def _push(self, selection: ServiceSelection, selected: _Selected) -> None:
         service = selection.service
         receivers = list(selected.sessions if selected.has_changed else selected.newcomers)
         selected.has_changed, selected.newcomers = False, {}
@@ -199,7 +201,7 @@ class NacosSubscriptions:
 
 
 def _check_room(
-    subscribed: Mapping[Selection, object] | Mapping[Spelled, object], new: object
+    subscribed: Mapping[ServiceSelection, object] | Mapping[Spelled, object], new: object
 ) -> None:
     most = limits.NACOS_SUBSCRIPTIONS_MAX
     if len(subscribed) >= most and new not in subscribed:

@@ -104,7 +104,7 @@ class SharedLimits:
         self._tasks: dict[asyncio.Task[None], None] = {}
         self._active: dict[bytes, Allowance] = {}
         self._is_reporting = False
-        self._asks = 0
+        self._unanswered = 0
         self._awaited_since_s: float | None = None
         """Since when asks have had no answer."""
         self._paused_until_s = 0.0
@@ -220,8 +220,8 @@ class SharedLimits:
         estimate, bucket = estimates.of(counter, now_s), estimates.bucket
         since_s = self._awaited_since_s
         is_silent = since_s is not None and now_s - since_s >= _SILENT_S
-        may_send = now_s >= self._paused_until_s and self._asks < (
-            1 if is_silent else limits.QUOTA_CLIENT_ASKS_MAX
+        may_send = now_s >= self._paused_until_s and self._unanswered < (
+            1 if is_silent else limits.QUOTA_CLIENT_REQUESTS_MAX
         )
         if not is_silent and (rejection := estimates.certain_rejection(estimate)):
             return rejection
@@ -244,7 +244,7 @@ class SharedLimits:
             return alone
         # While the primary is silent, one request at a time looks for it, and no call waits.
         ticket = None if is_silent else Ticket(_ASK_S + bucket.wait_s, alone.admitted)
-        self._asks += 1
+        self._unanswered += 1
         if since_s is None:
             self._awaited_since_s = now_s
         self._start(lambda: self._take(estimates, request, ticket, alone))
@@ -264,11 +264,11 @@ class SharedLimits:
         response = await self._request("take", request, quota_pb2.TakeResponse)
         with self.lock:
             now_s, verdict = self.now_s(), alone
-            self._asks -= 1
+            self._unanswered -= 1
             if response is None:
                 self._awaited_since_s = now_s - _SILENT_S
             else:
-                self._awaited_since_s = now_s if self._asks else None
+                self._awaited_since_s = now_s if self._unanswered else None
                 estimates.on_answer(request.counter, Reading(response.used, response.asked), now_s)
                 verdict = CallVerdict(response.admitted, estimates.bucket.delay_s(response.used))
         if timer is not None:

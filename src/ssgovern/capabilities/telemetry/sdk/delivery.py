@@ -62,7 +62,7 @@ class Courier:
             if ready:
                 # Only while a collector works: otherwise nothing is gained by giving up.
                 outbox.abandon_older(now_s - (0 if is_last else limits.REPORT_DOUBT_S))
-            while ready and outbox.has_news:
+            while ready and outbox.has_unsent:
                 if not self._send(outbox, sender, ready[0]):
                     del ready[0]
         except PermissionDeniedError as error:
@@ -72,7 +72,7 @@ class Courier:
             # The client may have a newer token by now.
             self._finder.is_doubted = True
             return True
-        return not outbox.has_news and not outbox.in_doubt
+        return not outbox.has_unsent and not outbox.in_doubt
 
     def _send(
         self, outbox: ReportOutbox, sender: Mapping[str, str], endpoint: CollectorEndpoint

@@ -68,7 +68,7 @@ class ReportOutbox:
         return f"<ReportOutbox intervals={len(self._intervals)} in_doubt={list(self._in_doubt)}>"
 
     @property
-    def has_news(self) -> bool:
+    def has_unsent(self) -> bool:
         """Whether it holds items that have never been sent."""
         held = self._intervals, self._sampled, self._notable, self._lines, self._readings
         return any(held) or bool(self._losses)

@@ -79,7 +79,7 @@ class ReportSource:
         self._machine: MachineSampler | None = None
         self._machine_name = encodable(socket.gethostname())
         self._collected_s = now_s
-        self._traces_owed = FIRST_TRACES
+        self._traces_due = FIRST_TRACES
         self._has_traced = False
 
     def __repr__(self) -> str:
@@ -131,13 +131,13 @@ class ReportSource:
         self._spans.put(span)
         if not span.parent_id and span.kept == "sampled":
             self._has_traced = True
-            if self._traces_owed > 0:
-                self._traces_owed -= 1
+            if self._traces_due > 0:
+                self._traces_due -= 1
                 self._set_share()
 
     def _set_share(self) -> None:
         share = self.settings.trace_share if self.settings.enabled else 0.0
-        self.governor.counts.sample_share = 1.0 if share and self._traces_owed > 0 else share
+        self.governor.counts.sample_share = 1.0 if share and self._traces_due > 0 else share
 
     def gather(self, now_s: float) -> None:
         """Move new spans into the outboxes, and look at the load."""
@@ -172,7 +172,7 @@ class ReportSource:
         drained = self.governor.counts.drain()
         self.has_had_calls |= bool(drained)
         if not self._has_traced:
-            self._traces_owed = max(1, self._traces_owed)
+            self._traces_due = max(1, self._traces_due)
         self._has_traced = False
         if not self.settings.enabled:
             self.claim.release()

@@ -54,7 +54,7 @@ class SampleTally(NamedTuple):
     points: list[tuple[int, int, float, float]]
 
 
-class _Source(NamedTuple):
+class _RowSource(NamedTuple):
     """A subquery for the rows of a planned range, and the condition on their names."""
 
     plan: ReadPlan
@@ -62,7 +62,7 @@ class _Source(NamedTuple):
     names: Conditions
 
 
-def _source(reader: Connection, table: str, scope: QueryScope, points: int) -> _Source:
+def _source(reader: Connection, table: str, scope: QueryScope, points: int) -> _RowSource:
     marks = marks_of(reader)
     kept = {each.name: marks.get(f"kept {each.name}", 0) for each in RESOLUTIONS}
     plan = plan_of(scope.since_ms, scope.until_ms, points, kept)
@@ -73,7 +73,7 @@ def _source(reader: Connection, table: str, scope: QueryScope, points: int) -> _
         rows += f" union all select * from {table}_10s where serial > {mark} and {during}"
     names = Conditions()
     names.add("since_s between ? and ?", plan.since_s - NAME_USED_S, plan.until_s + NAME_USED_S)
-    return _Source(plan, rows, names)
+    return _RowSource(plan, rows, names)
 
 
 def read_calls(

@@ -56,7 +56,7 @@ def contents(*reports: pb.TelemetryReport) -> Counter[str]:
 
 def emptied(outbox: ReportOutbox) -> list[pb.TelemetryReport]:
     reports = []
-    while outbox.has_news:
+    while outbox.has_unsent:
         reports.append(outbox.report_for("last", 0.0))
         outbox.acknowledge("last")
     return reports
