@@ -9,8 +9,6 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import NewType
 
-from ssgovern.model.slots import ShardId
-
 NodeId = NewType("NodeId", int)
 
 
@@ -30,7 +28,3 @@ class ShardMap:
 
     version: int
     shards: tuple[ShardAssignment, ...]
-
-    def assignment(self, shard: ShardId) -> ShardAssignment:
-        """Return a shard's assignment to nodes."""
-        return self.shards[shard]

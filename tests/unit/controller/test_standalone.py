@@ -5,7 +5,7 @@ from __future__ import annotations
 from ssgovern import limits
 from ssgovern.controller.rows import first_epoch
 from ssgovern.controller.standalone import decide_shard_map
-from ssgovern.model import LogPosition, NodeId, ShardId
+from ssgovern.model import LogPosition, NodeId
 
 ME = NodeId(4)
 
@@ -22,7 +22,7 @@ def test_the_node_is_primary_of_all_and_alone_in_sync() -> None:
     """A standalone node is the primary and only in-sync copy of every shard."""
     made = decide_shard_map(ME, [LogPosition(0, 0)] * 3, {})
     for shard in range(3):
-        row = made.assignment(ShardId(shard))
+        row = made.shards[shard]
         assert (row.primary, row.replicas, row.in_sync) == (ME, (), (ME,))
 
 
