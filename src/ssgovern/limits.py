@@ -84,9 +84,9 @@ CONFIG_VERSIONS_PAGE_MAX = 100
 CONFIG_PAGE_BYTES_MAX = 512 << 10
 """Size of one response that lists items or versions."""
 RULE_DOCUMENT_BYTES_MAX = 64 << 10
-"""Size of one rule document, also with its aliases written out."""
+"""Size of one rule document, both before and after expanding its aliases."""
 RULE_DOCUMENTS_PER_SERVICE_MAX = 100
-"""Rule documents of one service; also lanes and documents for `*` together."""
+"""Rule documents of one service. Lanes and the documents for `*` together count as one service."""
 RULES_PER_DOCUMENT_MAX = 200
 RULE_DEPTH_MAX = 20
 """Nesting of lists and mappings in a rule document."""
@@ -166,8 +166,10 @@ Remaining sessions wait for the next tick, so that a mass expiry does not block 
 SESSION_CLAIM_BATCH_MAX = 2_048
 """Sessions that a new primary adopts per loop iteration, rounded up to whole shards."""
 ENDING_INSTANCES_MAX = 2_048
-"""Instances of the large session ends that a node has proposed and not yet applied. Further large
-ends wait, because every copy applies all committed entries in one iteration of its event loop.
+"""Total instances in the large session-end entries that a node has proposed but not applied.
+
+Further large ends wait, because every copy applies all committed entries in one iteration of its
+event loop.
 """
 SMALL_END_INSTANCES_MAX = 8
 """The end of a session with at most this many instances in a shard never waits for other ends."""
@@ -227,17 +229,17 @@ HELLO_TIMEOUT_MS = 5_000
 IN_FLIGHT_PER_CONNECTION_MAX = 1024
 """Uncommitted requests per connection. Further requests fail with `OverloadedError`."""
 CLIENT_READ_BUDGET_BYTES = 256 << 10
-"""Input from clients per iteration of the event loop. Further reads wait in line."""
+"""Client input read per iteration of the event loop. Further reads are queued."""
 CLIENT_READ_UNCOMMITTED_MAX = 4_096
 CLIENT_READ_PAUSE_MS_MAX = 1_000
-"""With more uncommitted entries, the line stops for up to this long after each iteration."""
+"""With more entries uncommitted, queued reads pause for up to this long after each iteration."""
 CLIENT_READ_FREE_BYTES = 512
-"""A read up to this size, such as a heartbeat or a single request, never waits in line."""
+"""A read up to this size, such as a heartbeat or a single request, is never queued."""
 PARKING_CONNECTIONS_MIN = 2_000
 PARKED_AFTER_READS = 2
 PARKED_POLL_MS = 10
-"""A node with this many connections parks a connection after this many idle reads in a row, and
-reads parked connections at this interval.
+"""Parking of idle connections: the node's connection count from which it applies, the consecutive
+idle reads after which a connection is parked, and the polling interval of parked connections.
 """
 UNCOMMITTED_ENTRIES_MAX = 65_536
 UNCOMMITTED_BYTES_MAX = 64 << 20
@@ -861,15 +863,15 @@ TELEMETRY_STALE_RIGHTS_MS = 600_000
 TELEMETRY_TOKENS_MAX = 10_000
 
 ALARMS_ROUND_MS = 3_000
-"""The pause between two looks at the ledger, in every collector."""
+"""How often each collector reads the alarm ledger."""
 ALARMS_LAG_MS = 15_000
 """How long after its end an interval is evaluated, so that its reports have arrived."""
 ALARMS_CATCH_UP_MS = 300_000
-"""The longest delay that an evaluator makes up for. After a longer one, `for` starts again."""
+"""The longest backlog that an evaluator catches up on. After a longer gap, `for` restarts."""
 ALARMS_CHECKPOINT_MS = 30_000
 """The least time between two writes of the ledger that hold no event."""
 ALARMS_NO_DATA_S = 90
-"""Longer than the minute after which OpenTelemetry sends its next sample."""
+"""Silence after which an alarm has no data. It exceeds OpenTelemetry's one-minute sample period."""
 ALARMS_FORGET_S = 3_600
 """How long an alarm outlives the last sign of its instance, machine, or service under `*`."""
 ALARMS_MAX = 20_000
@@ -880,7 +882,7 @@ ALARMS_OPEN_MAX = 500
 ALARMS_RULES_LISTED_MAX = 2_000
 """Rules that the ledger describes, those with a problem first. Further ones are evaluated too."""
 ALARMS_HOLDS_MAX = 500
-"""Switches that alarms hold. Further ones are thrown once others are released."""
+"""Switches that alarms hold on. Further ones are turned on only when others are released."""
 ALARMS_EVENTS_MAX = 1_000
 ALARMS_LEDGER_BYTES_MAX = 16 << 20
 """The ledger after decompression."""
@@ -897,13 +899,16 @@ ALARMS_SEND_S = 10
 REPORT_INBOX_MAX = 2_048
 """Spans, and log lines, that wait for the reporter's thread. Further ones are dropped."""
 REPORT_SPANS_MAX = 2_048
-"""Unsent spans of a service: so many sampled ones, and so many others. The oldest are dropped."""
+"""Unsent spans of a service, counted separately for sampled and other spans.
+
+The oldest go first.
+"""
 REPORT_LOG_CHARS_MAX = 1 << 20
 REPORT_SAMPLES_MAX = 4_096
 REPORT_INTERVALS_MAX = 90
 REPORT_KINDS_MAX = 12_000
 REPORT_CELLS_MAX = 100_000
-"""Unsent intervals of calls, their histograms and their cells. Beyond, intervals are merged."""
+"""Unsent call intervals, histograms and cells. Beyond these limits, intervals are merged."""
 REPORTS_IN_DOUBT_MAX = 3
 REPORT_DOUBT_S = 900.0
 """How long an unacknowledged report waits for its collector while another one works."""
@@ -927,7 +932,10 @@ QUOTA_HOLDERS_MAX = 100_000
 QUOTA_SESSION_HOLDERS_MAX = 4_096
 """Shares of one session on one node."""
 QUOTA_COUNTERS_MAX = 200_000
-"""Counters of small limits on one node. Beyond it, the service that has the most loses one."""
+"""Counters of small limits on one node.
+
+Beyond it, one is evicted from the service with the most.
+"""
 QUOTA_CLIENT_KEYS_MAX = 10_000
 """Keys of one rule that a client remembers; the most recently used stay."""
 QUOTA_CLIENT_REQUESTS_MAX = 256

@@ -173,7 +173,7 @@ class Governed(GuardedApplication):
 
     async def _disconnect(self, *, was_open: bool) -> None:
         """Close the connection of governed calls, unless the program opened it beforehand."""
-        # A server that raises its stop signal again ends without `atexit`.
+        # A server that re-raises its stop signal exits without running `atexit` handlers.
         await flush_reports_soon()
         if self._registry is None:
             self._served.governor.close()

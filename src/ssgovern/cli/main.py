@@ -10,7 +10,7 @@ from ssgovern.cli.exits import EXIT_USAGE
 
 def main() -> None:
     """Run the command line and exit with its code."""
-    # Imports create only objects that live on, so frequent collections would just slow the start.
+    # Objects created by imports are never freed, so collecting now would only slow the start.
     gc.set_threshold(200_000)
     try:
         import click  # noqa: F401

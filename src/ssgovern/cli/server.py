@@ -190,7 +190,7 @@ def run_server(config: ServerConfig, source: str, failpoints: str) -> int:
 
 
 def _summed(nodes: list[NodeReady]) -> NodeReady:
-    """Return the first node's summary, with the counts of all. They hold different shards."""
+    """Return the first node's summary, with the counts of all nodes added up."""
     return nodes[0]._replace(
         services=sum(node.services for node in nodes),
         instances=sum(node.instances for node in nodes),

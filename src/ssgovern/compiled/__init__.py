@@ -5,7 +5,7 @@ the function, its reference. Without the extension module, `@twin` changes nothi
 reference, or to code that it calls, may need the same change in its twin: `tests/unit/compiled`
 compares the two.
 
-Invariant: a binary that was built from other sources than those in `c/` is never used.
+Invariant: a binary is used only if it was built from the current sources in `c/`.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ def _why_pure() -> str:
 
 
 WHY_PURE = _why_pure()
-"""Why pure Python runs; empty if the compiled hot path does."""
+"""The reason why the compiled hot path is not in use; empty if it is."""
 HOT_PATH = f"pure Python ({WHY_PURE})" if WHY_PURE else "compiled"
 """Which hot path runs, for operators."""
 
@@ -56,9 +56,10 @@ if not WHY_PURE:
 
 
 def twin(*classes: type, **objects: object) -> Callable[[F], F]:
-    """Mark a function or method that has a twin, and hand in the twin's objects (`c/twins.h`).
+    """Mark a function or method that has a twin, and pass the objects that the twin needs
+    (`c/twins.h`).
 
-    `limits` and a method's own class are always handed in.
+    `limits` and a method's own class are always passed.
     """
     shared = {"limits": vars(limits), **{each.__name__: each for each in classes}, **objects}
 
@@ -86,7 +87,7 @@ class _MethodTwin:
 
 @contextmanager
 def references_only() -> Iterator[None]:
-    """Run only the references for a while. For tests and the simulator."""
+    """Disable the C twins during the block. For tests and the simulator."""
     if WHY_PURE:
         yield
         return

@@ -1,4 +1,4 @@
-"""The sources, their checksum and the off switch, on which the build and the loader must agree.
+"""The C sources, their checksum and the off switch, shared by the build and the loader.
 
 The build hook loads this file by its path, so it imports only the standard library.
 """
@@ -20,7 +20,7 @@ def is_pure_wanted(environ: Mapping[str, str]) -> bool:
 
 
 def source_digest() -> str:
-    """Return a checksum of the sources. A binary carries that of the sources it was built from."""
+    """Return a checksum of the C sources. Each binary embeds it, so a stale one is detected."""
     digest = hashlib.sha256()
     for path in sorted(FOLDER.glob("[!.]*.[ch]")):
         digest.update(path.read_bytes())

@@ -48,7 +48,7 @@ from ssgovern.errors import FencedError, SsGovernError
 from ssgovern.model import LogPosition, NodeId, ShardId, ShardMap
 
 _GATHER_MS = 1_000
-"""How long a new cluster waits for a machine's next process, rather than move shards to it."""
+"""How long a new cluster waits for a machine's next process, to avoid moving shards later."""
 
 
 def decide_founding(

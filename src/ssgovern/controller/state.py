@@ -73,7 +73,7 @@ class NodeRow:
 
     @property
     def machine_id(self) -> MachineId:
-        """A value that is equal for exactly the nodes on one machine."""
+        """A value that is equal for two nodes if and only if they are on the same machine."""
         return self.machine or self.id
 
     @property

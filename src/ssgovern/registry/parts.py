@@ -40,7 +40,9 @@ class Part(Topics[Topic[Any]]):
     def __init__(self) -> None:
         super().__init__()
         self.companions: dict[ServiceKey, dict[ServiceKey, None]] = {}
-        """For a service, the topics that clients use together with it; for those, the service."""
+        """Maps a service to the topics that clients use with it, and each such topic to the
+        service.
+        """
 
     def accompany(self, service: ServiceKey, topic: ServiceKey) -> None:
         """Make the pushes of a service and of a topic name each other's revision."""

@@ -76,7 +76,10 @@ class ServerSession:
         self.id = session_id
         self.ttl_ms = ttl_ms
         self.quiet_ms = 0
-        """Time added to the TTL while the client only follows. Always 0 if `shards` is not."""
+        """Time added to the TTL while the client only follows.
+
+        Always 0 if `shards` is not empty.
+        """
         self.is_lease = False
         self.connection: Connection | None = None
         """The current connection, if any."""
@@ -227,7 +230,7 @@ class SessionTable:
         self._next_slot: int | None = None
         self._held: dict[ServerSession, None] = {}
         self._roused: dict[ServerSession, None] = {}
-        """Sessions that stopped being quiet without their client's knowledge."""
+        """Sessions that are no longer quiet, but whose clients have not been told yet."""
         self._ticks_to_skip = 0
         """Ticks left to skip before sessions are scanned again; see `_HELD_PER_TICK`."""
         self._last_tick_ms: float | None = None
@@ -306,7 +309,10 @@ class SessionTable:
         return quiet_ms
 
     def rouse(self, session: ServerSession, now_ms: float) -> None:
-        """Ask a quiet client for a heartbeat; expire it as if its last was one interval ago."""
+        """Ask a quiet client for a heartbeat.
+
+        Its expiry is set as if it had beaten one interval ago.
+        """
         silent_ms = self.age_ms(session.last_heard_ms, now_ms)
         quiet_ms = max(0, math.ceil(silent_ms - self._timing.heartbeat_interval_ms))
         if quiet_ms < session.quiet_ms:

@@ -84,8 +84,10 @@ class ReplicaProgress:
         self.commit_sent = -1
         """The last commit position sent to the replica."""
         self.commit_repeat_ticks = 0
-        """If `commit_sent` went in a run without entries, whose loss would go unnoticed: the ticks
-        until it is repeated. Otherwise 0.
+        """Ticks until `commit_sent` is sent again, or 0 if it need not be.
+
+        It is repeated after a run without entries, because the loss of such a run would go
+        unnoticed.
         """
         self.quiet_ticks = 0
         self.answered = False

@@ -56,7 +56,7 @@ STORY_LINES = 32
 _CATCH_UP_RETENTION_FACTOR = 16
 """Factor by which log retention may grow for a lagging replica."""
 _COMMIT_REPEAT_TICKS = 2
-"""A whole interval between two ticks, so that a busy shard never repeats its commit position."""
+"""Spans at least one whole tick interval, so that a busy shard never needs a repeat."""
 _STREAM = ReplicaMode.STREAM
 
 

@@ -79,9 +79,10 @@ class Principal:
         self.somewhere: dict[str, Reach] = {}
         """Maps each action that is allowed for only some services to those services."""
         self.implied: dict[str, Reach] = {}
-        """The rights that come with the others (`Capability.implied_rights`).
+        """The rights that the granted ones imply (`Capability.implied_rights`).
 
-        They are kept apart, so that a wider query is still denied and not silently left empty.
+        They are kept apart, so that a wider query is still denied instead of returning an empty
+        result.
         """
         self.expires_at_ms = 0
         self.refusal = ""

@@ -141,7 +141,9 @@ class RegistryService:
         self._ending: dict[tuple[SessionId, ShardId], _Ending] = {}
         """Session ends that are proposed but not yet applied, so the instances still exist."""
         self._ending_instances: dict[ShardId, int] = {}
-        """By shard, the instances that large ends are removing: `limits.ENDING_INSTANCES_MAX`."""
+        """By shard, the instances that large ends are removing; see
+        `limits.ENDING_INSTANCES_MAX`.
+        """
         self.placement = placement
         self.followers: Followers | None = None
         self.check_runner: CheckRunner | None = None
@@ -219,7 +221,7 @@ class RegistryService:
         waiter: Waiter,
         lease_ms: int = 0,
     ) -> None:
-        """Like `register`, for a caller in this process that saves the time of building a request.
+        """Like `register`, but without a request message. For callers in this process.
 
         The key must be valid, and the instance must have no checks.
         """
@@ -350,7 +352,7 @@ class RegistryService:
     def propose_encoded(
         self, shard: ShardId, size_bytes: int, capability: str, body: bytes, waiter: Waiter
     ) -> None:
-        """Like `propose`, for a caller that saves the time of building the message."""
+        """Like `propose`, but faster, for an entry that is already encoded."""
         placement = self.placement
         if capability not in placement.capabilities:
             raise UnsupportedTypeError(
@@ -520,7 +522,7 @@ class RegistryService:
     def _has_room_to_end(
         self, session_id: SessionId, shard: ShardId, reason: log_pb2.SessionEnd
     ) -> bool:
-        """Whether the ends in progress leave room for this one. If not, queue it."""
+        """Whether this end may be proposed now, given the ends in progress. If not, queue it."""
         is_large = self._weigh(session_id, shard) > 0
         if is_large and sum(self._ending_instances.values()) >= limits.ENDING_INSTANCES_MAX:
             self._pending_ends.add(session_id, shard, reason)

@@ -325,7 +325,7 @@ class Wal:
 
 @twin(ENTRY=ENTRY)
 def _note_ends(entries: Sequence[LogEntry], promises: dict[int, int]) -> dict[int, tuple[int, int]]:
-    """Add the promises in a batch to `promises`; return where it leaves the log of each shard."""
+    """Add a batch's promises to `promises`; return each shard's log position after the batch."""
     last: dict[int, tuple[int, int]] = {}
     for shard, epoch, revision, _, kind in entries:
         if kind in (ENTRY, CUT):

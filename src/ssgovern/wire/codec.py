@@ -138,7 +138,8 @@ def instance_to_wire(instance: Instance) -> model_pb2.Instance:
 def instance_from_wire(message: model_pb2.Instance) -> Instance:
     """Return an instance from a message. A status this version does not know reads as DOWN."""
     status, metadata, checks = message.status, message.metadata, message.checks
-    # Positional arguments and no `metadata.items()`, because this runs for every listed instance.
+    # For speed, use positional arguments and avoid `metadata.items()`: this runs for every
+    # instance.
     return Instance(
         message.id,
         message.host,

@@ -59,7 +59,7 @@ class ServiceCopy(ServiceView):
     def read(self, encoded: Iterable[bytes], service_revision: int) -> Iterable[Instance]:
         """Record the service's revision, and wrap the encoded instances with their ids."""
         self._pushed_revision = service_revision
-        # An instance's id is where a document has it, and a document is faster to decode.
+        # Decode it as a document, which is faster and has its id in the same field.
         found = [ReceivedDocument(decode(model_pb2.Document, each).id, each) for each in encoded]
         return cast("Iterable[Instance]", found)
 

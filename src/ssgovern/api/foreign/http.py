@@ -188,7 +188,7 @@ def answer_together(requests: Iterable[Request], response: Response) -> None:
 
 
 def _answer_empty(request: Request, response: Response) -> bool:
-    """Send a response that is only a status with a plain write, if that is enough.
+    """Send a status-only response with one direct write, if possible.
 
     This is the answer to most registrations and renewals, and ASGI makes it slower.
     """

@@ -215,5 +215,5 @@ class Keeper:
 
 
 def _permitted(ttl_ms: int) -> int:
-    """Return the nearest time to live that a lease may have."""
+    """Clamp a time to live to the range allowed for leases."""
     return min(max(ttl_ms, limits.LEASE_TTL_MS_MIN), limits.LEASE_TTL_MS_MAX)

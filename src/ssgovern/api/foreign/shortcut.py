@@ -17,7 +17,7 @@ from ssgovern.replication.primary import Proposal
 from ssgovern.wire.pb import model_pb2
 
 Committed = tuple[int, bytes]
-"""The revision of a registration (0 if it changed nothing), and the encoded instance before it."""
+"""A registration's revision (0 if nothing changed), and the encoded instance that it replaced."""
 
 
 class _Commit:

@@ -62,8 +62,9 @@ class NativeOperation(Generic[R]):
     results by `NativeRequest.reach`.
     """
     shortcut: Callable[[NativeConnection, int, bytes], bool] | None = None
-    """Handles a usual request, given its id and bytes, before it is decoded and before any right is
-    checked. It checks the right itself, or returns False without having changed anything.
+    """A fast path that receives a request's id and bytes before decoding and authorization.
+
+    It must check the right itself. If it returns False, it must have changed nothing.
     """
 
 

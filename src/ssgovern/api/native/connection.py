@@ -267,7 +267,7 @@ class NativeConnection(FrameConnection):
     def handle(self, data: bytes) -> None:
         """Handle bytes that the client sent."""
         if data == HEARTBEAT_PUSH and not self._reader.buffered_bytes:
-            # The most frequent read of all needs no parsing.
+            # The most common read is a single heartbeat, which needs no parsing.
             self._on_push(_PUSH, _HEARTBEAT, b"")
             return
         self._reading = True
@@ -695,9 +695,9 @@ class NativeConnection(FrameConnection):
 
 @lru_cache(maxsize=64)
 def _shared_features(features: str) -> str:
-    """Return one string for equal lists, because nearly all clients report the same.
+    """Intern a feature list, because nearly all clients report the same one.
 
-    `sys.intern` would have no limit: Python 3.12 never frees an interned string.
+    `sys.intern` would be unbounded: Python 3.12 never frees an interned string.
     """
     return features
 

@@ -2,11 +2,11 @@
 
 Without a limit, an iteration reads the whole input of every client, which can take seconds. The
 node's own heartbeats, Raft and replication need several iterations each, so the node would lose its
-lease to its clients. Beyond the budget a connection waits in line with one read, and is not read
+lease to its clients. Beyond the budget a connection waits in a queue with one read, and is not read
 again until that is handled; TCP then slows the client down.
 
-The line also stops while many entries are uncommitted, because all copies apply a backlog in one
-iteration. The stop is limited, so that a shard that cannot commit does not block the others.
+The queue also pauses while many entries are uncommitted, because all copies apply a backlog in one
+iteration. The pause is limited, so that a shard that cannot commit does not block the others.
 
 The budget is in bytes, not in time, so that simulations stay deterministic.
 
@@ -24,7 +24,7 @@ from ssgovern import limits
 
 _POLL_S = 0.002
 _KEEP_ALIVE_S = 0.25
-"""How often waiting sessions are extended while the line stops. Well below the shortest TTL."""
+"""How often waiting sessions are extended while the queue is paused; far below the shortest TTL."""
 
 
 class QueuedReader(Protocol):

@@ -330,7 +330,7 @@ class NativeServer:
         self._strangers.pop(connection, None)
 
     def leaving(self, connection: NativeConnection) -> None:
-        # Parking would go on reading a connection that its transport has stopped reading.
+        # Unpark it, or parking would keep reading after the transport has stopped.
         self.parking.unpark(connection)
         # Reinsert at the end, to keep the dict ordered by deadline.
         self._strangers.pop(connection, None)

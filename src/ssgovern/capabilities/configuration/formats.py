@@ -15,7 +15,10 @@ from ssgovern.model.topics import SCHEMA
 
 
 class ItemFormat(NamedTuple):
-    """Two pure, module-level functions. They receive the compiled forms of the item's siblings."""
+    """The two functions that define a format. Both must be pure and defined at module level.
+
+    Each also receives the compiled forms of the item's siblings, the items with the same prefix.
+    """
 
     compile: Callable[[ServiceKey, bytes, Sequence[bytes]], bytes]
     """Returns the compiled form of an item's content, or raises InvalidArgumentError."""

@@ -244,7 +244,7 @@ def _list(call: NativeRequest[pb.ListConfigRequest]) -> None:
 
 
 def _claimed_prefix(request: pb.ListConfigRequest) -> model_pb2.ServiceKey | None:
-    """Return the prefix of a listing of claimed items, which an implied right may allow."""
+    """Return the prefix if the listing is of claimed items. An implied right may allow it."""
     if claim_on(request.prefix) is None:
         return None
     return key_to_wire(ServiceKey(request.namespace, request.group, request.prefix))

@@ -1,7 +1,7 @@
-"""Decodes, encodes and answers the simplest publish: open text, and nothing else. Pure.
+"""Decodes, encodes and answers the simplest publish: non-secret text without options. Pure.
 
-These steps are functions of their own so that they can have compiled twins. Tests compare the
-result with that of `ConfigService.draft`.
+These steps are separate functions so that they can have compiled twins. Tests compare the result
+with that of `ConfigService.draft`.
 """
 
 from __future__ import annotations

@@ -119,7 +119,10 @@ def _is_chinese(raw: bytes) -> bool:
 
 
 def _is_western(raw: bytes) -> bool:
-    """Whether non-ASCII bytes stand alone or within words, and are not damaged UTF-8."""
+    """Whether the bytes look like Western text: non-ASCII bytes stand alone or inside words.
+
+    Damaged UTF-8 does not count.
+    """
     if not _is_text(raw, "cp1252") or _UTF8_SEQUENCE.search(raw):
         return False
     for run in _NON_ASCII.finditer(raw):

@@ -116,9 +116,9 @@ class ConfigService:
         return len(self._registry.directories.like(_ANY_GROUP))
 
     def plain_draft(self, text: PlainText, author: str) -> PlainDraft | None:
-        """Do the work of `draft` for open text, which needs no validation.
+        """A faster `draft` for non-secret text, which needs no validation.
 
-        Returns None if the item is secret, protected, a schema, has one, or belongs to another
+        Returns None if the item is secret or protected, is or has a schema, or belongs to another
         capability.
         """
         namespace, group, item_name, content = text
@@ -161,7 +161,8 @@ class ConfigService:
         entry = pb.ConfigEntry()
         published = entry.published
         published.item.CopyFrom(name)
-        # No size limit applies to unknown fields, and every copy caches the encoded name.
+        # Drop unknown fields: no size limit applies to them, and every node caches the encoded
+        # name.
         published.item.DiscardUnknownFields()
         version = published.version
         copy_checked(sent, version)
@@ -217,7 +218,7 @@ class ConfigService:
             version.compiled = source.compiled
             return None
         siblings: tuple[bytes, ...] = ()
-        # A rollback must work whatever has been published beside the item since.
+        # A rollback must succeed regardless of what was published to sibling items since.
         if not (request.force or version.restores):
             pattern = Pattern(key.namespace, key.group, claim.prefix)
             keys = self._registry.directories.like(key.group).matching(pattern)
@@ -602,7 +603,7 @@ def configure(
     """Set the service's retention, keys and approval rule, and log any missing keys."""
 
     def is_protected(key: ServiceKey) -> bool:
-        # The state that ss-govern keeps in items, such as that of alarms, cannot wait for a person.
+        # Items that hold ss-govern's own state, such as alarms, cannot wait for approval.
         is_own = key.namespace == SYSTEM_NAMESPACE and key.service.startswith("ssg-")
         return not is_own and access.is_granted("config-approve", key)
 

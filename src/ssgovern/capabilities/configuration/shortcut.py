@@ -1,7 +1,7 @@
-"""The short path of a client's publish of plain text on the native port.
+"""The fast path for publishing plain text on the native port.
 
-Invariant: responses, audit entries and log entries are those of the general path in `native`, to
-which every other publish is left, as is one that is rejected before it reaches the log.
+Invariant: responses, audit entries and log entries equal those of the general path in `native`.
+That path handles all other publishes, and any that is rejected before it reaches the log.
 """
 
 from __future__ import annotations

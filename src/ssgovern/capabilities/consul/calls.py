@@ -138,7 +138,7 @@ class BlockingQuery:
         self._loop = asyncio.get_running_loop()
         self._until_s = self._loop.time() + wait_ms * (1 + jitter / 16) / 1000.0
         self.is_over = not self.index
-        """Whether the response is due, changed or not."""
+        """Whether the response must be sent now, even if nothing changed."""
 
     def shorten(self, wait_ms: int) -> None:
         """Wait at most this much longer."""

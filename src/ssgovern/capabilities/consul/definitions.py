@@ -51,7 +51,7 @@ _PROBES = {
 }
 _LOCAL_TARGET = re.compile(r"(https?://|)(?:localhost|127\.0\.0\.1|\[::1\]|)(?=[:/]|$)", re.I)
 _REMOVE_AFTER_MS_MIN = 60_000
-"""Consul raises a shorter time to this."""
+"""Consul rounds shorter times up to this minimum."""
 _NUMBER_MAX = 65_535
 
 

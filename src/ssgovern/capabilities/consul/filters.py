@@ -177,7 +177,7 @@ def _value_of(token: str) -> str:
 
 
 def _any_value(path: list[str], holds: Callable[[object], bool], negated: bool) -> Predicate:
-    # As in Consul, a selector that crosses a list matches if any element does, also when negated.
+    # As in Consul, a selector that crosses a list matches if any element does, even when negated.
     return lambda document: any(holds(each) != negated for each in _values(document, path))
 
 

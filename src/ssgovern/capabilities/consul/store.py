@@ -237,7 +237,8 @@ class KeyStore:
         except RevisionConflictError:
             return False
         if response.version.version and response.unchanged:
-            # The centre skips the condition if another writer has just written the same.
+            # The configuration centre skips the condition if another writer just wrote the same
+            # content.
             return False
         action = "delete" if version.deleted else "publish"
         self._context.audit.note(

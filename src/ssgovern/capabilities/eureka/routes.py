@@ -46,7 +46,7 @@ _GZIP_BYTES_MIN = 2048
 _GZIP_LEVEL = 1
 """The lists are so repetitive that the fastest level is enough."""
 _FULL_VERSION, _VIP_VERSION = 1, -1
-"""Eureka's own constants: only a delta has a version that changes."""
+"""Eureka's own constants. A full list always has the same version; only a delta's changes."""
 
 
 class _Call(NamedTuple):

@@ -68,7 +68,7 @@ def request_from(
 def explain(
     rules: model.RuleSet, service: str, request: PlainRequest, instances: Sequence[Instance] | None
 ) -> Explanation:
-    """Explain a call of `service`. With `instances` None, they are unknown and left out."""
+    """Explain a call of `service`. If `instances` is None, the explanation omits them."""
     decision = decide(rules, service, request, instances or ())
     steps = list(_lane_steps(decision))
     if (switch := decision.switch) is not None:

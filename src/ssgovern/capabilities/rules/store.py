@@ -106,7 +106,7 @@ class ThrownSwitch(NamedTuple):
 
 
 class RuleFollower(NamedTuple):
-    """A client of a service, and how far it has applied each document."""
+    """A client of a service, and the version of each document that it has applied."""
 
     client: Subscriber
     versions: dict[str, int]
@@ -192,7 +192,9 @@ class RuleStore:
         *,
         instead: Iterable[RuleDocument] = (),
     ) -> Explanation:
-        """Explain a call by the present rules, or as if the documents `instead` were published."""
+        """Explain a call under the current rules, or as if the `instead` documents were
+        published.
+        """
         documents = {each.name: each.document for each in await self.stored(service, EVERY_SERVICE)}
         documents |= {DocumentName.of(each): each for each in instead}
         rules = rules_for(service, filter(None, documents.values()), now_s)
@@ -206,7 +208,7 @@ class RuleStore:
         return await self._compute(check_text, text.removeprefix("\ufeff"))
 
     async def try_publish(self, checked: CheckedDocument) -> None:
-        """Raise if a node would reject a document, which it also compares with the other parts."""
+        """Raise if a node would reject the document, alone or together with the other parts."""
         name = checked.name
         self._check_right(name)
         await self._items.check(name.item, checked.text, group=self.group_of(name))
@@ -418,5 +420,5 @@ class RuleStore:
 
 
 def rules_for(service: str, documents: Iterable[RuleDocument], now_s: float) -> RuleSet:
-    """Return the rules in force for a service, out of the documents for any services."""
+    """Select the rules in force for one service from the documents of many services."""
     return RuleSet.of((d for d in documents if d.service in (service, EVERY_SERVICE)), now_s)

@@ -28,7 +28,7 @@ _PROGRAM = (
     "import os, sys; os.nice(5); sys.path[:] = sys.argv[1:]; "
     "from ssgovern.capabilities.telemetry.collector.as_child import main; main()"
 )
-"""The lower priority lets the registry go first when both want the same core."""
+"""Runs at a lower priority, so that the node wins when both need the same core."""
 _POLL_S = 0.25
 _STOP_S = 5.0
 _PAUSE_S_MIN, _PAUSE_S_MAX = 0.5, 60.0
@@ -43,7 +43,10 @@ def is_installed() -> bool:
 
 
 def is_wanted(config: ServerConfig) -> bool:
-    """Whether a node should run a collector. The first of several `processes` names no peers."""
+    """Whether a node should run a collector.
+
+    `auto` means yes for a node without seeds, which includes the first of several `processes`.
+    """
     start: str = config.section("telemetry").start
     return start == "always" or (start == "auto" and not config.seeds)
 

@@ -40,7 +40,7 @@ _UNIT_MS = {"ns": 1e-6, "us": 1e-3, "µs": 1e-3, "ms": 1.0, "s": 1e3, "m": 6e4, 
 _PART = r"([0-9]+(?:\.[0-9]+)?) ?(ns|us|µs|ms|s|m|h)"
 _HOUR_MS, _DAY_MS = 3_600_000, 86_400_000
 _MICROSECONDS_MIN = 10**13
-"""In 1970 as microseconds, and in 2286 as milliseconds."""
+"""Separates the units: this time is in 1970 as microseconds, and in 2286 as milliseconds."""
 _TRACES_MAX = 100
 _SPANS_MAX = 10_000
 """Once a search has read this many spans, further traces have only their matching span."""
@@ -254,7 +254,7 @@ def _answer(body: JaegerBody) -> Answer:
 
 
 def _range(since_ms: int, until_ms: int) -> dict[str, str]:
-    """Return the fields of a query for a range, without the ends that are 0."""
+    """Return a query's time range fields, omitting an end that is 0."""
     ends = {"since": since_ms, "until": until_ms and until_ms + 1}
     # With fewer digits, a time would be read as seconds.
     return {name: f"{time_ms:013}" for name, time_ms in ends.items() if time_ms > 0}

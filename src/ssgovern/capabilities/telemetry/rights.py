@@ -10,7 +10,7 @@ from ssgovern.model import ServiceKey
 
 
 def implied_rights(action: str, services: ServiceKey) -> Iterator[tuple[str, ServiceKey]]:
-    """Let a collector keep the ledger of alarms and throw switches, but publish nothing else."""
+    """Let a collector write the alarm ledger and set switches, but publish nothing else."""
     yield from settings.implied_rights(action, services)
     if action == "telemetry-collect" and services == ("*", "*", "*"):
         ledger, silences = (key._replace(service=f"{key.service}*") for key in (LEDGER, SILENCES))

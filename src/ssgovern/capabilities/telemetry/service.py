@@ -121,7 +121,7 @@ class TelemetryService:
 
     def _sign(self, text: str) -> list[str]:
         assert self.access.nodes is not None, "`open_access` gives them to every node"
-        # Without access control any client is admitted, so those signatures must not outlast it.
+        # Without access control any client is admitted, so proofs signed then must not stay valid.
         purpose = "telemetry" if self.access.enforced else "open telemetry"
         return self.access.nodes.sign(f"ss-govern {purpose} {text}".encode())
 

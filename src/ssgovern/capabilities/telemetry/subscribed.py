@@ -1,7 +1,8 @@
 """Which services subscribe to which: the edges that the registry knows before the first call.
 
-A client belongs to the service that its name names, as governed servers arrange, and otherwise to
-the services that it registers. Its subscriptions and its instances may be on different nodes.
+A client named after a service belongs to that service; governed servers name their clients this
+way. Any other client belongs to the services that it registers. Its subscriptions and its instances
+may be on different nodes.
 """
 
 from __future__ import annotations

@@ -113,7 +113,7 @@ class Demonstration(ABC):
         return connect(self._address)
 
     def _invite(self) -> None:
-        """Print the lines that lead to the suggestions."""
+        """Print the introduction to the suggested next steps."""
         if self.console_port:
             step("It keeps running. Open the console in a browser:")
             click.echo(f"    {toned(f'http://{HOST}:{self.console_port}/', 'strong', sys.stdout)}")
@@ -265,7 +265,7 @@ def console_port(port: int, others: Sequence[int] = ()) -> int:
 
 
 def spare_ports(nodes: Sequence[int], count: int) -> list[int]:
-    """Return `count` free ports: those after the first node's, and any for one that is in use."""
+    """Return `count` free ports following the first node's. A busy one is replaced by any port."""
     ports = []
     with contextlib.ExitStack() as probes:
         for port in range(nodes[0] + 1, nodes[0] + 1 + count):

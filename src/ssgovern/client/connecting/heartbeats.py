@@ -66,7 +66,7 @@ class HeartbeatSchedule:
         """The idle time before a keepalive probe. With 0, the connection must never be quiet."""
         self._one_way_left = 0
         self._quiet_until_s: float | None = None
-        """When the next request is due, if not by counting beats; minus infinity after `probe`."""
+        """When the next request is due on a quiet connection; minus infinity after `probe`."""
         self.silent = 0
         """Consecutive requests during which the node sent nothing."""
 
@@ -112,10 +112,11 @@ class HeartbeatSchedule:
         """Handle an unanswered request; `received` is whether the node sent anything else."""
         self.silent = 0 if received else self.silent + 1
         if self.silent and self._until_overdue_s(last_packet_s) <= 0.0:
-            # A second request would only spare a stalled node, whose kernel still acknowledges.
+            # Skip the second request: it helps only a stalled node, whose kernel would still
+            # acknowledge.
             self.silent = SILENT_BEATS_MAX
         self.probe()
 
     def probe(self) -> None:
-        """Make the next beat a request, whatever the response to a pending one permits."""
+        """Make the next beat a request, even if a pending response permits staying quiet."""
         self._quiet_until_s = -math.inf

@@ -160,7 +160,8 @@ class Nodes:
                 if fruitless >= MAP_STUCK_FETCHES:
                     self._consult_another()
                 if self.home is not None and not self.home.follows and not self.map.is_single:
-                    # Continue until the home node has had its turn, and so pushes the map.
+                    # Continue until the home node has been asked, because that makes it push later
+                    # maps.
                     self.want_map()
             await asyncio.sleep(MAP_PAUSE_S)
 
@@ -255,7 +256,8 @@ class Nodes:
             shard = shard_of(*key)
             link = self.links.by_node.get(self.map.primary_of(shard))
             if link and not link.feeder.is_wanted and self._holdings_of().has_shard(shard):
-                # This node is now needed anyway, and may be able to replace one that has feeds.
+                # This node is now needed anyway, so it may be able to take over another node's
+                # feeds.
                 self._watches.rebalance_later()
             row = self.map.rows.get(shard)
             if row is not None and position.epoch < row.epoch and self._claims.on_led([shard]):
@@ -480,7 +482,9 @@ class Nodes:
             )
 
     def _maybe_move_home(self, link: NodeLink) -> None:
-        """Move the home to a responding node if it has our instances and the home node has none."""
+        """Make a responding node the home node if it has our instances and the current one has
+        none.
+        """
         home, holds_at = self.home, self._claims.holds_at
         if home is None or home is link or link.channel is None or not holds_at(link):
             return

@@ -18,7 +18,7 @@ from ssgovern.client.connecting.shard_map import NOBODY, ClientMap
 from ssgovern.model import NodeId, ShardId
 
 _RANK_WEIGHT = 2.0
-"""The number of covered shards that the highest rank is worth, compared with the lowest."""
+"""The weight of the rank: the highest rank beats the lowest by this many covered shards."""
 
 
 class Spread:
@@ -66,7 +66,7 @@ class Spread:
     # --- one shard -------------------------------------------------------------------------
 
     def holder(self, shard: ShardId, now_s: float) -> NodeId:
-        """Return the node to read a shard from, regardless of others; 0 if it has no copy."""
+        """Return the node to read one shard from, ignoring other shards; 0 if it has no copy."""
         row = self._map.rows.get(shard)
         if row is None or not row.holders:
             return NOBODY

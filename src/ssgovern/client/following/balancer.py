@@ -225,5 +225,5 @@ class WeightedPool(Generic[W]):
 
 
 def lacks_only_health(instance: Instance) -> bool:
-    """Whether an instance may be called as a last resort: it is not drained or disabled."""
+    """Whether an instance is neither drained nor disabled, so it can be a last resort."""
     return instance.status is Status.UP and instance.enabled and instance.weight > 0.0

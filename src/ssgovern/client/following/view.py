@@ -123,7 +123,7 @@ class ServiceView:
     def on_companions(self, position: LogPosition, changed_at: Iterable[tuple[str, int]]) -> None:
         """Record the companions of a message that has just been handled, unless it was ignored."""
         if position == self.position:
-            # A node may name changes that came after the list, which the list does not need.
+            # A node may name changes made after the list. The list does not depend on those.
             needed = {name: min(revision, position.revision) for name, revision in changed_at}
             self.companions = CompanionRevisions(position.revision, needed)
 

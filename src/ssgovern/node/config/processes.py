@@ -28,7 +28,7 @@ S = TypeVar("S", bound=Section)
 
 
 class ProcessDirectories(NamedTuple):
-    """The numbers of the further processes that have a directory in a data directory."""
+    """The numbers of the additional processes that have a subdirectory in a data directory."""
 
     present: tuple[int, ...]
     left: tuple[int, ...]
@@ -49,7 +49,7 @@ def find_directories(data_dir: str | Path) -> ProcessDirectories:
 
 
 def needs_supervisor(config: ServerConfig) -> bool:
-    """Whether the configuration has several processes, or its data directory ever had."""
+    """Whether the configuration has several processes, or this data directory ever had several."""
     return config.processes > 1 or any(find_directories(config.data_dir))
 
 

@@ -117,7 +117,7 @@ class MemberDriver:
         self._is_able = is_able
         self._is_full = is_full
         self._reports_leaving = is_supervised
-        """Whether `on_left` is due if the controller says that this node's id is retired."""
+        """Whether to call `on_left` if the controller reports that this node's id is retired."""
         self._candidates = tuple(candidates)
         self._seeds = tuple(seeds)
         self._leader = leader

@@ -293,7 +293,7 @@ class Metadata:
 
 
 def _unused_id(used: Sequence[int]) -> int:
-    """Return an id for a new machine, which leaves the ids of its further processes free too."""
+    """Return an id for a new machine, such that the ids of its other processes are also free."""
     return 1 + max((node % limits.PROCESS_ID_STEP for node in used), default=0)
 
 

@@ -651,7 +651,7 @@ class ShardHost:
         return sum(primary.awaited for primary in self.primaries.values())
 
     def is_backlogged(self) -> bool:
-        """Whether so many entries are about to commit that clients should be slowed down."""
+        """Whether so many entries are waiting to commit that clients should be slowed down."""
         most = limits.CLIENT_READ_UNCOMMITTED_MAX
         # The first count is cheap, but includes shards with too few copies to commit.
         return self._driver.uncommitted[0] > most and self.uncommitted() > most

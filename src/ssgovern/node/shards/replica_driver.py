@@ -177,7 +177,7 @@ class ReplicaDriver:
         work.hosted.writes += 1
 
     def _collect(self, work: _Work | _RunsWork) -> Write:
-        """Let `work` wait for the last write in the queue, and return that write."""
+        """Attach `work` to the last write in the queue, and return that write."""
         write, works = self._collecting
         if (
             write is None

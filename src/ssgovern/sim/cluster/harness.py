@@ -362,7 +362,7 @@ class ClusterRun:
         return is_clean and self._complete()
 
     def _spare_until(self, holds: Callable[[], bool]) -> bool:
-        """Wait for a condition, within the seconds that the other kind of run always spends."""
+        """Wait for a condition, at most as long as a run without `ends_early` would idle here."""
         while self._spare_s and not holds():
             self._spare_s -= 1
             if not self._run(1.0):

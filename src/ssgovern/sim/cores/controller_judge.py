@@ -138,7 +138,7 @@ class ControllerJudge:
         held = Counter(node for row in served for node in row.holders)
         leading = Counter(row.primary for row in served)
         if len(machines) < len(takers):
-            # Machines of different sizes cannot be even with each other.
+            # Machines of different sizes cannot hold equal numbers of copies.
             for machine in machines:
                 loads = [held[node] for node in ids if machine_of[node] == machine]
                 must(max(loads) - min(loads) <= 1, f"copies are uneven on {machine}: {held}")

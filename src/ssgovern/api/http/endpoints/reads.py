@@ -97,7 +97,7 @@ async def instances(context: ApiContext, request: ApiRequest) -> Answer:
 
 
 async def encoded_instances(context: ApiContext, key: ServiceKey) -> Sequence[bytes]:
-    """Return all instances of a service, in a list that later changes leave alone."""
+    """Return a service's instances, as a list that later changes do not modify."""
     if not is_here(context.backend, key):
         return (await _read_from_primary(context.backend.gateway, key)).instances
     service = context.backend.registry.state_of(key).services.get(key)

@@ -25,7 +25,7 @@ from ssgovern.wire.pb import model_pb2
 
 _NOT_IN_LABEL = re.compile("[^a-zA-Z0-9_]")
 _PER_TURN = 200
-"""Instances that are read before other requests get a turn."""
+"""The number of instances read before yielding to other requests."""
 
 
 class TargetsQuery(parameters.Query):

@@ -287,7 +287,7 @@ class HttpConnection(HttpToolsProtocol):
         self._host.room.on_closed(self)
         self._hang_up()
         super().connection_lost(exc)
-        # Requests refer back to the connection, and a node does not collect old cycles.
+        # Break the reference cycles with requests: a node's garbage collector skips old objects.
         self.pipeline.clear()
         self._forget_request()
 

@@ -1,4 +1,4 @@
-"""What a bridge needs from a registry."""
+"""The interface that a bridge needs from a registry."""
 
 from __future__ import annotations
 

@@ -140,7 +140,10 @@ class NacosHoldings:
     async def _take_over(
         self, session: NacosSession, caller: Caller, key: ServiceKey, instance: model_pb2.Instance
     ) -> None:
-        """End another connection's lease on an instance. If still open, it registers again."""
+        """End another connection's lease on an instance.
+
+        If that connection is open, it re-registers.
+        """
         other = document.extras_of(instance).holder
         if other and other != session.id:
             await self._keeper.deregister(caller, LeaseName(key, instance.id, other))

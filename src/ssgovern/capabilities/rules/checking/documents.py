@@ -30,7 +30,7 @@ _FREE_TEXT = ("answer", "name", "note", "hint", "fallback", "tell", "auto", "ser
 
 
 class CheckedDocument(NamedTuple):
-    """A valid document in all its forms."""
+    """A valid document as text, as parsed rules and in its compiled form."""
 
     text: str
     source: SourceNode
@@ -80,7 +80,7 @@ def check_data(data: Any) -> None:
 
 
 def check_beside(checked: CheckedDocument, others: Iterable[RuleDocument]) -> None:
-    """Raise if a document's rules hide, or are hidden by, its own or those of its other parts."""
+    """Raise if a rule can never match because of an earlier one, here or in another part."""
     own = checked.document
     parts = [
         each
@@ -174,7 +174,7 @@ def _compile(key: ServiceKey, content: bytes, siblings: Sequence[bytes]) -> byte
 
 def _is_long(content: bytes, siblings: Sequence[bytes]) -> bool:
     texts = [content, *siblings]
-    # Aliases multiply a text, and escapes can spell the `~` of a regular expression.
+    # YAML aliases can expand a short text, and escapes can hide the `~` of a regular expression.
     is_tricky = any(mark in content for mark in (b"~", b"&", b"\\"))
     return is_tricky or sum(map(len, texts)) > limits.CONFIG_INLINE_BYTES_MAX
 

@@ -1,4 +1,4 @@
-"""Accepts only regular expressions that both Python and RE2 run, alike and quickly. Pure.
+"""Accepts only regular expressions that run quickly and identically in Python and RE2. Pure.
 
 The gateway uses RE2, which lacks look-around and back-references. The SDK uses `re`, which
 backtracks: in the worst case it tries every way in which a prefix of the text fits a prefix of the
@@ -21,9 +21,9 @@ from ssgovern.capabilities.rules.language.matching import REGEX_INPUT_CHARS_MAX
 _sre = import_module("re._parser")
 
 _WAYS_MAX = 2 * REGEX_INPUT_CHARS_MAX
-"""Admits one overlap of repetitions, as in `.*word.*`, but not two."""
+"""Allows two overlapping repetitions, as in `.*word.*`, but not three."""
 _PLACES_MAX = 1_000
-"""The most characters with all counted repetitions written out. RE2 has the same bound."""
+"""The maximum length once counted repetitions are expanded. RE2 has the same bound."""
 _STEPS_MAX = 1_000_000
 _TOKENS = re.compile(r"\\.|\[\^?\]?(?:\\.|[^\]\\])*\]|\(\?[^:)]*|\{,[0-9]*\}", re.DOTALL)
 _SHARED_ESCAPE = re.compile(r"\\[dDsSwWafnrtvx0 -/:-@\[-`{-~]")
@@ -41,7 +41,7 @@ class _UnfitError(ValueError):
 
 @lru_cache(maxsize=256)
 def why_unfit(expression: str) -> str:
-    """Return why an expression, which `re` must be able to compile, is not allowed, or ""."""
+    """Return why an expression is not allowed, or "" if it is. It must compile with `re`."""
     if len(expression) > limits.RULE_REGEX_CHARS_MAX:
         return f"it has more than {limits.RULE_REGEX_CHARS_MAX} characters"
     try:

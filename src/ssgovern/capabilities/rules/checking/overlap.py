@@ -30,8 +30,9 @@ from ssgovern.capabilities.rules.language.model import (
 def hidden_rules(documents: Iterable[RuleDocument]) -> Iterator[tuple[Rule, Rule]]:
     """Yield each rule that an earlier one always pre-empts, with that earlier rule.
 
-    The documents must be for the same service. Rules that are off or will end hide nothing. Nor do
-    switches, because turning one on in an emergency must never be refused.
+    The documents must be for the same service. Rules that are off or have an end time are not
+    counted as hiding others. Neither are switches, because turning one on in an emergency must
+    never be refused.
     """
     earlier: dict[tuple[type, str], list[Rule]] = {}
     for rule in in_order(documents):
@@ -72,7 +73,7 @@ def _covers(wide: Match, narrow: Match, nested: Callable[[Match, Match], bool]) 
 
 
 def is_impossible(match: Match) -> bool:
-    """Whether certainly no request fits a match."""
+    """Return True only if it is certain that no request fits the match."""
     return (
         any(map(_excludes_itself, _conditions(match).values()))
         or (bool(match.any) and all(map(is_impossible, match.any)))

@@ -1,7 +1,8 @@
 """Changes the data of a YAML text by small edits, so that its layout and comments stay. Pure.
 
-Invariant: a result is returned only if it reads as the wanted data and has every comment of the
-original. A text that cannot be edited so, such as a value shared through an anchor, is refused.
+Invariant: a result is returned only if it parses to the wanted data and has every comment of the
+original. A text that cannot be edited this way, such as a value shared through an anchor, is
+refused.
 """
 
 from __future__ import annotations
@@ -65,7 +66,7 @@ def flow(value: Any) -> str:
 
 
 def _block(fields: dict[str, Any], *, is_document: bool = False) -> Iterator[str]:
-    """Yield the lines of a mapping. A list of mappings gets a line for each, or for a rule more."""
+    """Yield a mapping's YAML lines. Each mapping in a list gets one line; a rule gets several."""
     for name, value in fields.items():
         if _is_mappings(value):
             yield f"{flow(name)}:"
@@ -85,7 +86,7 @@ def _entry(value: Any, *, is_block: bool) -> Iterator[str]:
 
 
 def _edits(text: str, node: SourceNode, wanted: Any, is_json: bool = False) -> Iterator[_TextEdit]:
-    """Yield edits towards `wanted`. Only the first is valid, because it moves the text."""
+    """Yield edits towards `wanted`. Apply only the first: it shifts the offsets of the rest."""
     if _is_alike(node, wanted) and node.fields is not None:
         for name, (key, value) in node.fields.items():
             if name not in wanted:
@@ -99,7 +100,8 @@ def _edits(text: str, node: SourceNode, wanted: Any, is_json: bool = False) -> I
                 lines = list(_block({name: wanted[name]}, is_document=True))[1:]
                 yield _appended(text, key, "", lines, key.start.column)
             for edit in _edits(text, value, wanted[name], is_json or name == "json"):
-                # A block or an empty value does not start after the ": " that a new one needs.
+                # The new value must follow ": ", but a block or an empty value does not start
+                # there.
                 is_apart = value.is_plain and not value.scalar
                 if is_apart and not _is_alike(value, wanted[name]):
                     yield _TextEdit(key.end.offset, edit.end, f": {edit.text}")

@@ -41,12 +41,12 @@ class SourceNode:
     end: Spot
     scalar: str | None = None
     is_plain: bool = False
-    """For a scalar, that it has no quotes. For a collection, that it has no brackets."""
+    """Whether a scalar has no quotes, or a collection has no brackets."""
     entries: list[SourceNode] | None = None
     fields: dict[str, tuple[SourceNode, SourceNode]] | None = None
     """The nodes of each key and its value."""
     size: int = 1
-    """The values and characters with all aliases written out."""
+    """The number of values and characters once all aliases are expanded."""
     depth: int = 1
 
     def data(self, *, is_json: bool = False) -> Any:
@@ -66,7 +66,7 @@ class SourceNode:
         return _WORDS.get(self.scalar.lower() if is_json else self.scalar, self.scalar)
 
     def find(self, path: DataPath, *, name: bool = False) -> SourceNode:
-        """Return the node at a path, or with `name` its key; failing that, the nearest above."""
+        """Return the node at a path (with `name`, its key), or else its nearest ancestor."""
         key = node = self
         for step in path:
             if node.fields is not None and step in node.fields:

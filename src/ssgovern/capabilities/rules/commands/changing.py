@@ -79,7 +79,7 @@ async def _plan(
         for name, (_, checked) in local.items()
         if name not in stored or stored[name].text.strip() != checked.text.strip()
     ]
-    # Lanes and `*` are shared by all groups, so only the default group's files own them.
+    # Lanes and `*` apply to all groups, so only the default group's files manage them.
     gone = [name for name in stored if prune and name not in local and store.is_own(name)]
     kept = [each.document for name, each in stored.items() if name not in (*local, *gone)]
     check_together(local.values(), list(filter(None, kept)))
@@ -182,7 +182,7 @@ async def apply(
                     comment=comment,
                     if_version=newest,
                     audience=audience,
-                    # The final state has been checked; the states on the way to it may not pass.
+                    # The final state has been checked. Intermediate states might fail the check.
                     force=sum(each.name[:2] == name[:2] for each in changes) > 1,
                 )
             elif not dry_run:
@@ -221,7 +221,7 @@ async def _release(
 
 
 def _warn_of_switches(before: StoredDocument | None, after: LocalDocument | None) -> None:
-    """Name the switches that a change turns off: they were probably thrown in an emergency."""
+    """Warn of switches that a change turns off: they may have been turned on in an emergency."""
     if before is None or before.document is None or before.name.kind != "switch":
         return
     kept = [rule.name for rule in after.checked.document.rules if rule.on] if after else []

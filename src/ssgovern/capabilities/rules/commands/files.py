@@ -83,7 +83,7 @@ def read_documents(paths: Sequence[str]) -> dict[DocumentName, LocalDocument]:
 
 
 def check_together(documents: Iterable[LocalDocument], others: list[RuleDocument]) -> None:
-    """Raise if rules of these documents hide, or are hidden by, those of other parts."""
+    """Raise if a rule can never match because of an earlier rule in another part."""
     faults: dict[str, str] = {}
     for file, checked in documents:
         try:

@@ -64,7 +64,7 @@ class RuleReview(NamedTuple):
 
     @property
     def quoted(self) -> str:
-        """The text in a form in which a browser leaves its line endings alone."""
+        """The text, encoded so that a browser does not change its line endings."""
         return quote(self.text)
 
 
@@ -95,7 +95,7 @@ async def editor(site: Site, call: ConsoleCall) -> Response:
 
 
 async def review(site: Site, call: ConsoleCall) -> Response:
-    """Return the difference that a form or a text makes, with its fault or the publish button."""
+    """Show the diff that a form or a text causes, with an error or the publish button."""
     queries = RuleQueries(site, call, rules_key(**call.names))
     opened, texts = _name_in(queries, call.query), await _form(call)
     began, position = (_number(call.query.get(each, "")) for each in ("version", "rule"))
@@ -253,7 +253,7 @@ async def _wanted(
     position: int,
     texts: Mapping[str, str],
 ) -> forms.Plain:
-    """Return the present document's data with a form's rule changed, or at position 0, added."""
+    """Return the document's data with the form's rule replaced, or added if its position is 0."""
     name, present = found.name, found.present
     if name.kind != "route" and name.kind not in forms.FORMS:
         raise InvalidArgumentError(f"there is no form for {name.kind}: edit the YAML", field="kind")

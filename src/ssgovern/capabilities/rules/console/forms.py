@@ -1,7 +1,7 @@
 """The forms for common rules, as conversions between a rule's plain data and texts. Pure.
 
 Invariant: a form changes only the fields whose texts the user has changed, so the rule's other
-fields survive. Values are not judged here: the whole document is checked afterwards.
+fields survive. Values are not validated here: the whole document is checked afterwards.
 """
 
 from __future__ import annotations
@@ -96,7 +96,7 @@ def shown(field: RuleField, rule: Plain) -> str:
 
 
 def filled(fields: tuple[RuleField, ...], rule: Plain, texts: Mapping[str, str]) -> Plain:
-    """Return a rule as a submitted form changes it. Raises InvalidArgumentError."""
+    """Return the rule with a submitted form's changes applied. Raises InvalidArgumentError."""
     for field in fields:
         given = texts.get(field.name, "false" if field.type == "flag" else "").strip()
         if given != shown(field, rule).strip():
@@ -163,7 +163,7 @@ class CanarySide(NamedTuple):
     """One slider of a canary."""
 
     input: str
-    """`weight.INDEX` for a side that the rule has, or `version.NAME` for one that it may get."""
+    """`weight.INDEX` for an existing side of the split, or `version.NAME` for a new one."""
     label: str
     weight: int
     instances: int | None
@@ -171,14 +171,14 @@ class CanarySide(NamedTuple):
 
 
 def is_canary(rule: Rule) -> bool:
-    """Whether a rule has weights, or sends all calls to one version and so can get them."""
+    """Whether a rule splits by weight, or sends all calls to one version and so could be split."""
     if not isinstance(rule, RouteRule):
         return False
     return bool(rule.split) or (rule.match == ALWAYS and bool(_version_of(rule.to)))
 
 
 def sides_of(rule: RouteRule | None, running: Mapping[str, int]) -> list[CanarySide]:
-    """Return the sliders of a canary, or without a rule, of one that keeps traffic as it is.
+    """Return a canary's sliders. Without a rule, the sliders match the current traffic.
 
     `running` has the available instances by version. The weights add up to 100 or more.
     """
@@ -225,7 +225,7 @@ def _weight(texts: Mapping[str, str], name: str) -> int:
 
 
 def _version_of(to: Labels) -> str:
-    """Return the version if that is all that the labels select; otherwise an empty text."""
+    """Return the version if the labels select only by version; otherwise ""."""
     match to:
         case [("version", [version])] if is_literal(version):
             return version

@@ -69,7 +69,7 @@ def of_listing(_site: Site, call: ConsoleCall) -> dict[str, object]:
 
 
 async def go_to_service(_site: Site, call: ConsoleCall) -> Response:
-    """Redirect to the rules of a service that need not have instances or rules yet."""
+    """Redirect to a service's rules, even if it has no instances or rules yet."""
     key = _key_in_query(call, call.query.get("service", "").strip())
     return Response(status_code=303, headers={"location": rules_url(key)})
 
@@ -122,7 +122,7 @@ def of_service(site: Site, call: ConsoleCall) -> dict[str, object]:
     """Return the extra template values of a service's page."""
     key = rules_key(**call.names)
     queries = RuleQueries(site, call, key)
-    # A lane is no document of one service.
+    # A lane does not belong to one service.
     kinds = [k for k in KINDS if k != "lane" and queries.may_edit(DocumentName(key.service, k))]
     place = urlencode({"ns": key.namespace, "group": key.group})
     return {"key": key, "kinds": kinds, "place": place}

@@ -1,6 +1,6 @@
 """The queries of the rule pages (see `QueryCache`), and the user's rights to their results.
 
-Invariant: results are cached for all users alike, so each is filtered by rights afterwards.
+Invariant: results are cached once for all users, so each is filtered by rights afterwards.
 """
 
 from __future__ import annotations
@@ -28,7 +28,10 @@ _VERSIONS_FRESH_S = 2.0
 
 
 def rules_key(namespace: str, group: str, service: str) -> ServiceKey:
-    """Return the key of a service that may have rules, or of `*`. Raises InvalidArgumentError."""
+    """Return the key of a service, or of `*`.
+
+    Raises InvalidArgumentError if it cannot have rules.
+    """
     check_name("namespace", namespace)
     check_name("group", group)
     check_service(service)
@@ -44,7 +47,7 @@ class RuleQueries:
         self._call = call
 
     async def store(self) -> RuleStore:
-        """Return the rules, to be changed in the user's name once `check` has allowed it."""
+        """Return the rule store, acting as this user. Call `check` before changing anything."""
         backend, who = self._site.backend, self._call.who
         return RuleStore(
             await backend.gateway.registry(self.key.namespace),
@@ -94,7 +97,10 @@ class RuleQueries:
         return [each for each in found if self.may_see(each.name)]
 
     async def documents(self) -> list[StoredDocument] | SsGovernError:
-        """Return the documents that apply to the service. Only a new version is read again."""
+        """Return the documents that apply to the service.
+
+        Unchanged versions come from the cache.
+        """
 
         async def ask_names() -> list[ListedDocument]:
             return await (await self.store()).listed(self.key.service, EVERY_SERVICE)

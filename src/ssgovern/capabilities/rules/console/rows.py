@@ -22,7 +22,7 @@ class RuleRow(NamedTuple):
     stored: StoredDocument
     rule: Rule
     written: forms.Plain
-    """The rule's data in the words of its author."""
+    """The rule's data as its author wrote it."""
     state: str
     """on, off or ended."""
 
@@ -47,20 +47,20 @@ class CanaryRow(NamedTuple):
     name: DocumentName
     version: int
     position: int
-    """The rule's place in its document, or 0 for a rule yet to be made."""
+    """The rule's position in its document, or 0 for a new rule."""
     title: str
     sticky: str
     sides: list[forms.CanarySide]
 
 
 class FollowerRow(NamedTuple):
-    """A client, and how far it obeys."""
+    """A client, and the rules that it has not applied or does not support."""
 
     follower: RuleFollower
     behind: list[str]
-    """The titles of the documents of which it uses an outdated version."""
+    """The titles of the documents that are outdated in this client."""
     unknown: list[str]
-    """The features in use that it does not know."""
+    """The features that the rules use and this client does not support."""
 
 
 def _phrases(name: str, value: object) -> list[str]:
@@ -70,7 +70,7 @@ def _phrases(name: str, value: object) -> list[str]:
 
 
 def written_rules(document: forms.Plain) -> list[forms.Plain]:
-    """Return the data of each rule of a valid document. A lane is its own only rule."""
+    """Return the data of each rule of a valid document. A lane document is a single rule."""
     return (document["rules"] or []) if "rules" in document else [document]
 
 
@@ -98,7 +98,7 @@ def canary_rows(
     rows: Iterable[RuleRow],
     running: Mapping[str, int],
 ) -> list[CanaryRow]:
-    """Return the service's canaries; if it has none but runs several versions, a new one."""
+    """Return the service's canaries. Offer a new one if there is none and several versions run."""
     found = [
         CanaryRow(
             stored.name,
@@ -122,13 +122,13 @@ def canary_rows(
 def follower_rows(
     followers: Iterable[RuleFollower], documents: Sequence[StoredDocument]
 ) -> list[FollowerRow]:
-    """Return the clients, starting with the clients that do not obey."""
+    """Return a row for each client. Clients that do not follow the rules come first."""
     present = {each.name.title: each.version.version for each in documents}
     needed = {name for each in documents if each.document for name in features_of(each.document)}
     rows = [
         FollowerRow(
             each,
-            # A version on trial, or one that this page has yet to see, is the higher one.
+            # A higher version is not outdated: it is on trial, or newer than this page's data.
             [title for title, used in each.versions.items() if used < present.get(title, 0)],
             sorted(needed - {*each.client.features}) if each.client.features else [],
         )

@@ -129,7 +129,7 @@ class _AiohttpExchange(AsyncExchange[ClientResponse]):
         merged.update(headers)
         merged.popall("transfer-encoding", None)
         body = request.body
-        # A request of its own: the original's handler would tie it to the caller's time-out.
+        # Use a separate request: the original's handler would apply the caller's time-out.
         async with request.session.request(
             request.method,
             _url_at(url.scheme, upstream.address, url.raw_path, url.raw_query_string),

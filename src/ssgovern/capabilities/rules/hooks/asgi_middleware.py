@@ -1,7 +1,8 @@
 """Applies limits, context and counts to the requests of an ASGI application.
 
 Pure ASGI: the application runs in the server's own task. A request ends with the last byte of its
-response, so background tasks keep its lane and trace but neither its places nor its deadline.
+response, so background tasks keep its lane and trace but not its deadline, and no longer count
+against concurrency limits.
 """
 
 from __future__ import annotations
@@ -47,7 +48,7 @@ _HANDSHAKES = {"websocket.accept": 101, "websocket.close": 403}
 
 
 class _AsgiRequest(LazyFacts):
-    """The facts of one request, and the observer of its response."""
+    """One request's properties for matching rules. It also observes the response."""
 
     admission: Admission
 
@@ -60,7 +61,7 @@ class _AsgiRequest(LazyFacts):
         self.method = scope.get("method", "GET")
         self.path = path = scope["path"]
         if root_path and path.startswith(f"{root_path}/"):
-            # Callers and their rules do not see the prefix that a proxy is said to have removed.
+            # Strip the prefix that a proxy has removed: callers and their rules do not see it.
             self.path = path.removeprefix(root_path)
 
     @property
@@ -78,7 +79,7 @@ class _AsgiRequest(LazyFacts):
         kind = message["type"]
         if kind in _BODIES:
             if not message.get("more_body"):
-                # Before sending: the caller may start its next request as soon as it has this.
+                # End the request before sending: the caller may start its next one immediately.
                 self.end(self.status)
             elif self.admission.context.deadline:
                 # The caller's time-out covered only the head of a streamed response.

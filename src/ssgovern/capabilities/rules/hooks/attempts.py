@@ -1,4 +1,4 @@
-"""Runs a governed call: waits, attempts, mirror and fallback. Once with `await`, once without.
+"""Runs a governed call: waits, attempts, mirror and fallback. Async and blocking.
 
 The governor decides and the `Exchange` sends; this module knows no library. Invariant: every call
 that begins is ended, here or by the response that it was handed over to.
@@ -30,7 +30,7 @@ from ssgovern.capabilities.rules.sdk.waiting import wait, wait_blocking
 from ssgovern.runtime.tasks import cancelled
 
 MIRROR_TASKS_MAX = 100
-"""Copies in flight per client. Further ones are dropped, so that a slow mirror costs nothing."""
+"""The most mirrored requests in flight per client. Extra ones are dropped."""
 MIRROR_THREADS_MAX = 8
 
 _logger = logging.getLogger("ssgovern.calls")
@@ -95,7 +95,7 @@ class AsyncAttempts:
         return exchange.substitute(await value if inspect.isawaitable(value) else value)
 
     async def close(self) -> None:
-        """Abandon the copies in flight."""
+        """Cancel the mirrored requests in flight."""
         for task in list(self._mirrors):
             await cancelled(task)
 

@@ -1,7 +1,7 @@
 """Cancels tasks at their deadlines, with one timer for all the attempts of a client.
 
-`asyncio.timeout` would set and cancel a timer for each attempt, which costs as much as its rules.
-Here the timer moves only for a new earliest deadline.
+`asyncio.timeout` would set and cancel a timer for each attempt, which costs as much as evaluating
+the rules. Here the timer moves only for a new earliest deadline.
 """
 
 from __future__ import annotations
@@ -21,7 +21,10 @@ class TaskDeadlines:
         self.loop = loop
         self._at_s: dict[asyncio.Task[Any], float] = {}
         self.remove = self._at_s.pop
-        """Removes a deadline. A task without one was cancelled here, and must `uncancel`."""
+        """Removes a task's deadline.
+
+        If there is none, it has fired and the task must `uncancel`.
+        """
         self._timer: asyncio.TimerHandle | None = None
         self._timer_s = inf
 

@@ -22,8 +22,9 @@ HeaderPairs: TypeAlias = Sequence[tuple[str, str]]
 Response = TypeVar("Response")
 
 SMALL_BODY_BYTES = 64 << 10
-"""A response of a stated length up to this is read within its attempt, so that it can be retried
-if the callee dies between the head and the body.
+"""A response with a Content-Length up to this size is read within its attempt.
+
+It can then be retried if the callee dies between the headers and the body.
 """
 MIRROR_TIMEOUT_S = 5.0
 
@@ -64,7 +65,7 @@ class Exchange(LazyFacts, Generic[Response]):
         )
 
     def translate(self, error: SsGovernError) -> Exception:
-        """Return a refusal as an error that the library's users catch."""
+        """Convert a refusal into one of the library's own exceptions."""
         raise NotImplementedError
 
     def hand_over(self, response: Response, call: GovernedCall) -> bool:

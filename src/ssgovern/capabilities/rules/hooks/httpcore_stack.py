@@ -15,7 +15,7 @@ from typing import Any
 
 
 class ConnectionStack:
-    """The part of `ConnectionPool` that exchanges use. `connect` takes an origin."""
+    """The subset of `ConnectionPool` that an `Exchange` uses. `connect` takes an origin."""
 
     def __init__(self, core: ModuleType, connect: Callable[[Any], Any], size_max: int) -> None:
         self._core = core
@@ -62,7 +62,7 @@ class ConnectionStack:
         idle = self._idle
         try:
             if len(idle) > 1:
-                # After a peak, the bottom of the stack would never be looked at again.
+                # Check the oldest idle connection too: after a peak, it would never be reused.
                 oldest = idle.popleft()
                 if oldest.has_expired():
                     self._discard(oldest)

@@ -47,7 +47,7 @@ _FAILURES: dict[str, AttemptError | None] = {
     "LocalProtocolError": None,
     "UnsupportedProtocol": None,
 }
-"""By the name that an error has in both httpcore and httpx."""
+"""Keyed by the error's class name, which is the same in httpcore and httpx."""
 _NO_TIMEOUTS: Mapping[str, float | None] = {}
 _LEAST_S = 0.001
 """A time-out of zero would make a socket non-blocking."""
@@ -78,7 +78,7 @@ family_of = functools.cache(HttpxFamily)
 class HttpxSetup:
     """The shared state of one client's requests. `plain` is the client for all other hosts.
 
-    `unset` are httpx's default time-outs if the user chose none; a rule may lengthen those.
+    `unset` holds httpx's default time-outs if the user set none. A rule may lengthen them.
     """
 
     def __init__(
@@ -116,7 +116,7 @@ class _Deadline:
 
 
 class _HttpxExchange(Exchange[Any]):
-    """The part that does not depend on `await`."""
+    """The code shared by the asynchronous and the blocking exchange."""
 
     def __init__(self, setup: HttpxSetup, request: Any, host: str) -> None:
         self._setup = setup
@@ -330,7 +330,7 @@ class BlockingHttpxExchange(_HttpxExchange, BlockingExchange[Any]):
 
 
 class _Body:
-    """A response body that is still arriving. It holds the call's places until it is closed."""
+    """A response body that is still arriving. It counts against bulkheads until it is closed."""
 
     call: GovernedCall | None = None
 

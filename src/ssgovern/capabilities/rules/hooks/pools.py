@@ -25,7 +25,7 @@ Pool = TypeVar("Pool")
 DEFAULT_POLICY = ConnectionPolicy()
 SWEEP_S = 1.0
 _POLICIES_MAX = 4
-"""Pools for one instance: call rules may differ in `connections`, and be edited."""
+"""The most pools per instance. Each distinct `connections` setting needs its own."""
 
 
 class InstancePool(Generic[Pool]):
@@ -119,7 +119,7 @@ class InstancePools(Generic[Pool]):
     # --- on the registry's loop ------------------------------------------------------------
 
     def on_addresses(self, target: CallTarget, addresses: Container[str]) -> None:
-        """Retire the pools of a service's other instances, and close those that are unused."""
+        """Retire the pools of instances that are no longer listed, and close the unused ones."""
         with self._lock:
             for origin, service in list(self._services.items()):
                 if service.target is target:
@@ -155,7 +155,7 @@ class InstancePools(Generic[Pool]):
             task.add_done_callback(self._closing.discard)
 
     def retire(self, lease: InstancePool[Pool]) -> None:
-        """Give a pool no new users; its instance gets a fresh one."""
+        """Stop leasing a pool. Later requests to its instance get a new pool."""
         with self._lock:
             for service in self._services.values():
                 for pools in service.by_address.values():

@@ -189,7 +189,7 @@ class _RequestsExchange(BlockingExchange[requests.Response]):
         outgoing = self._request.copy()
         outgoing.headers.setdefault("Host", self.host)
         outgoing.headers.update(headers)
-        # A session adds it after a redirect, for a proxy that this request does not pass.
+        # A session adds this header after a redirect, but this request bypasses the proxy.
         outgoing.headers.pop("Proxy-Authorization", None)
         total_s = None if timeout_s is None else max(timeout_s, _LEAST_S)
         timeout = urllib3.Timeout(total_s, sooner(self._connect_s, total_s), self._read_s)
@@ -207,7 +207,7 @@ class _RequestsExchange(BlockingExchange[requests.Response]):
             if pools.retired:
                 for adapter in pools.take_unused():
                     adapter.close()
-        # Authentication and redirects send again through these two.
+        # Authentication and redirects use these two attributes to resend the request.
         response.request, response.connection = self._request, self._adapter
         return response
 

@@ -18,7 +18,7 @@ _logger = logging.getLogger("ssgovern.calls")
 
 
 def asgi_route(scope: Mapping[str, Any], root_path: str) -> str:
-    """Return the template after the application ran; `root_path` is the scope's from before."""
+    """Return the template once the application has run. `root_path` is its value before that."""
     route = scope.get("route")
     if route is None:
         has_django = "django.urls" in sys.modules

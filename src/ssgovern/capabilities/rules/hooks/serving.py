@@ -59,7 +59,7 @@ class ServedService:
         return self.governor.guard(self.name, group=self.group)
 
     def identify(self, port: int | None) -> None:
-        """Make this the caller of the process's calls. Raises InvalidArgumentError."""
+        """Make this service the caller of the process's calls. Raises InvalidArgumentError."""
         place = self.place
         own = {key: str(place.get(key) or "") for key in ("host", "version", "zone")}
         labels = {**(place.get("metadata") or {}), **{k: v for k, v in own.items() if v}}

@@ -29,7 +29,7 @@ _CARRIED = [(name, _variable(name)) for name in sorted(CARRIED)]
 
 
 class _WsgiRequest(LazyFacts):
-    """The facts of one request, and the observer of its response."""
+    """One request's properties for matching rules. It also observes the response."""
 
     admission: Admission
     status = 0

@@ -28,13 +28,15 @@ _logger = logging.getLogger("ssgovern.wsgi")
 
 _POLL_S = 0.2
 _LOOK_S = 60.0
-"""How long a process is watched for a socket. A request starts the watch again."""
+"""How long to wait for a listening socket. A request restarts the wait."""
 _ECHO_S = 1.0
 """Signals within this time count as one: systemd and the master may both send it."""
 _EXIT_S = 3.0
 _NUDGE = signal.SIGURG
-"""Only the main thread may set a handler, and a preloaded worker may run none of our code there.
-This signal, which is ignored by default, makes it do so once the worker has set its own.
+"""A signal that makes a worker's main thread run our code.
+
+Only the main thread may set a handler, and a preloaded worker may never call us there. This signal
+is ignored by default. It is sent once the worker has set its own handlers.
 """
 
 
@@ -68,7 +70,9 @@ class WsgiPresence:
             self._maybe_hold_signal()
 
     def on_request(self) -> None:
-        """Start the thread and hold the stop signal, now that the server has set up the process."""
+        """Start the thread and intercept the stop signal, now that the server has set up the
+        process.
+        """
         self.is_settled = True
         if self._thread is None or not self._thread.is_alive():
             self._start()
@@ -139,7 +143,7 @@ class WsgiPresence:
         address: str | None = None
         until_s = time.monotonic() + _LOOK_S
         while time.monotonic() < until_s:
-            # Seen twice, because a master forks just after it has begun to listen.
+            # Require two sightings of the socket: a master forks just after it starts listening.
             before, address = address, listening_at(self._listen)
             if before is not None and address is not None:
                 self._is_serving = True

@@ -64,7 +64,7 @@ class ForeignFields:
         return self.raw.get(spelled)
 
     def ignore(self, names: str) -> None:
-        """Declare fields, separated by spaces, as bookkeeping without effect on traffic."""
+        """Mark fields (separated by spaces) as read, because they have no effect on traffic."""
         for name in names.split():
             self.take(name)
 
@@ -113,7 +113,7 @@ class ForeignFields:
         return [self._adopt(each, name) for each in as_list(self.take(name))]
 
     def named(self, name: str) -> dict[str, ForeignFields]:
-        """Return nested mappings by their free names."""
+        """Return nested mappings by their user-chosen names."""
         found = ForeignFields(self.take(name), name).raw
         return {key: self._adopt(each, f"{name}.{key}") for key, each in found.items()}
 
@@ -137,11 +137,11 @@ class Converted(NamedTuple):
 
 
 class Conversion:
-    """Collects converted rules, and notes on the losses."""
+    """Collects converted rules, and notes on the fields that could not be converted."""
 
     def __init__(self, service: str) -> None:
         self.service = service
-        """The service of foreign rules that name none."""
+        """The default service, for foreign rules that name none."""
         self.notes: dict[str, None] = {}
         self.documents: dict[tuple[str, str], Plain] = {}
         self._checked: dict[tuple[str, str], tuple[list[Any], int]] = {}
@@ -171,7 +171,7 @@ class Conversion:
             fields.ignore_all()
 
     def note(self, sentence: str) -> None:
-        """Record a loss or a difference."""
+        """Record that something was dropped or will behave differently."""
         self.notes[f"{self._origin}: {sentence}"] = None
 
     def add(self, service: str, kind: str, rule: Plain) -> None:
@@ -185,7 +185,7 @@ class Conversion:
         key = service, kind
         earlier, size = self._checked.get(key) or ([], len(_yaml_of(head | {"rules": []}).encode()))
         with self._checking(kind):
-            # Only the new rule goes through YAML: a whole document for each would take minutes.
+            # Check only the new rule: rechecking the whole document each time would take minutes.
             alone = check_text(_yaml_of(head | {"rules": [rule]}))
             data = alone.source.data()
             data["rules"] = [*earlier, *data["rules"]]
@@ -238,7 +238,7 @@ def _values_in(file: str, text: str) -> list[Any]:
             try:
                 return [json.loads(text)]
             except json.JSONDecodeError:
-                # YAML reads JSON with trailing commas, or else says where the fault is.
+                # The YAML parser accepts JSON with trailing commas, and reports where an error is.
                 text = _STRING_OR_COMMENT.sub(_blank_comment, text).replace("\t", " ")
         return [each.data() for each in read_yaml(text, size_max=limits.RULE_FILE_BYTES_MAX)]
     except (SsGovernError, RecursionError, ValueError) as error:
@@ -286,7 +286,7 @@ def _plain(name: str) -> str:
 
 
 def as_list(value: object) -> list[Any]:
-    """Return a value that may be absent, single or a list as a list."""
+    """Convert a missing value, a single value or a list into a list."""
     return value if isinstance(value, list) else [] if value is None else [value]
 
 
@@ -321,24 +321,24 @@ def put_condition(match: Plain, path: DataPath, patterns: object) -> None:
 
 
 def any_of(matches: Sequence[Plain]) -> Plain:
-    """Return the match for requests that fit one of these; with none, for all requests."""
+    """Return a match for requests that fit any of these. An empty list matches all requests."""
     if not (matches and all(matches)):
         return {}
     return matches[0] if len(matches) == 1 else {"any": list(matches)}
 
 
 def seconds(amount_s: float) -> str:
-    """Spell a duration."""
+    """Format a duration."""
     return f"{amount_s:.0f}s" if amount_s == int(amount_s) else f"{_number(amount_s * 1000)}ms"
 
 
 def percent(amount: float) -> str:
-    """Spell a percentage."""
+    """Format a percentage."""
     return f"{_number(amount)}%"
 
 
 def calls_per(count: float, period_s: float = 1) -> str:
-    """Spell a rate, over a longer period if the count is not whole."""
+    """Format a rate. Use a longer period if the count would be fractional."""
     scale = next((each for each in (1, 10, 100) if round(count * each, 6).is_integer()), 1000)
     period = seconds(float(period_s * scale))
     return f"{round(count * scale)}/{'s' if period == '1s' else period}"

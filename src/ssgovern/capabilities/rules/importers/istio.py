@@ -172,7 +172,7 @@ def _virtual_service(
     if "mesh" not in gateways:
         raise NotCarriedError("it is for a gateway, not for calls between services")
     routes = as_list(spec.take("http"))
-    # As with routes, the first call rule that matches decides: so an earlier route needs one too.
+    # The first matching call rule wins, so each earlier route needs a call rule too.
     tuned = [n for n, r in enumerate(routes) if ForeignFields(r).has("timeout", "retries")]
     services: dict[str, None] = {}
     for host in as_list(spec.take("hosts")):

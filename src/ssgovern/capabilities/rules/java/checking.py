@@ -29,8 +29,8 @@ class LeftOut(NamedTuple):
 def left_out(documents: Iterable[RuleDocument], now_s: float) -> list[LeftOut]:
     """Return the rules that are left out, in the order of their documents.
 
-    Sentinel is asked about limits, breakers and switches, and Dubbo about lanes, switches, routes
-    and calls. A rule that is off is judged alone, as if it were on.
+    Limits, breakers and switches are checked for Sentinel; lanes, switches, routes and calls for
+    Dubbo. A rule that is off is checked alone, as if it were on.
     """
     listed = list(documents)
     found: dict[tuple[str, int, str], LeftOut] = {}

@@ -44,7 +44,7 @@ _VALUE = re.compile(rf"\*{_WORD}*|{_WORD}+\*?")
 _NAME = re.compile(r"[A-Za-z][A-Za-z0-9_.-]*")
 _RPC = re.compile(r"([\w.]+)/(\*|\w+\*?)", re.ASCII)
 _MISREAD = re.compile(r"consumer\.|provider\.|attachments|arguments")
-"""Dubbo deletes the first two from a condition, and gives the others a meaning in names."""
+"""Words that Dubbo misreads in a name: it drops the first two, and treats the rest as syntax."""
 _OWN_PARAMETERS = re.compile(
     "address|application|group|host|interface|methods?|path|port|protocol|side|timeout|weight"
 )
@@ -73,7 +73,7 @@ class _Selection(NamedTuple):
 class _Condition(NamedTuple):
     selection: _Selection
     portions: tuple[tuple[str, int], ...]
-    """Conditions on providers, with weights. None at all rejects the call."""
+    """Conditions on providers, with weights. If there are none, the call is rejected."""
 
 
 class _Override(NamedTuple):

@@ -1,4 +1,4 @@
-"""Obstacles and comparisons of matches, for the translations to Sentinel and Dubbo."""
+"""Checks shared by the translations to Sentinel and Dubbo: can a library express a rule?"""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def express_in_order(
     translate: Callable[[R], T],
     conflict: Callable[[Expression[R, T], R, T], str],
 ) -> Iterator[Expression[R, T]]:
-    """Translate rules of which the first that matches decides.
+    """Translate an ordered list of rules in which the first match wins.
 
     The libraries apply every rule that matches. So for each earlier rule that may match the same
     call, `conflict` must return "" or the reason why the later rule cannot be applied with it.

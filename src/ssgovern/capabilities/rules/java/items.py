@@ -1,4 +1,4 @@
-"""The names under which Sentinel and Dubbo look for rules, and the contents under them. Pure."""
+"""The names and contents of the items from which Sentinel and Dubbo read rules. Pure."""
 
 from __future__ import annotations
 
@@ -59,10 +59,10 @@ class RuleBook:
         self._callees: list[sentinel.Callee] | None = None
         ends = (each.ends_s for each in (self._wide, *self._own.values()))
         self.ends_s = min((each for each in ends if each is not None), default=None)
-        """The Unix time at which a rule ends, and the book must be built again."""
+        """The Unix time at which the next rule ends. This object must then be rebuilt."""
 
     def content(self, name: JavaName, application: str) -> bytes | None:
-        """Return an item's content, given the application that it speaks of."""
+        """Return an item's content for the application that it describes."""
         rules = self._own.get(application, self._wide)
         if name.suffix == dubbo.CONDITIONS:
             return dubbo.render_conditions(name.subject, rules)

@@ -182,7 +182,7 @@ def _limit(rule: LimitRule, resource: str) -> SentinelRule:
 def _per_key(rule: LimitRule, resource: str) -> SentinelRule:
     require(len(rule.by) == 1, "it counts by one key only")
     require(not rule.wait_s, "it cannot 'wait' in a limit with 'by'")
-    # A resource of its own keeps the rule from counting an unrelated first argument.
+    # A separate resource keeps the rule from counting an unrelated first argument.
     named = {"resource": f"{resource} by {rule.by[0]}".lstrip(), "paramIdx": 0}
     if rule.rate is None:
         return SentinelRule("param-flow", {**named, "grade": _THREADS, "count": rule.concurrency})
@@ -225,7 +225,7 @@ def _breaker(rule: BreakerRule, service: str) -> SentinelRule:
         "minRequestAmount": when.of_at_least,
         "statIntervalMs": milliseconds(when.within_s),
     }
-    # Sentinel opens above its threshold, and a rule opens at it.
+    # Sentinel opens only above its threshold, whereas our breaker opens on reaching it.
     threshold = max(0.0, round(when.ratio - 1e-9, 9))
     failure = rule.failure
     if failure.slower_than_s is None:

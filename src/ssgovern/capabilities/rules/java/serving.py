@@ -55,7 +55,7 @@ class JavaItem:
         self._updating = asyncio.Lock()
 
     def invalidate(self) -> None:
-        """Have the content computed again."""
+        """Mark the content for recomputation."""
         self._is_stale = True
         self._owner.queue(self)
 
@@ -162,7 +162,9 @@ class JavaItems:
                 await asyncio.sleep(_RETRY_S)
 
     def _end_rules(self) -> float | None:
-        """Invalidate the books with an ended rule; return the time until the next rule ends."""
+        """Invalidate each `RuleBook` in which a rule has ended; return the time until the next
+        ends.
+        """
         now_s, waits = self._wall_ms() / 1000.0, []
         for source in self._sources.values():
             if (ends_s := source.ends_s) is not None:

@@ -1,4 +1,4 @@
-"""A node's subscriptions to the stored items that the items for Java are computed from.
+"""A node's subscriptions to the stored rules, from which it derives the items for Java.
 
 They use present versions only, so every node computes the same content.
 """
@@ -45,7 +45,7 @@ class StoredItems:
 
     @property
     def ends_s(self) -> float | None:
-        """The Unix time at which a rule of an up-to-date book ends."""
+        """The Unix time at which the next rule in the cached `RuleBook` ends."""
         if self._book is None or self._book_changes != self._changes:
             return None
         return self._book.ends_s
@@ -59,7 +59,7 @@ class StoredItems:
         self.invalidate()
 
     def invalidate(self) -> None:
-        """Make the book outdated, and notify the listeners."""
+        """Mark the cached `RuleBook` as outdated, and notify the listeners."""
         self._changes += 1
         for listener in self.listeners:
             listener()

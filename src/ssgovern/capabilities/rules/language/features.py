@@ -1,4 +1,4 @@
-"""The names by which clients report, and documents require, parts of the language.
+"""Names for the features of the rule language. Documents require them; clients report them.
 
 Every addition to the language needs a name here, so that publishing it can warn about the clients
 that predate it.

@@ -81,7 +81,7 @@ class Rule:
 
     @property
     def id(self) -> str:
-        """A key that is unique among a service's rules. It survives edits if it has a name."""
+        """A key that is unique within a service. For a named rule, it is stable across edits."""
         return f"{self.document}#{self.name or self.position}"
 
     def in_force(self, now_s: float) -> bool:
@@ -133,7 +133,7 @@ class RetryPolicy:
     on: tuple[str, ...] = ("connect", "refused", "reset", "timeout", "502", "503")
     """Any of `connect`, `refused`, `reset`, `timeout`, a status (`503`) or a class (`5xx`)."""
     attempts: int = 2
-    """The most attempts of one call, including the first."""
+    """The maximum number of attempts per call, including the first."""
     budget: float = 0.2
     methods: tuple[str, ...] = ("GET", "HEAD", "OPTIONS", "PUT", "DELETE")
     backoff_s: float = 0.025
@@ -178,7 +178,7 @@ class Rate(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AdaptivePolicy:
-    """As many concurrent calls as keep the median latency."""
+    """Adjusts the concurrency limit to keep the median latency at a target."""
 
     median_s: float
     loop_lag_s: float | None = None
@@ -334,7 +334,7 @@ def document_title(service: str, kind: str, part: str) -> str:
 
 
 def in_order(documents: Iterable[RuleDocument]) -> list[Rule]:
-    """Return all rules in the total order: own before `*`, then `order`, part and position."""
+    """Sort rules: a service's own before those for `*`, then by `order`, part and position."""
     ranked = [
         ((document.service == EVERY_SERVICE, rule.order, document.part, rule.position), rule)
         for document in documents
@@ -361,7 +361,7 @@ class RuleSet:
     routes: tuple[RouteRule, ...] = ()
     calls: tuple[CallRule, ...] = ()
     ends_s: float | None = None
-    """The Unix time at which the first of these rules ends, and the set must be built again."""
+    """The Unix time at which the next rule ends. The set must then be rebuilt."""
 
     @classmethod
     def of(cls, documents: Iterable[RuleDocument], now_s: float) -> RuleSet:

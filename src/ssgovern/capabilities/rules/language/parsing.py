@@ -72,8 +72,8 @@ def canonical_form(data: object) -> bytes:
 def read_canonical(encoded: bytes) -> ReadDocument:
     """Decode a canonical form. Never raises.
 
-    A rule with an unknown field is left out whole: without the field it could match more requests,
-    or do something else, than its author meant.
+    A rule with an unknown field is skipped entirely: without the field, it could match more
+    requests than its author meant, or behave differently.
     """
     try:
         document, faults = _document(json.loads(encoded))

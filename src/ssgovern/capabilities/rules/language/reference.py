@@ -1,7 +1,7 @@
 """The meaning of rules, stated plainly and without regard for speed.
 
-`explain` prints these decisions, and property tests hold the compiled matcher and the data plane to
-them. Decisions here depend only on the rules, the request and the instances: counters, breaker
+`explain` prints these decisions, and property tests compare the compiled matcher and the data plane
+with them. Decisions here depend only on the rules, the request and the instances: counters, breaker
 states and load belong to each running process.
 """
 
@@ -54,7 +54,7 @@ def fits_pattern(pattern: str, value: str | None) -> bool:
 
 
 def fits(patterns: Patterns, value: str | None) -> bool:
-    """Whether a value fits none of the negated patterns and, if there are others, one of those."""
+    """Whether a value fits no negated pattern, and fits a plain pattern if there are any."""
     wanted = [each for each in patterns if not each.startswith("!")]
     if any(fits_pattern(each[1:], value) for each in patterns if each.startswith("!")):
         return False
@@ -105,7 +105,7 @@ class RuleDecision:
     entered: LaneRule | None
     """The lane that the request enters at this caller."""
     may_enter: tuple[tuple[LaneRule, float], ...]
-    """Lanes that a random share of such requests enters instead."""
+    """Lanes that such a request may enter instead, by random selection."""
     switch: SwitchRule | None
     caller_limits: tuple[LimitRule, ...]
     breakers: Mapping[str, BreakerRule]
@@ -116,7 +116,7 @@ class RuleDecision:
     """The available instances; or, if the service has none, the unhealthy instances."""
     route: RouteRule | None
     ways: tuple[Way, ...]
-    """Several if chance decides between the sides of a split."""
+    """The possible destinations; several if a split is decided at random."""
     call: CallRule | None
     callee_limits: tuple[LimitRule, ...]
 
@@ -124,7 +124,7 @@ class RuleDecision:
 def decide(
     rules: RuleSet, service: str, request: PlainRequest, instances: Sequence[Instance]
 ) -> RuleDecision:
-    """Decide a call of `service`, in the order in which the caller and the callee do."""
+    """Decide a call of `service`, in the same order as the caller and the callee would."""
     entered, may_enter = _enter(rules, request, request.caller)
     if entered is not None:
         request = replace(request, lane=entered.name)

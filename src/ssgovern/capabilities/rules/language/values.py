@@ -104,7 +104,7 @@ def whole(least: int, most: int = 1_000_000_000) -> Read[int]:
 
 
 def shaped(shape: str, what: str, convert: Callable[[str], str] = str) -> Read[str]:
-    """Return a reader of text that, once converted, fits a regular expression."""
+    """Return a reader that converts text and checks it against a regular expression."""
 
     def read(value: object) -> str:
         converted = convert(text(value))
@@ -116,7 +116,7 @@ def shaped(shape: str, what: str, convert: Callable[[str], str] = str) -> Read[s
 
 
 def choice(*words: str) -> Read[str]:
-    """Return a reader of one of some words, in any letter case."""
+    """Return a reader that accepts one of the given words, in any letter case."""
 
     def read(value: object) -> str:
         word = text(value).strip().lower()
@@ -184,7 +184,7 @@ def several(read: Read[T], *, may_be_empty: bool = False) -> Read[tuple[T, ...]]
 
 
 def by_name(read_name: Read[str], read: Read[T]) -> Read[tuple[tuple[str, T], ...]]:
-    """Return a reader of a mapping with free names. Its result is sorted by name."""
+    """Return a reader of a mapping with arbitrary keys. Its result is sorted by key."""
 
     def read_all(value: object) -> tuple[tuple[str, T], ...]:
         if not isinstance(value, dict):

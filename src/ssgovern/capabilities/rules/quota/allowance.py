@@ -29,7 +29,11 @@ _JOINING_S = 0.2
 _PEAK_S = 0.5
 _RECENT_S, _USUAL_S = 0.3, 2.0
 _JUMP_DEVIATIONS = 4.0
-"""A false jump just before the primary fails would leave a share wrong until the failover."""
+"""The change of rate, in standard deviations, that counts as a jump in demand.
+
+It is high because a false jump just before the primary fails leaves a share wrong until the
+failover.
+"""
 
 
 class CallVerdict(NamedTuple):
@@ -78,7 +82,7 @@ class _DemandMeter:
             self.per_s += (calls / seconds - self.per_s) * seconds / self._age_s
 
     def _differs(self, per_s: float, seconds: float) -> bool:
-        """Whether chance does not explain a rate that was measured over some time."""
+        """Whether a measured rate differs from the estimate by more than random noise."""
         noise = math.sqrt(max(per_s, self.per_s) * seconds)
         return abs(per_s - self.per_s) * seconds > _JUMP_DEVIATIONS * noise
 
@@ -92,14 +96,14 @@ class Allowance:
 
     def __init__(self, rule: LimitRule) -> None:
         self.is_active = False
-        """Whether the client has to report. A call sets it, and a leaving report ends it."""
+        """Whether the client must send reports. A call sets it; the final report clears it."""
         self._held: int | None = None
         self._holders = 1
         self._peak = 0.0
         """The recent highest share, which sizes the bucket so that calls may come in batches."""
         self._due = 0.0
         self._advance_until_s = 0.0
-        """After a jump of demand, the client uses its due until this time instead of its share."""
+        """After a jump in demand, the client may use its fair share early, until this time."""
         self._tokens = 0.0
         self._borrowed = 0
         self._filled_s = self._reported_s = self._called_s = self._trusted_until_s = 0.0
@@ -123,7 +127,7 @@ class Allowance:
 
     @property
     def is_hurried(self) -> bool:
-        """Whether to report early, because other clients are about to free this client's due."""
+        """Whether to report early, because other clients are about to release part of the limit."""
         return self._share < 0.75 * self._due
 
     @property
@@ -246,7 +250,10 @@ class Allowance:
         return Demand(min(demand, DEMAND_MAX), self._held or 0, leaves=False)
 
     def on_grant(self, grant: GrantedShare, sent_s: float, now_s: float) -> None:
-        """Use a new share. The lease counts from `sent_s`, so it ends here first."""
+        """Use a new share.
+
+        The lease starts at `sent_s`, so it ends here before it does on the node.
+        """
         self._fill(now_s)
         if self._held is None and grant.contended:
             self._tokens = -min(self._borrowed, self._capacity)

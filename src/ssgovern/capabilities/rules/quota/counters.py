@@ -1,8 +1,9 @@
 """The counters of limits that are too small to divide, on the primary of the service's shard.
 
 Pure. This is soft state: a primary that lacks a counter starts from the client's estimate, so that
-a failover does not give every key a new burst. For a while it then admits only the parts of the
-rate that belong to the clients that have asked, because the rest still admit theirs alone.
+a failover does not give every key a new burst. For a while it then admits only the rate of the
+clients that have contacted it, because the other clients are still admitting their part of the rate
+locally.
 """
 
 from __future__ import annotations
@@ -39,11 +40,11 @@ class Bucket(NamedTuple):
         return max(0.0, used - self.burst) / self.calls_per_s
 
     def drained(self, used: float, seconds: float) -> float:
-        """Return the remainder of `used` after some time."""
+        """Return how much of `used` is left after draining for some time."""
         return max(0.0, used - seconds * self.calls_per_s)
 
     def faded(self, asked: float, seconds: float) -> float:
-        """Return the remainder of a count of recent requests after some time."""
+        """Decay a count of recent requests by the elapsed time."""
         return asked * math.exp(-seconds / max(_MEMORY_S, _MEMORY_CALLS / self.calls_per_s))
 
 
@@ -55,7 +56,7 @@ class Reading(NamedTuple):
 
 
 class CounterClaim(NamedTuple):
-    """A client's estimate of a counter, and its part of the rate while it was alone."""
+    """A client's estimate of a counter, and the part of the rate that it admitted locally."""
 
     session: bytes = b""
     reading: Reading = Reading()
@@ -85,7 +86,7 @@ def _has_cooled(counter: _Counter, bucket: Bucket, now_s: float) -> bool:
 
 
 class CounterTable:
-    """The counters of one node. Each owner, a side of a service, has its own order of eviction."""
+    """The counters of one node. Eviction is per owner: a service's caller or callee side."""
 
     def __init__(self) -> None:
         self._owners: OrderedDict[Hashable, OrderedDict[bytes, _Counter]] = OrderedDict()

@@ -87,10 +87,13 @@ class Estimates:
         return None if self.bucket.has_room(estimate.used) else self._rejection(estimate.used)
 
     def take_alone(self, estimate: Estimate) -> CallVerdict:
-        """Decide on one call by the rule's `alone`. The next answer replaces this count."""
+        """Decide a call locally, by the rule's `alone` setting.
+
+        The next answer replaces this count.
+        """
         if self._alone != "last-share":
             return ADMITTED if self._alone == "open" else CLOSED
-        # Room is needed for one call of every client, or all would admit one at the same moment.
+        # Require room for one call per client, or all clients would admit one at the same moment.
         before = estimate.used_alone + min(1.0 / estimate.share, self.bucket.burst) - 1.0
         if not self.bucket.has_room(before):
             return self._rejection(before)

@@ -21,7 +21,7 @@ DEMAND_MAX = 1_000 * WHOLE
 COLD_S = 1.0
 """The start of a limit's use, in which its burst is part of its rate and not an addition."""
 _UNCLAIMED = WHOLE // 10
-"""The part that a recovering primary divides until a client shows a share of its predecessor."""
+"""The part of the limit that a new primary may grant until a client reports an old share."""
 
 
 class GrantedShare(NamedTuple):
@@ -36,12 +36,12 @@ class GrantedShare(NamedTuple):
 
 
 NO_GRANT = GrantedShare(0, 0, 0, contended=False)
-"""The answer to a client that leaves or for which there is no room."""
+"""The answer to a client that is leaving, or that does not fit in the table."""
 
 
 @dataclass(slots=True)
 class _Division:
-    """The sums over the holders of one limit."""
+    """The totals over all clients that hold a share of one limit."""
 
     recovers_until_s: float
     cold_until_s: float
@@ -80,7 +80,7 @@ class ShareTable:
     def __init__(self) -> None:
         self._divisions: dict[Hashable, _Division] = {}
         self._holdings: OrderedDict[tuple[Hashable, bytes], _Holding] = OrderedDict()
-        """By limit and session; the longest silent comes first."""
+        """By limit and session, least recently reported first."""
         self._per_session: Counter[bytes] = Counter()
 
     def __repr__(self) -> str:
@@ -107,7 +107,7 @@ class ShareTable:
     ) -> GrantedShare:
         """Record a client's demand and return its new share.
 
-        `took_over_s` is when this node followed another primary of the limit's shard.
+        `took_over_s` is when this node took over the limit's shard from another primary.
         """
         self.expire(now_s)
         holding = self._holdings.get((limit, session))
@@ -193,7 +193,7 @@ class ShareTable:
 
 
 def _recovery_end(held: int, now_s: float, took_over_s: float | None) -> float:
-    """Return until when other clients may use shares that this node does not know."""
-    # An unknown share shows that state was lost, also if this node was only paused or cut off.
+    """Return the time until which clients may still use shares unknown to this node."""
+    # An unknown share means that state was lost, even if this node was only paused or cut off.
     since_s = now_s if held else took_over_s
     return now_s if since_s is None else since_s + limits.QUOTA_RECOVERY_MS / 1000.0

@@ -36,7 +36,7 @@ class Upstream:
         self.id = instance.id
         self.in_flight = 0
         self.since_s = since_s
-        """Since when the instance has been available, for warm-up."""
+        """When the instance became available; used for warm-up."""
         self.update(instance)
 
     def __repr__(self) -> str:
@@ -56,7 +56,7 @@ class _WeightedUpstream(NamedTuple):
 
 
 class UpstreamPool:
-    """Instances to choose from in one way. It is not empty."""
+    """A non-empty set of instances, with one balancing strategy."""
 
     __slots__ = (
         "_by_slot",

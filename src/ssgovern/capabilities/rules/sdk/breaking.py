@@ -3,7 +3,8 @@
 Pure: time is passed in, and the owner holds a lock. Every admitted call gets a permit, and its
 outcome counts only while that permit is valid. Invariants: a half-open circuit admits exactly
 `probe.calls` calls and closes only when all succeeded; a call from before the circuit opened can
-neither close nor reopen it; a probe that never ends loses its place; new settings keep the counts.
+neither close nor reopen it; a probe that never ends is eventually replaced; new settings keep the
+counts.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from ssgovern.capabilities.rules.language.model import BreakerRule
 
 SLICES = 10
 PROBE_PATIENCE_S = 30.0
-"""How long a probe keeps its place if the call has no time-out."""
+"""How long to wait for the outcome of a probe that has no time-out."""
 NO_PERMIT = 0
 
 
@@ -34,7 +35,7 @@ class SlidingCount:
     def __init__(self, within_s: float) -> None:
         self.within_s = within_s
         self.calls = self.marked = 0
-        """Of the present slice."""
+        """The calls in the current slice."""
         self._slice_starts_s = self.slice_ends_s = -inf
         self._past: deque[tuple[float, int, int]] = deque(maxlen=SLICES)
 
@@ -144,7 +145,7 @@ class Circuit:
                 self.close(now_s, "its probes succeeded")
 
     def abandon(self, permit: int) -> None:
-        """Free the place of a call that ended without an outcome."""
+        """Release the permit of a call that ended without an outcome."""
         self._probes.pop(permit, None)
 
     def close(self, now_s: float, reason: str) -> None:
@@ -198,7 +199,7 @@ class BreakerGroup:
         self.opened: dict[str, Circuit] = {}
         """The circuits that are open or half-open."""
         self.population = 0
-        """At the level of instances, the number of available ones."""
+        """The number of available instances, for a breaker of level `instance`."""
         self.configure(rule)
 
     def __repr__(self) -> str:
@@ -227,7 +228,7 @@ class BreakerGroup:
         return circuit
 
     def keep_only(self, keys: Iterable[str], now_s: float) -> None:
-        """Forget the instances that are no longer available, and keep `never-more-than`."""
+        """Forget the instances that are no longer available, and enforce `never-more-than`."""
         available = dict.fromkeys(keys)
         self.population = len(available)
         self.circuits = {k: c for k, c in self.circuits.items() if k in available}

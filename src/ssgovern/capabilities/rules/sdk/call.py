@@ -2,7 +2,8 @@
 
 No I/O: a hook sends the attempts and reports their outcomes. The order is lane, switch, limits,
 breakers, route, balance. Invariants: a call is retried only if repeating it is safe; its attempts
-end by its deadline; after `end`, it holds no place, probe or load, and has been counted once.
+end by its deadline; after `end`, it holds no bulkhead place or probe permit, adds no load to an
+instance, and has been counted once.
 """
 
 from __future__ import annotations
@@ -58,9 +59,9 @@ it. After `reset` and `timeout`, the request may have been processed.
 """
 
 RETRIES_MIN = 3
-"""Retries that any budget above 0 allows in its window."""
+"""The minimum number of retries per window that any non-zero budget allows."""
 FAIR_ATTEMPT_S = 0.25
-"""An attempt that an inherited deadline ends sooner does not count against its instance."""
+"""A time-out is not blamed on the instance if an inherited deadline left less time than this."""
 _TIMER_SLACK_S = 0.01
 """Libraries round time-outs, so one may fire this much before the deadline."""
 _TIMEOUT_MS_MAX = 999_999_999
@@ -143,11 +144,11 @@ class GovernedCall(Passage):
     _permits: tuple[tuple[Circuit, int], ...]
     """The breakers of the service and the method, until the call has an outcome."""
     _stalled: RoutePlan | None
-    """The route whose injected delay the call waits for."""
+    """The route whose injected delay is holding the call."""
     _tried: tuple[str, ...]
     """The instances of earlier attempts."""
     _parent: TraceParent | None
-    """The span that the application gave as parent, in which case the call has none of its own."""
+    """The parent span set by the application. If there is one, the call creates no span."""
 
     def __init__(
         self,
@@ -279,7 +280,7 @@ class GovernedCall(Passage):
             self._maybe_mirror(route, route.mirror, now_s)
 
     def _present_route(self) -> RoutePlan | None:
-        """Match the routes again: instances that came after a new route must not get old calls."""
+        """Match the routes again, in case the rules and instances changed since the call began."""
         self._routes = routes = self._target.routes
         return next((each for each in routes if each.matches(self._facts)), None)
 
@@ -320,7 +321,7 @@ class GovernedCall(Passage):
         return self.ticket is not None or self.refusal is not None
 
     def _answer_with_fault(self, refusal: CallRefusal, now_s: float) -> None:
-        # A fault stands for the service's answer, so that it can rehearse breakers and limits.
+        # An injected fault counts as the service's answer, so that it can test breakers and limits.
         self._settle_breakers(refusal.status, "", now_s)
         self.refusal = refusal
 
@@ -446,7 +447,7 @@ class GovernedCall(Passage):
     def answered(self, status: int) -> float | None:
         """Report the head of a response. Return the pause before `retry`; None if it is final."""
         if status in self._target.plain_statuses:
-            # No breaker or retry acts on it, so `end` records it and this call needs no lock.
+            # Breakers and retries ignore this status, so skip the lock and let `end` record it.
             self._status = status
             return None
         return self._on_outcome(status, "")
@@ -478,7 +479,7 @@ class GovernedCall(Passage):
             )
 
     def end(self) -> None:
-        """Free the call's places and count it. Without an outcome, it was cancelled."""
+        """Release the call's limits and count it. A call without an outcome counts as cancelled."""
         surroundings = self._surroundings
         lock = surroundings.lock
         try:
@@ -501,7 +502,7 @@ class GovernedCall(Passage):
                 if limit.bulkhead is not None:
                     limit.bulkhead.release(counter, now_s, now_s - self._admitted_s)
             facts = self._facts
-            # As `_series`: after a wait for the network, each Python call costs a microsecond.
+            # `_series` is inlined here: after a network wait, each Python call costs a microsecond.
             key = (
                 facts.caller,
                 self._target.name,
@@ -629,7 +630,7 @@ class GovernedCall(Passage):
     def _retry_candidates(
         self, now_s: float, tried: tuple[str, ...] = ()
     ) -> Sequence[Upstream] | CallRefusal:
-        """Prefer the route's other instances. Leave the route only if its instances are silent."""
+        """Prefer the route's other instances. Go outside the route only if they do not respond."""
         target, lane, group = self._target, self._facts.lane, self._ejection
         tried = tried or self._tried
         if self._routes is not target.routes:

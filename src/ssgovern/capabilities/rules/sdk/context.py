@@ -114,12 +114,15 @@ class CallContext:
         """`baggage` holds all members except the lane."""
         self.attempt = 1
         self.calls: list[EndedCall] = []
-        """The first calls that the request made, in case it turns out slow or fails. A call whose
-        span was kept comes first. Copies share the list.
+        """The request's first calls, kept in case the request turns out slow or fails.
+
+        A call whose span was kept comes first. Copies share the list.
         """
         self.deadline: list[float] | None = None
-        """One monotonic time. Copies share the list, which is emptied when the response has been
-        sent, so that background work is not bound by the deadline of a caller that has left.
+        """A list with at most one monotonic time.
+
+        Copies share the list, which is emptied when the response has been sent, so that background
+        work is not bound by the deadline of a caller that has left.
         """
         if "traceparent" in carried:
             self.is_sampled = carried["traceparent"][_SAMPLED_AT] in _ODD_DIGITS
@@ -210,14 +213,14 @@ def current_trace_id() -> str:
 
 
 def time_left() -> float | None:
-    """Return the seconds that the caller of this request still waits; None if it set no limit."""
+    """Return the seconds until the caller of this request times out; None if it set no limit."""
     for deadline_s in CURRENT.get().deadline or ():
         return max(0.0, deadline_s - monotonic_s())
     return None
 
 
 def note_raised(error: BaseException) -> None:
-    """Mark an exception with the present request, which has ended when the server logs it."""
+    """Attach the current request to an exception. The server logs it after the request ends."""
     context = CURRENT.get()
     if context.identity is not None:
         span = opentelemetry_parent() or context.span()

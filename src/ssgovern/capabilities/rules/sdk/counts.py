@@ -25,9 +25,7 @@ RETRIED_SIDE = 3
 NO_ANSWER = 0
 REFUSED = 6
 SWITCHED = 7
-"""Status classes besides 1 to 5: an error or a cancellation; a rule answered instead; that rule was
-a switch.
-"""
+"""Status classes beyond 1 to 5: error or cancellation, answered by a rule, answered by a switch."""
 STATUS_CLASSES = {status: status // 100 for status in range(100, 600)}
 
 OTHER = "{other}"

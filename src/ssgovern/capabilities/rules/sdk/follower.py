@@ -38,7 +38,7 @@ FIRST_LIST_S = 5.0
 FIRST_LIST_DOTTED_S = 1.0
 """The same for a name with a dot, which is most likely a host on the internet."""
 SILENCE_S = 10.0
-"""While a lookup is unanswered, but at most this long, names with a dot do not wait at all."""
+"""While an earlier lookup is unanswered, names with a dot skip the wait, for up to this long."""
 FIRST_RULES_S = 1.0
 """How much longer the first call waits if the list needs rules that have not arrived."""
 RESUBSCRIBE_S = 30.0
@@ -81,7 +81,7 @@ class ServiceFollower:
         self._link.soon(self._start)
 
     def stop(self) -> None:
-        """Stop following. The subject keeps its instances and rules."""
+        """Stop following. The target or guard keeps its instances and rules."""
         self._link.soon(lambda: self._task and self._task.cancel())
 
     def _start(self) -> None:
@@ -156,7 +156,8 @@ class ServiceFollower:
         await feed.start()
         self._step()
         if self._pairing is not None and watch.views[self.key].instances:
-            # Calls must fail, and not go to a host of that name, while the list is held.
+            # While the list waits for its rules, calls must fail rather than go to a host of that
+            # name.
             target.is_external = False
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(FIRST_RULES_S):
@@ -174,7 +175,8 @@ class ServiceFollower:
                 return
         while not watch.settled.is_set():
             if self._registry._watches.obstacle:
-                # For a bare name, allow for the next of several addresses.
+                # A name without a dot waits longer, so that the client can try its next node
+                # address.
                 patience_s = 0.0 if is_dotted or watch.is_loaded else CACHE_GRACE_S
             elif watch.is_loaded:
                 patience_s = CACHE_GRACE_S
@@ -191,7 +193,10 @@ class ServiceFollower:
                 continue
 
     async def _next_change(self, watch: Watch, target: CallTarget, feed: RuleFeed) -> Watch:
-        """Wait for a change. Subscribe again if a node refused, as until a role is granted."""
+        """Wait for a change.
+
+        Retry a rejected subscription, because the right may be granted later.
+        """
         if watch.error is None:
             await self._changed.wait()
             self._changed.clear()
@@ -231,7 +236,7 @@ class ServiceFollower:
         self._changed.set()
 
     def on_ended(self) -> None:
-        """Wake the task, which looks at the error."""
+        """Wake the task, which handles the error."""
         self._changed.set()
 
 

@@ -163,18 +163,18 @@ class RuleFeed:
             self.on_received()
 
     def needed_revision(self) -> int:
-        """Return the revision of the last change of instances before the received rules."""
+        """Return the revision of the last instance change that precedes the received rules."""
         follower = self._followers.get(self.service.service)
         if follower is None:
             return 0
-        # An older node sends no companions, and a deletion has no version.
+        # An older node sends no related revisions, and a deletion has no version.
         needed = [each.service_revision for each in follower.versions.values()]
         for view in follower.views:
             needed += () if view.companions is None else view.companions.needed.values()
         return max(needed, default=0)
 
     def missing(self, companions: CompanionRevisions) -> list[str]:
-        """Return the items of which a change before a list of instances has not been received."""
+        """Return the rule items that changed before this instance list but have not arrived yet."""
         follower = self._followers.get(self.service.service)
         if self._is_rejected:
             return []

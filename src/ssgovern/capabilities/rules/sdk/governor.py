@@ -39,7 +39,7 @@ from ssgovern.model import DEFAULT_GROUP, ServiceKey, check_name
 _logger = logging.getLogger("ssgovern.calls")
 
 READY_S = 10.0
-"""The longest wait for a follower, which takes this long only if the client's loop is stuck."""
+"""The longest wait for a follower. It is reached only if the client's loop is stuck."""
 _GROUP_SEPARATOR = "@@"
 _DEFAULT_CLIENT_NAME = "ssgovern-python/"
 
@@ -51,7 +51,7 @@ class Governor:
         """Use `governor_of`: two governors of one client would each apply the limits."""
         self.counts = CallCounts()
         self.places: dict[str, ServedPlace] = {}
-        """By served service, for the instance that its reports name."""
+        """The registration of each served service, which identifies the instance in reports."""
         self._registry = registry
         self._options: Mapping[str, Any] = {}
         self._identities: dict[str, CallerIdentity] = {}
@@ -59,7 +59,7 @@ class Governor:
             clock=monotonic_s,
             wall_s=time.time,  # noqa: TID251 - for the age of instances and the start of spans
             rng=Random(),
-            # Not at once: a log handler may itself wait for a governed call.
+            # Log later, not here: a log handler may itself wait for a governed call.
             log=lambda level, text: self._link.soon(_logger.log, level, text),
             loop_lag_s=LoopLag().read,
             counts=self.counts,
@@ -74,7 +74,7 @@ class Governor:
     def _start_afresh(self) -> None:
         self._link = RegistryLink(self._registry, self._options)
         self.targets: dict[str, CallTarget] = {}
-        """The hosts whose first call need not wait any longer."""
+        """The hosts whose lookup has finished."""
         self._followers: dict[str, ServiceFollower | None] = {}
         """By host, oldest first; None for a host that cannot be a service."""
         self.guards: dict[tuple[str, str], ServiceGuard] = {}
@@ -200,7 +200,7 @@ class Governor:
         return self.guards.get((service, group)) or self._add_guard(service, group)
 
     async def load_guard(self, service: str, *, group: str = DEFAULT_GROUP) -> ServiceGuard:
-        """Return the guard once it has its rules, or after about two seconds without."""
+        """Return the guard once its rules have arrived, or after about two seconds at most."""
         guard = self.guard(service, group=group)
         if (follower := self._guard_followers.get((service, group))) is not None:
             await _ready(follower)
@@ -242,7 +242,7 @@ class Governor:
             return state_of(self.targets.values(), self.guards.values(), monotonic_s())
 
     def loads(self) -> dict[str, float]:
-        """Return the used share of the places of each served service that has a limit."""
+        """Return the utilization of the concurrency limit of each served service that has one."""
         with self._surroundings.lock:
             return loads_of(self.guards.values())
 

@@ -103,7 +103,7 @@ class Admission(Passage):
         self._started_s = now_s = surroundings.clock()
         self._is_ended = False
         self.has_other_span = False
-        """Set by middleware that saw a span of OpenTelemetry which ends before the request does."""
+        """Set if middleware saw an OpenTelemetry span that ends before the request does."""
         self._taken = []
         self.ticket = self.refusal = None
 
@@ -138,7 +138,7 @@ class Admission(Passage):
         surroundings, guard, facts = self._surroundings, self._guard, self._facts
         now_s = surroundings.clock()
         if not route:
-            # Paths that the application does not know are chosen by scanners.
+            # Do not count unknown paths by name: scanners send arbitrary ones.
             route = OTHER if status == 404 else facts.rpc or template_of(facts.path)
         key = (
             facts.caller,

@@ -26,7 +26,10 @@ _ROUNDING_CALLS = 1e-3
 
 
 class Ticket:
-    """A call's wait. It ends when the ticket is settled, or after `wait_s` with `granted` as is."""
+    """A call's wait for a limit.
+
+    It ends when settled, or after `wait_s` with `granted` unchanged.
+    """
 
     __slots__ = ("granted", "is_settled", "wait_s", "wake")
 
@@ -128,7 +131,7 @@ class RateLimiter:
 
 
 class _Places:
-    """The places under one key, and the present window of an adaptive limit."""
+    """The bulkhead state of one key, including the current window of an adaptive limit."""
 
     __slots__ = ("calls", "in_use", "limit", "peak", "queue", "slow_calls", "window_s")
 
@@ -141,7 +144,7 @@ class _Places:
 
 
 class Bulkhead:
-    """Limits concurrent calls, to a fixed number or to as many as keep a stated median latency.
+    """Limits concurrent calls, either to a fixed number or adaptively for a target latency.
 
     The adaptive limit grows additively and shrinks multiplicatively. It does not learn a normal
     latency, because a process that starts under overload would learn the wrong one.

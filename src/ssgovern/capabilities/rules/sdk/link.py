@@ -37,7 +37,9 @@ class RegistryLink:
         self._opening: asyncio.Task[None] | None = None
         self._is_inherited = self._is_left = False
         self.unanswered: tuple[asyncio.Event, float] | None = None
-        """The last lookup that timed out: the event of its answer, and when it was abandoned."""
+        """The last lookup that timed out: an event set by its answer, and the time of
+        the time-out.
+        """
 
     def note_fork(self) -> None:
         """Record that this process has just been forked."""
@@ -77,7 +79,7 @@ class RegistryLink:
         return self._opened is not None and self._opened[1] is asyncio._get_running_loop()
 
     def soon(self, function: Callable[..., object], *arguments: object) -> None:
-        """Call a function on the client's loop; do nothing if there is none any more."""
+        """Schedule a function on the client's loop; do nothing if the loop is gone."""
         if self._opened is not None:
             with contextlib.suppress(RuntimeError):
                 # A fresh context, or every task would keep the trace of the first request.

@@ -70,7 +70,7 @@ class RulePairing:
             self._feed.apply()
 
     def step(self) -> None:
-        """Put the received changes in force, as far as their companions have arrived."""
+        """Apply each received change whose preceding changes in the other topic have arrived."""
         feed = self._feed
         if not feed.is_started:
             return
@@ -91,7 +91,7 @@ class RulePairing:
             self._stop_waiting()
 
     def pass_list(self) -> None:
-        """Pass on as much of the list as may be used with the rules in force."""
+        """Pass on the part of the instance list that is safe to use with the current rules."""
         view = self._view
         if not view.loaded or view.instances is self._passed or self._feed.has_unapplied:
             return

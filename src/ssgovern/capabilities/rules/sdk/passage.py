@@ -23,7 +23,7 @@ LOG_EVERY_S = 60.0
 
 
 class GovernedFacts(RequestFacts, Protocol):
-    """The facts of a request. The core fills in these three from the context."""
+    """A request's properties. The core fills in the three attributes below from the context."""
 
     lane: str
     caller: str
@@ -31,7 +31,10 @@ class GovernedFacts(RequestFacts, Protocol):
 
 
 class Passage:
-    """The base of `GovernedCall` and `Admission`, which set its slots themselves to save a call."""
+    """The base of `GovernedCall` and `Admission`.
+
+    For speed, they initialize its slots themselves.
+    """
 
     __slots__ = (
         "_admitted_s",
@@ -57,7 +60,7 @@ class Passage:
     """The limits that are still ahead."""
     _taken: list[tuple[LimitPlan, str]]
     _awaited: tuple[LimitPlan, str] | None
-    """While there is a ticket: the limit that issued it, if a limit did."""
+    """The limit that issued the current ticket; None if no limit issued it."""
 
     def resume(self) -> None:
         """Go on after the wait for `ticket`. Afterwards there may be another ticket."""
@@ -90,7 +93,7 @@ class Passage:
         return True
 
     def _hold_up(self, limit: LimitPlan, key: str, verdict: Ticket | float, now_s: float) -> None:
-        """Wait or reject, as a limit that did not admit the request has decided."""
+        """Queue or reject the request, according to the limit's verdict."""
         if isinstance(verdict, Ticket):
             self._wait_for(verdict, (limit, key), now_s)
         else:

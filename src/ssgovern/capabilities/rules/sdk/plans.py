@@ -51,7 +51,7 @@ def _point(
 
 
 class EntrancePlan(NamedTuple):
-    """One way into a lane."""
+    """One condition under which a request enters a lane."""
 
     lane: str
     at: ValueTest
@@ -83,7 +83,8 @@ def lane_entered(
 ) -> str:
     """Return the lane that a request enters at a service, or "".
 
-    Without `random`, entrances with a share are skipped: the request has already had its draw.
+    Without `random`, entrances with a share are skipped: the random choice was already made for
+    this request.
     """
     for lane, at, matches, share, sticky in entrances:
         if not (at(service or None) and matches(facts)):
@@ -110,7 +111,7 @@ class Destination:
     ) -> None:
         self.accepts = compile_labels(labels)
         self.crosses_lanes = crosses_lanes
-        """True for a mirror, whose instances are often kept from real calls by a lane."""
+        """True for a mirror, because its instances are often in a lane of their own."""
         self.refusal = refusal
         """Set if the call fails when none of these instances is available."""
 

@@ -30,7 +30,7 @@ _ERRORS: dict[RefusalKind, tuple[type[SsGovernError], str]] = {
 
 
 class CallRefusal(NamedTuple):
-    """A hook runs the `fallback` if it knows it, else gives the `answer`, else raises `error()`."""
+    """Why a call was refused. A hook tries `fallback`, then `answer`, then raises `error()`."""
 
     kind: RefusalKind
     service: str

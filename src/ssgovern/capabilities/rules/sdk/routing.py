@@ -24,9 +24,9 @@ class Selection:
 
     pool: ZonedPool | CallRefusal
     ejected: Sequence[Upstream]
-    """The instances that these calls would use if they were not ejected, and so may probe."""
+    """The ejected instances that would otherwise be selected. These calls may probe them."""
     owner_of: Callable[[RequestFacts], Upstream] | None
-    """When balancing by hash: the instance that a call belongs to if none is ejected."""
+    """For balancing by hash: returns the instance that a call would get if none were ejected."""
     fresh_until_s: float
 
 

@@ -51,7 +51,7 @@ _REQUEST_S = 0.5
 _HURRIED_S = 0.025
 """The pause between reports while shares are moving between clients."""
 _SILENT_S = 0.1
-"""Silence of the primary after which calls stop waiting for it."""
+"""After this long without an answer from the primary, calls stop waiting for it."""
 _REJECTED_S = 5.0
 """The pause after an error that a retry does not cure, such as a missing right or operation."""
 
@@ -106,7 +106,7 @@ class SharedLimits:
         self._is_reporting = False
         self._unanswered = 0
         self._awaited_since_s: float | None = None
-        """Since when asks have had no answer."""
+        """When the oldest unanswered request to the primary was sent."""
         self._paused_until_s = 0.0
         self._fault = ""
 
@@ -135,7 +135,7 @@ class SharedLimits:
                 self._tasks[task] = None
                 task.add_done_callback(self._tasks.pop)
 
-        # Calls may outlive the registry's loop. They then follow `alone`.
+        # Calls may outlive the registry's loop. The rule's `alone` setting then applies.
         with suppress(RuntimeError):
             # A fresh context, or the task would keep the trace of the call that started it.
             self._loop.call_soon_threadsafe(start, context=Context())
@@ -242,7 +242,7 @@ class SharedLimits:
             crowd.claim(request, is_sent=may_send)
         if not may_send:
             return alone
-        # While the primary is silent, one request at a time looks for it, and no call waits.
+        # While the primary does not respond, send one request at a time and let no call wait.
         ticket = None if is_silent else Ticket(_ASK_S + bucket.wait_s, alone.admitted)
         self._unanswered += 1
         if since_s is None:
@@ -257,7 +257,7 @@ class SharedLimits:
         ticket: Ticket | None,
         alone: CallVerdict,
     ) -> None:
-        # A ticket that may be delayed lasts longer than the call may wait for the primary.
+        # The ticket's time includes the rule's delay, so the request needs its own time-out.
         timer = None
         if ticket is not None and request.wait_s:
             timer = self._loop.call_later(_ASK_S, self._settle, ticket, alone)
@@ -343,7 +343,10 @@ class SharedLimiter:
                 self._state.give_back()
 
     def configure(self, rule: LimitRule, /) -> None:
-        """Apply new settings. The counts stay, unless the limit is now shared in the other way."""
+        """Apply new settings.
+
+        Counts are reset only if the limit changes between divided and per-call.
+        """
         with self._shared.lock:
             kind = _kind_of(rule)
             if isinstance(self._state, kind):

@@ -9,7 +9,7 @@ from ssgovern.capabilities.rules.sdk.counts import CALLER_SIDE, CallSpan, Series
 from ssgovern.capabilities.rules.sdk.refusal import CallRefusal
 
 RELATED = "related"
-"""Why the span of a request is kept with that of one of its calls, and the other way round."""
+"""The reason for keeping a span whose parent or child span was kept."""
 RELATED_CALLS_MAX = 32
 
 EndedCall: TypeAlias = tuple[
@@ -19,7 +19,7 @@ EndedCall: TypeAlias = tuple[
 
 
 def span_of_call(call: EndedCall, parent_id: str, wall_ahead_s: float) -> CallSpan:
-    """Build a call's span. `wall_ahead_s` is Unix time less monotonic time."""
+    """Build a call's span. `wall_ahead_s` is Unix time minus monotonic time."""
     kept, key, traceparent, upstream, status, error, refusal, retries, started_s, duration_s = call
     _, trace_id, span_id, _ = traceparent.split("-")
     return CallSpan(

@@ -56,7 +56,7 @@ class GovernorState:
 
 
 def loads_of(guards: Iterable[ServiceGuard]) -> dict[str, float]:
-    """Return the used share of each service's fullest limit. The caller holds the lock."""
+    """Return the utilization of each service's fullest limit. The caller holds the lock."""
     loads: dict[str, float] = {}
     for guard in guards:
         for limit in guard.limits:

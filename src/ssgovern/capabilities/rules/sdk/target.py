@@ -36,10 +36,10 @@ _BELOW_500 = frozenset(range(100, 500))
 
 
 class AddressListener(Protocol):
-    """Keeps something for each instance, such as its connections."""
+    """Holds resources for each instance, such as connections."""
 
     def on_addresses(self, target: CallTarget, addresses: Container[str]) -> None:
-        """Release the things of all other addresses. Called on the registry's loop."""
+        """Release the resources of all addresses not listed. Called on the registry's loop."""
 
 
 class CallTarget:
@@ -114,7 +114,8 @@ class CallTarget:
             for instance in instances:
                 upstream = self.upstreams.get(instance.id)
                 if upstream is None or upstream.address != instance.address:
-                    # Clocks are compared only for instances that were there before this process.
+                    # Use the registration's wall-clock time only for instances older than this
+                    # process.
                     age_s = 0.0 if self._has_list else wall_s - instance.registered_at_ms / 1000.0
                     upstream = Upstream(instance, now_s - max(0.0, age_s))
                 elif upstream.instance is not instance:
@@ -177,7 +178,9 @@ class CallTarget:
         self._find_plain_statuses()
 
     def _find_plain_statuses(self) -> None:
-        """Find the statuses that every rule accepts, unless calls may probe or be slow."""
+        """Find the statuses that no breaker or retry reacts to, so that `answered` can
+        skip them.
+        """
         groups = self.breakers.values()
         if any(group.opened or group.slow_s < inf for group in groups):
             self.plain_statuses: frozenset[int] = frozenset()

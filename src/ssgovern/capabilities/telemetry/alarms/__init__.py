@@ -1,4 +1,4 @@
-"""Alarms: one collector evaluates the rules of kind `alarm`, sends messages and throws switches.
+"""Alarms: one collector evaluates the rules of kind `alarm`, sends messages and sets switches.
 
 `ledger.py` defines what is stored. `machine`, `watching`, `readings`, `outbox`, `holding` and
 `messages` are pure. `evaluator.py` drives them in a collector; `serving.py` runs in nodes.
@@ -12,4 +12,4 @@ from ssgovern.model.names import SYSTEM_NAMESPACE
 LEDGER = ServiceKey(SYSTEM_NAMESPACE, DEFAULT_GROUP, "ssg-alarms/ledger")
 SILENCES = LEDGER._replace(service="ssg-alarms/silences")
 ALARM_MARK, SWITCH_MARK = "/ssg-rules.alarm.", "/ssg-rules.switch."
-"""Parts of the names of the items that the evaluator reads."""
+"""Substrings that identify, by name, the items that the evaluator reads."""

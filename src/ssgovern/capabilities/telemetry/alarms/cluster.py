@@ -128,8 +128,8 @@ class RealAlarmCluster:
     ) -> bool:
         """Find the version that last turned the switch on.
 
-        The document's history decides, not the ledger: it is written together with the switch, and
-        it shows an operator's off and on between two rounds.
+        Use the document's history rather than the ledger. It is written atomically with the switch,
+        and also shows when an operator turned the switch off and on between two rounds.
         """
         items, comment = self._in(hold.namespace).configuration, ""
         for listed in await items.history(name.item, group=store.group_of(name)):

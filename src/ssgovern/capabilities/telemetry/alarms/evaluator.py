@@ -39,7 +39,7 @@ _PROBLEMS_MAX = 20
 
 
 class Measurements(NamedTuple):
-    """The data of each interval by its start and by namespace, and why some may be missing."""
+    """Measured data by interval start and namespace, and the reasons for any gaps."""
 
     intervals: Mapping[int, Mapping[str, IntervalData]]
     problems: Sequence[str] = ()
@@ -74,7 +74,7 @@ class AlarmCluster(Protocol):
 
 
 class AlarmChannels(Protocol):
-    """The evaluator's way to receivers."""
+    """The interface through which the evaluator reaches receivers."""
 
     def receivers(self) -> ReceiverList:
         """Return the receivers that are defined now."""
@@ -127,7 +127,7 @@ class AlarmEvaluator:
             await asyncio.sleep(limits.ALARMS_ROUND_MS / 1000.0)
 
     async def run_round(self) -> None:
-        """Evaluate the new intervals and act on the result, if it is this collector's turn."""
+        """If this collector is the evaluator, evaluate the new intervals and act on the result."""
         self._known = self._channels.receivers()
         ledger = await self._take_turn()
         if ledger is None:
@@ -175,7 +175,8 @@ class AlarmEvaluator:
             return
         rules = await self._cluster.rules()
         if is_far or not self._is_contiguous:
-            # A dead predecessor's share of the earlier intervals is missing, so they are skipped.
+            # Skip the earlier intervals: the data that the dead evaluator collected for them is
+            # missing.
             since_ms = until_ms - _STEP_MS
         starts_ms = range(since_ms, until_ms, _STEP_MS)
         found = await self._cluster.measure(rules, starts_ms)
@@ -195,7 +196,7 @@ class AlarmEvaluator:
     # --- acting ----------------------------------------------------------------------------
 
     async def _claim(self, ledger: AlarmLedger, batches: Collection[str]) -> None:
-        # If the write fails but takes effect, this collector still knows that it sent nothing.
+        # If the write reports failure but takes effect, this collector knows that it sent nothing.
         unsent = SendResult("retry", "the nodes did not confirm the attempt")
         if batches:
             self._results = self._next_writer(), dict.fromkeys(batches, unsent)
@@ -292,7 +293,7 @@ def _urgent_part(ledger: AlarmLedger) -> object:
 
 
 def _lasting_part(ledger: AlarmLedger) -> bytes:
-    """Return the state whose change needs a checkpoint, so that a calm cluster writes nothing."""
+    """Return the state that must be saved when it changes. A calm cluster then writes nothing."""
     alarms = [
         (each.key, each.progress.phase, each.progress.streak_s, each.value)
         for each in ledger.stored().alarms

@@ -1,8 +1,8 @@
-"""Decides when switches are thrown and released. Pure.
+"""Decides when switches are turned on and off. Pure.
 
-A switch is thrown once each time its alarm starts to fire, so an operator can overrule it. It is
-released `off-after` after the alarm is resolved or has lost its data: a switch that stops all calls
-also stops the readings, and would otherwise stay on for ever.
+A switch is turned on once each time its alarm starts to fire, so an operator can overrule it. It is
+turned off `off-after` after the alarm is resolved or has lost its data: a switch that stops all
+calls also stops the readings, and would otherwise stay on for ever.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ def update_holds(ledger: AlarmLedger, rules: AlarmRules, now_ms: int) -> None:
         for service in (each.service, EVERY)
     }
     before = {(each.namespace, each.group, each.rule_id): each for each in ledger.holds}
-    # New holds never displace old ones, whose switches would then stay on.
+    # Never evict an old hold for a new one: its switch would stay on.
     ledger.holds, room = [], limits.ALARMS_HOLDS_MAX - len(before)
     for switch in rules.switches:
         namespace, group, service, rule = switch

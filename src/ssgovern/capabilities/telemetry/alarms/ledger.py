@@ -57,7 +57,7 @@ class AlarmProgress(AlarmRecord):
     is_open: bool = False
     """Whether it has fired and is not resolved. It stays open without data."""
     streak_s: int = 0
-    """How long the readings have contradicted `is_open` without interruption."""
+    """How long the readings have continuously disagreed with `is_open`."""
     quiet_s: int = 0
     """How long there has been no reading."""
     unseen_s: int = 0
@@ -111,7 +111,7 @@ class WatchedRule(AlarmRecord):
 
 
 class SwitchHold(AlarmRecord):
-    """A switch whose alarm fires, or did so less than `off-after` ago."""
+    """A switch whose alarm is firing, or was firing less than `off-after` ago."""
 
     namespace: str
     group: str
@@ -128,7 +128,7 @@ class AlarmLedger(AlarmRecord):
 
     evaluator: str = ""
     writer: str = ""
-    """Differs in every write, because nodes accept unchanged content whatever its condition."""
+    """Unique to each write, because nodes skip the version check if the content is unchanged."""
     through_ms: int = 0
     """The end of the last interval that was evaluated."""
     last_id: int = 0
@@ -151,7 +151,7 @@ class AlarmLedger(AlarmRecord):
         return event
 
     def stored(self) -> AlarmLedger:
-        """Return the part that is written. It shares its lists' members with this ledger."""
+        """Return the part of the ledger that is stored. The copy is shallow."""
         kept = [each for each in self.alarms if each.progress.phase != "ok"]
         kept.sort(key=lambda each: not each.progress.is_open)
         return self.model_copy(update={"alarms": kept[: limits.ALARMS_STORED_MAX]})

@@ -24,7 +24,7 @@ def advance(
     """
     if is_met is None:
         return _without_reading(alarm)
-    # Sparse readings, such as one a minute, span the intervals between them.
+    # A sparse reading, such as one a minute, also counts for the intervals since the last one.
     spanned_s = STEP_S + alarm.quiet_s if alarm.streak_s else STEP_S
     alarm.streak_s = 0 if is_met == alarm.is_open else alarm.streak_s + spanned_s
     alarm.quiet_s = 0

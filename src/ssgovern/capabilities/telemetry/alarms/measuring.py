@@ -68,7 +68,7 @@ class _NamespaceMeasurer:
         available: Counter[str] = Counter()
         for each in services:
             available[each.service] += each.available
-        # The registry knows only the present, which must not count as several readings.
+        # The registry has only the current state, so use it for one interval, not for all.
         self._intervals[max(self._intervals)].instances = available
 
     async def add_telemetry(self, needed: Collection[AlarmCondition]) -> None:

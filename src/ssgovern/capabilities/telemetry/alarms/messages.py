@@ -179,5 +179,5 @@ def _code_in(body: bytes) -> object:
 
 
 def shown_text(receiver: AlarmReceiver, text: str) -> str:
-    """Make a peer's text fit for the history: one short line without secrets."""
+    """Sanitize a peer's text for the history: one short line without secrets."""
     return " ".join(_line(receiver.redacted(text)).split())[:_SHOWN_CHARS_MAX]

@@ -40,7 +40,7 @@ def _messages(ledger: AlarmLedger) -> Iterator[tuple[AlarmEvent, AlarmMessage]]:
 def apply_silences(ledger: AlarmLedger, silences: Sequence[AlarmSilence], now_ms: int) -> None:
     """Hold back silenced messages, and release them for alarms that outlast their silence.
 
-    A receiver gets the end of an episode exactly if its start was not held back.
+    A receiver is notified of an episode's end only if it was notified of its start.
     """
     open_episodes = {each.episode for each in ledger.alarms}
     held: set[tuple[int, str]] = set()
@@ -79,7 +79,7 @@ def claim(ledger: AlarmLedger, now_ms: int) -> dict[str, list[AlarmEvent]]:
 def settle(
     ledger: AlarmLedger, results: Mapping[str, SendResult], repeatable: Container[str], now_ms: int
 ) -> None:
-    """Record the result of every claimed message. One without a result has lost its sender."""
+    """Record the result of every claimed message. A missing result means that its sender died."""
     for _, message in _messages(ledger):
         if message.status != "sending":
             continue

@@ -31,14 +31,14 @@ OF_RULES: Mapping[str, Sequence[str]] = {
     "open-breakers": ("process.breakers.open", "process.instances.ejected"),
 }
 ADDS_UP = ("cpu", "load")
-"""The metrics that more instances would lower."""
+"""The metrics that would fall if the service had more instances."""
 
 Subject = tuple[str, str]
 """A service or `*`, and its instance or machine, if any."""
 
 
 class AlarmReading(NamedTuple):
-    """The value of a metric in one interval. `instances` counts the instances in its mean."""
+    """A metric's value in one interval, averaged over `instances` instances."""
 
     value: float
     instances: int = 0

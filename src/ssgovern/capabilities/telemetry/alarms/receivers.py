@@ -63,7 +63,10 @@ class ReceiverList(NamedTuple):
 
 
 def parse_receivers(content: bytes) -> ReceiverList:
-    """Parse the file. Raises ValueError if it is no TOML; a wrong table costs only itself."""
+    """Parse the file.
+
+    Raises ValueError for invalid TOML. A bad table disables only its receiver.
+    """
     if len(content) > limits.ALARMS_RECEIVERS_BYTES_MAX:
         raise ValueError(f"it exceeds {limits.ALARMS_RECEIVERS_BYTES_MAX} bytes")
     try:

@@ -69,7 +69,8 @@ class AlarmSender:
             return SendResult("retry", "no such receiver in telemetry.receivers_file")
         attempt = _send_mail if receiver.type == "email" else _post
         try:
-            # Longer than a socket's time-out, so that a connection that fails is known as such.
+            # Wait longer than the socket's time-out, so that a failure to connect is reported as
+            # one.
             async with asyncio.timeout(2.5 * self._timeout_s):
                 return await asyncio.get_running_loop().run_in_executor(
                     self._threads, attempt, receiver, events, self._wall_ms(), self._timeout_s
@@ -126,7 +127,7 @@ def _post(
         with opener.open(urllib.request.Request(url, body, headers), timeout=timeout_s) as answer:
             return messages.result_of(receiver, answer.status, answer.read(_ANSWER_BYTES_MAX))
     except URLError as error:
-        # Raised only until the whole request has been written.
+        # This error is raised only before the whole request has been written.
         return SendResult("retry", f"cannot connect: {_describe(receiver, error.reason)}")
     except ValueError as error:
         return SendResult("failed", f"the url is not usable: {_describe(receiver, error)}")
@@ -147,7 +148,7 @@ def _send_mail(
                 server.login(receiver.user, receiver.password)
             has_begun = True
             refused = server.sendmail(receiver.sender, receiver.to, mail)
-            # The mail is accepted, however the server ends the session.
+            # The mail has been accepted, even if the session then ends badly.
             with suppress(OSError):
                 server.quit()
     except smtplib.SMTPRecipientsRefused as error:

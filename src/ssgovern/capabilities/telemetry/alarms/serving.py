@@ -103,7 +103,7 @@ class AlarmOperations:
         return bodies.AlarmHistory(events=events[: query.limit], more=len(events) > query.limit)
 
     def _filter(self, query: bodies.AlarmsQuery) -> Callable[[str, str], bool]:
-        """Return a test of a namespace and a service. `*` is shown to any reader of a namespace."""
+        """Return a visibility test by namespace and service. Any reader of a namespace sees `*`."""
         check_name("namespace", query.namespace)
         sees_some = self._reach is None or bool(visible_in(self._reach, query.namespace))
 

@@ -27,7 +27,7 @@ from ssgovern.capabilities.telemetry.alarms.readings import AlarmReading, Interv
 from ssgovern.capabilities.telemetry.alarms.wording import amount_text
 
 _LOAD_WANTED, _OF_THRESHOLD = 0.6, 0.8
-"""Scaling out aims at this load, or at this part of the threshold if that is lower."""
+"""The target load of scale-out advice. For a low threshold, it is a fraction of the threshold."""
 _HINT_CHARS_MAX = 500
 
 RuleKey = tuple[str, str, str]
@@ -170,7 +170,7 @@ def _announce(
     receivers: Iterable[str],
     detail: str = "",
 ) -> None:
-    """Record a change. The later changes of an episode go to the receivers of its first."""
+    """Record a change. All changes of an episode go to the receivers of its first change."""
     first = next((each for each in ledger.events if each.id == alarm.episode), None)
     event = ledger.add_event(alarm, ledger.through_ms, change=change, detail=detail)
     if first is not None:

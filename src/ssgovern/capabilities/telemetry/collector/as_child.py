@@ -93,7 +93,7 @@ async def _run(config: ServerConfig, instructions: dict[str, Any]) -> None:
         config.tls,
         config.listen.insecure,
         config.node.id,
-        # A single node notices by itself that its child is down, so no registration has to stay.
+        # A single node detects that its child is down, so the registration need not be persistent.
         ephemeral=not instructions["is_clustered"],
     )
     task = asyncio.current_task()

@@ -22,7 +22,7 @@ Pair = tuple[str, str]
 
 
 class MergedCalls(NamedTuple):
-    """The histograms of a range, which ends at the present at the latest."""
+    """The histograms of a time range, cut off at the current time."""
 
     tallies: Sequence[CallTally]
     since_s: float
@@ -88,7 +88,7 @@ def graph_fields(calls: MergedCalls, query: queries.TopologyQuery) -> dict[str, 
 def _named_elsewhere(
     pairs: dict[Pair, list[CallTally]], edges: dict[Pair, list[CallTally]]
 ) -> dict[Pair, list[CallTally]]:
-    """Return, for each edge from unknown callers, the calls in it that other edges already show.
+    """For each edge from unknown callers, return the calls that named edges also count.
 
     A callee's spans never name the caller, and a caller with only OpenTelemetry does not name
     itself to the SDK. The caller's own measurements name both ends.
@@ -146,7 +146,7 @@ def _edge(
 
 
 def _groups(calls: MergedCalls, query: queries.EdgeQuery[Any]) -> list[tuple[str, list[CallTally]]]:
-    """Return one view of each callee and step, by group, the busiest group first."""
+    """Group the tallies, busiest group first, using one view per callee and step."""
     order = CALLERS_FIRST if query.caller else CALLEES_FIRST
     steps = grouped(calls.tallies, lambda each: (each.callee, each.time_s // calls.step_s))
     chosen = _chosen_by_step(steps, calls.tallies, order)
@@ -159,7 +159,7 @@ def _chosen_by_step(
     tallies: Sequence[CallTally],
     order: Sequence[CallView],
 ) -> list[CallTally]:
-    """Use one view for a callee's whole range, and another only in the steps that it lacks.
+    """Use one view for a callee's whole range, and fall back to another only for missing steps.
 
     Choosing freely in each step would count calls twice, because two views put a call near the end
     of a step into different steps. A callee that is down has no view of its own in those steps.

@@ -1,4 +1,4 @@
-"""Answers a query for all collectors: reads the own part, fetches the others, and merges them."""
+"""Answers a query for all collectors: merges the local part with the other collectors' parts."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ class Federation:
         return await self._in_thread(encoded_answer, query, await self._answer(query, question))
 
     async def part_json(self, body: bytes) -> bytes:
-        """Answer another collector's question from the own stores."""
+        """Answer another collector's question from the local stores."""
         return await self._in_thread(_json_of, await self._own_part(*parse_question(body)))
 
     async def _answer(self, query: TelemetryQuery[A], question: Question) -> A:
@@ -101,7 +101,7 @@ class Federation:
             tasks.create_task(fetch(None))
             shared = self._membership.own.store if query.action == "telemetry-read" else ""
             for peer in await self._membership.peers():
-                # The own part already has all spans and logs of a store that they share.
+                # If the store is shared, the local part already has all its spans and logs.
                 if not shared or peer.store != shared:
                     tasks.create_task(fetch(peer))
         parts = [each for each in outcomes.values() if isinstance(each, AnswerPart)]

@@ -54,7 +54,7 @@ _PAUSES_S = (0.5, 1.0, 2.0, 4.0, 8.0, 15.0, 30.0)
 
 
 class ForwardedRequest(NamedTuple):
-    """A request that waits. It is encoded later, so that the writer does not pay for that."""
+    """A queued request. It is encoded later, outside the writer's thread."""
 
     signal: Signal
     namespace: str
@@ -64,7 +64,7 @@ class ForwardedRequest(NamedTuple):
 
 
 class OtlpForwarder:
-    """`pauses_s` are the pauses between the attempts of a request, after which it is dropped."""
+    """Forwards requests. `pauses_s` are the retry delays; after the last, a request is dropped."""
 
     def __init__(
         self,
@@ -101,7 +101,8 @@ class OtlpForwarder:
                 )
             ]
         else:
-            # Only the rows are free of the services that the sender has no right to.
+            # Forward the rows, not the body: the body includes services that the sender may not
+            # write.
             spans, logs, emitters = batch.spans, batch.logs, batch.emitters
             resources_bytes = sum(len(each.resource) for each in emitters.values())
             found = [

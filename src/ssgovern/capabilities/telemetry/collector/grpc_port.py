@@ -54,7 +54,7 @@ class OtlpGrpcPort:
 
     async def start(self, hosts: Sequence[str], port: int, tls: TlsConfig) -> int:
         """Listen, and return the port. Raises OSError."""
-        # As streams, the handlers run before the message is read, so they can refuse it unread.
+        # Register the handlers as streams, so that they can reject a message before reading it.
         handlers = [
             grpc.method_handlers_generic_handler(
                 name,
@@ -101,7 +101,7 @@ class OtlpGrpcPort:
 
 
 async def _message_of(context: grpc.aio.ServicerContext[bytes, bytes]) -> bytes:
-    # The call holds a place in the queue, and a sender's machine may vanish without closing it.
+    # Time out: the call holds a queue slot, and the sender's machine may vanish without closing it.
     try:
         async with asyncio.timeout(limits.HTTP_REQUEST_MS / 1000.0):
             body: object = await context.read()

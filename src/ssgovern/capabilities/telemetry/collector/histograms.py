@@ -34,7 +34,7 @@ def calls_in(tallies: Iterable[CallTally]) -> int:
 
 
 def one_view(tallies: Sequence[CallTally], order: Sequence[CallView]) -> list[CallTally]:
-    """Return the tallies of the first view in `order` that saw nearly as many calls as any."""
+    """Return the tallies of the first view in `order` whose count is close to the highest."""
     views = grouped(tallies, lambda each: each.view)
     calls = {view: calls_in(some) for view, some in views.items()}
     enough = NEARLY_ALL * max(calls.values(), default=0)

@@ -66,7 +66,7 @@ class Intake:
             self.queued_bytes -= reserved_bytes
 
     async def store(self, delivery: TelemetryDelivery) -> Stored:
-        """Return once a request that holds a `room` is stored. Raises the reason why it is not."""
+        """Store a request that holds a `room`. Raises if it could not be stored."""
         future: asyncio.Future[Stored | SsGovernError] = asyncio.get_running_loop().create_future()
         entry = delivery, future
         self._queue.append(entry)

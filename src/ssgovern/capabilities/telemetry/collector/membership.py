@@ -58,7 +58,8 @@ class CollectorMembership:
     async def admit(self, own: pb.CollectorAddress, needs_access_control: str = "") -> bool:
         """Ask a node to admit this collector; return whether access is controlled.
 
-        Raises ConfigError if it is not, and `needs_access_control` names an exposed address.
+        Raises ConfigError if access control is off and `needs_access_control` names an exposed
+        address.
         """
         self.own = own
         request = pb.AdmitCollectorRequest(id=own.id, host=own.host, port=own.port)

@@ -22,7 +22,7 @@ def merged(
     missing: Sequence[answers.MissingCollector],
     now_ms: int,
 ) -> A:
-    """Return the answer of at least one part. Raises NotFoundError for an unknown trace."""
+    """Merge one or more parts into an answer. Raises NotFoundError for an unknown trace."""
     since_ms, until_ms = min(p.since_ms for p in parts), max(p.until_ms for p in parts)
     step_s = max(part.step_s for part in parts)
     missing = [*missing, *dict.fromkeys(part.gap for part in parts if part.gap)]

@@ -44,7 +44,7 @@ class AnswerPart(BaseModel):
     more: bool = False
     calls: list[CallTally] = []
     first_call_s: int | None = None
-    """When the first call that this collector ever stored was made."""
+    """The time of the earliest call that this collector has ever stored."""
     samples: list[SampleTally] = []
     hits: list[SpanSummary] = []
     spans: list[TraceSpan] = []

@@ -182,7 +182,7 @@ class Collector:
         return http_port
 
     def _refuse_loop(self, http_port: int) -> None:
-        """Raise ConfigError if the collector would forward to itself, and so without end."""
+        """Raise ConfigError if the collector would forward to itself, which would loop forever."""
         settings = self._plan.settings
         url = urlsplit(settings.forward_url)
         host = url.hostname or ""
@@ -238,7 +238,7 @@ class Collector:
         await membership.register(metadata, ephemeral=plan.ephemeral)
 
     def state(self) -> CollectorState:
-        """Describe the collector as it is now, without its losses."""
+        """Return the collector's current state, except for the counts of dropped items."""
         own = self.membership.own
         return CollectorState(
             id=own.id,

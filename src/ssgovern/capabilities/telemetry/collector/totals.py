@@ -42,7 +42,7 @@ _IDLE_S = 3_600
 _CALLERS = frozenset(int(view) for view in CallView if view.is_callers)
 
 _SeriesName = tuple[str, str, str, str, str, int]
-"""Namespace, the service that measured, the callee if that is another, lane, version and view."""
+"""The key of a series: namespace, reporting service, callee (if different), lane, version, view."""
 
 
 @dataclass(slots=True)

@@ -62,7 +62,7 @@ class TelemetryWriter:
         self._free_bytes = free_bytes
         self._book = AddressBook()
         self._unwritten: Counter[LossName] = Counter()
-        """Refused requests and unforwarded items that the store does not know of yet."""
+        """Counts of refused requests and unforwarded items that have not been stored yet."""
         self._problems = {"counts": "", "spans and logs": ""}
         self.stored = dict.fromkeys(("calls", "spans", "logs", "samples"), 0)
         self.disk_bytes = 0
@@ -70,7 +70,7 @@ class TelemetryWriter:
 
     @property
     def problem(self) -> str:
-        """Why not everything can be stored and forwarded; empty if it can."""
+        """The current problem with storing or forwarding; empty if there is none."""
         problems = {**self._problems, "forwarding": self._forwarder and self._forwarder.problem}
         return "; ".join(f"{what}: {why}" for what, why in problems.items() if why)
 
@@ -121,7 +121,7 @@ class TelemetryWriter:
         ]
 
     def _commit(self, batches: Sequence[TelemetryBatch], now_s: int) -> list[TelemetryBatch]:
-        """Store the batches that are no repeats, and return them."""
+        """Store the batches that are not duplicates, and return them."""
         new: list[TelemetryBatch] = []
         receipts = set[tuple[bytes, int]]()
         for batch in batches:
@@ -200,7 +200,7 @@ class TelemetryWriter:
         self.disk_bytes = counts_bytes + self.records.disk_bytes
 
     def close(self) -> None:
-        """Stop forwarding, store the number of items that it leaves, and close both stores."""
+        """Stop forwarding, record how many items were not forwarded, and close both stores."""
         if self._forwarder is not None:
             self._forwarder.close()
             if self._maintained_s:

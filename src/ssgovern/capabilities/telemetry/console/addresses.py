@@ -83,7 +83,7 @@ class PageAddress:
         return given if given in allowed else allowed[0]
 
     def number(self, name: str, most: int = _MS_MAX) -> int:
-        """Return a whole number up to `most`; 0 if the parameter is none."""
+        """Return a parameter as a whole number up to `most`; 0 if it is missing or invalid."""
         given = self.text(name)
         return min(int(given), most) if given.isascii() and given.isdigit() else 0
 
@@ -93,7 +93,7 @@ class PageAddress:
         return self.choice("range", self.ranges)
 
     def but(self, **changes: object) -> str:
-        """Return this page's URL with other parameters. It starts a paged list afresh."""
+        """Return this page's URL with some parameters changed, and with paging reset."""
         kept = {k: v for k, v in self.parameters if k not in ("first", "before", "skip")}
         return url(self.path, **{**kept, **changes})
 

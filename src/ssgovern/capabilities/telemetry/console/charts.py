@@ -21,7 +21,7 @@ Points = Sequence[tuple[int, float]]
 
 
 class ChartUnit(NamedTuple):
-    """How values are written, the least height of the axis, and the base of its round numbers."""
+    """A unit's format, its minimum axis height, and the base for rounding the axis."""
 
     write: Callable[[float], str]
     least: float
@@ -55,7 +55,7 @@ class LineChart(NamedTuple):
     """The labelled times, as x and milliseconds."""
     marks: list[tuple[float, ChartMark]]
     readings: str
-    """JSON for the pointer: x, time and each line's written value, for each step."""
+    """JSON for the hover tooltip: x, time and each line's formatted value, for each step."""
     has_days: bool
 
 

@@ -1,7 +1,7 @@
 """The frame of all telemetry pages: tabs, the range of time, queries, and the cache of views.
 
-Invariants: rights are checked for every view, also a cached one; a page whose query fails shows
-the reason and none of its earlier data; every collector that is missing from an answer is named.
+Invariants: rights are checked for every view, even a cached one; a page whose query fails shows the
+reason and none of its earlier data; every collector that is missing from an answer is named.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ class PageVisit:
         self.shown: TimeWindow | None = None
         """The range that was asked for last."""
         self.covered: TimeWindow | None = None
-        """The range of the first answer about it, which is wider if only coarse data is kept."""
+        """The range that the answer covers. It is wider if only coarse data is kept."""
 
     def window(self, range_: str = "", *, settled: bool = False) -> TimeWindow:
         """Return the chosen range.
@@ -165,7 +165,7 @@ class TelemetryPage(NamedTuple):
         if not isinstance(found, SsGovernError):
             return found
         fault = "" if found.message == NO_COLLECTOR else call.renderer.fault(found)
-        # The ranges stay on offer, because a shorter one may succeed.
+        # Keep showing the range selector, because a shorter range may succeed.
         visit = PageVisit(site, call, address)
         visit.window()
         notice = call.renderer.piece("telemetry_fault", fault)

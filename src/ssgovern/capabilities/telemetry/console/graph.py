@@ -14,11 +14,11 @@ Condition = Literal["failing", "slow", "waiting", "ok", "idle"]
 
 FAILING_SHARE = 0.02
 SLOW_MS = 250
-"""A p99 from which calls count as slow."""
+"""The p99 at or above which calls count as slow."""
 _EXPLAINING_SHARE = 0.5
 """A callee explains its caller's p99 if its own is at least this share of it."""
 _KEPT_RANK = 1.3
-"""A shown edge stays until its rank exceeds the limit by this factor, so the picture is calm."""
+"""For a stable picture, an edge stays visible until its rank exceeds the limit by this factor."""
 
 
 class JudgedService(NamedTuple):
@@ -71,7 +71,7 @@ def judged(graph: CallGraph) -> dict[str, JudgedService]:
 
 
 def slowest(services: Iterable[JudgedService]) -> list[JudgedService]:
-    """Sort the called services by p99, placing last the services that only wait."""
+    """Sort the called services by p99. Services that only wait for a slow callee come last."""
     called = (each for each in services if each.calls.calls)
     return sorted(called, key=lambda each: (bool(each.waits_for), -each.calls.p99_ms))
 
@@ -98,7 +98,7 @@ def near(pairs: Collection[Pair], start: str, depth: int) -> dict[Pair, int]:
 def chosen(
     hops: Mapping[Pair, int], edges: Mapping[Pair, CallEdge], top: int, shown: Collection[Pair]
 ) -> list[Pair]:
-    """Return the `top` nearest and busiest pairs. A third may be there for being in trouble.
+    """Return the `top` nearest and busiest pairs. Up to a third are chosen for errors or slowness.
 
     `shown` are the pairs of the previous picture.
     """

@@ -19,11 +19,11 @@ _Slot = tuple[str, str, int]
 
 _SWEEPS = 4
 _PASSAGES_MAX = 600
-"""With more, long links cross the columns directly, because the passages would dwarf the nodes."""
+"""Above this many passages, long links are drawn straight, or passages would dwarf the nodes."""
 _PASSAGE_HEIGHT = 4
 _MARGIN_X, _MARGIN_Y = 92, 20
 _COLUMNS = 4
-"""Parts that are not connected stand side by side in at least this many columns."""
+"""Disconnected parts are placed side by side, across at least this many columns."""
 
 
 class NodeShape(NamedTuple):
@@ -44,7 +44,7 @@ class GraphLayout(NamedTuple):
     nodes: dict[str, Point]
     """Each node's left edge and vertical centre."""
     routes: dict[Pair, list[Point]]
-    """Each link's points from left to right, also if the callee is on the left."""
+    """Each link's points from left to right, even if the callee is on the left."""
 
 
 def lay_out(
@@ -53,7 +53,7 @@ def lay_out(
     shape: NodeShape,
     previous: GraphLayout | None = None,
 ) -> GraphLayout:
-    """Lay out nodes and the links between different ones."""
+    """Lay out the nodes. Each link must join two different nodes."""
     wanted = shape, set(names), set(links)
     if previous and (previous.shape, set(previous.nodes), set(previous.routes)) == wanted:
         return previous

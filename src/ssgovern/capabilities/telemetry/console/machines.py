@@ -83,7 +83,7 @@ def _rows(
     window: TimeWindow,
     order: Sequence[Measure],
 ) -> list[SenderRow]:
-    """Return the senders that still report first, and among them the highest in `order`."""
+    """Return the senders, sorted by whether they still report and then by `order`."""
     rows = []
     for sender in senders:
         time_ms = max((each.time_ms for each in sender.samples), default=0)
@@ -105,7 +105,7 @@ async def _charts(
     rows: Sequence[SenderRow],
     shown: Sequence[Measure],
 ) -> tuple[list[LineChart], bool]:
-    """Return a chart of each measure that a sender has, and whether lines were left out."""
+    """Return a chart for each available measure, and whether any lines were omitted."""
     charts, is_cut = [], len(rows) > LINES_MAX
     ranks = {getattr(row.sender, "instance", ""): rank for rank, row in enumerate(rows)}
     for measure in shown:
@@ -139,6 +139,6 @@ def _lines(
 
 
 def _joined_ms(lines: Sequence[Points], step_ms: int) -> float:
-    """Return the longest distance between points that is the sender's pace rather than a gap."""
+    """Return the longest distance between two points that is not drawn as a gap."""
     distances = [b[0] - a[0] for line in lines for a, b in pairwise(line)]
     return max(step_ms, min(2 * median_low(distances or [0]), _STALE_MS))

@@ -20,7 +20,7 @@ _LOOKED_BACK_MS = 3_600_000
 
 
 async def deployments(visit: PageVisit, service: str, window: TimeWindow) -> list[ChartMark]:
-    """Return a mark at the first call of each version that had none shortly before the range."""
+    """Mark the first call of each version that had no calls shortly before the range."""
     query = CallSeriesQuery(**visit.scope(window), service=service, by="version", top=_VERSIONS_MAX)
     found = await visit.ask(query)
     starts = {each.name: each.points[0].time_ms for each in found.series if each.name}

@@ -29,7 +29,7 @@ class MeasureSource(NamedTuple):
 
 
 class Measure(NamedTuple):
-    """A column and a chart. `key` is that of its text; from `high` on, a value is marked."""
+    """A column and its chart. `key` is its text key; values of `high` or more are highlighted."""
 
     key: str
     unit: ChartUnit
@@ -171,7 +171,7 @@ CONTAINER_LIMITS = {
     "processor": Measure("cores", formats.COUNTS, _sums("container.cpu.limit")),
     "memory": Measure("bytes", formats.SIZES, _sums("container.memory.limit")),
 }
-"""For a measure of machines, the limit of which it is a share."""
+"""For each measure of machines, the limit that it is a fraction of."""
 
 OF_RUNTIMES = (
     Measure(

@@ -17,7 +17,7 @@ from ssgovern.errors import InvalidArgumentError
 LEVELS = ("", "info", "warning", "error")
 _SPANS_PER_PAGE = 200
 _SKIPPED_MAX = 900
-"""Lines of one millisecond that paging can pass, within the limit of a query."""
+"""The most lines with the same millisecond that paging can skip, given the query limit."""
 _TRACE_ID = re.compile(r"(?:00-)?([0-9a-f]{32}|[0-9a-f]{16})(?:-[0-9a-f]{16}-[0-9a-f]{2})?")
 _DURATION = re.compile(r"([0-9]{1,7}(?:[.,][0-9]{0,6})?) ?(ms|s|)")
 
@@ -51,7 +51,7 @@ async def fill_traces(visit: PageVisit) -> None:
 
 
 def _traces_end_ms(rows: Sequence[SpanSummary], until_ms: int) -> int:
-    """Return where the next page ends. It rather repeats a trace than misses one.
+    """Return where the next page ends. It may repeat a trace, but never misses one.
 
     A trace was found by its newest span, which may start as late as the listed span ends.
     """
@@ -126,7 +126,7 @@ def _page_of_lines(at: PageAddress, found: LogLineList) -> tuple[Sequence[LogLin
     lines = found.logs[skipped:end]
     if not lines or not (found.more or end < len(found.logs)):
         return lines, ""
-    # A query ends at a whole millisecond, so the next page skips its lines that were shown.
+    # A query ends on a whole millisecond, so the next page must skip the lines already shown.
     last_ms = lines[-1].time_us // 1000
     skip = sum(each.time_us // 1000 == last_ms for each in found.logs[:end])
     if skip > _SKIPPED_MAX:

@@ -37,7 +37,7 @@ _QUIET_MS = 60_000
 
 
 def key_of(call: ConsoleCall) -> ServiceKey:
-    """Return the service that the URL names. Only its rules and its registration have a group."""
+    """Return the service that the URL names. The group applies only to rules and instances."""
     group = call.query.get("group", "")[: limits.NAME_CHARS_MAX] or DEFAULT_GROUP
     service = call.names["service"][: limits.NAME_CHARS_MAX]
     return ServiceKey(call.names["namespace"], group, service)
@@ -119,7 +119,7 @@ def _worst_version(versions: Sequence[NamedCalls]) -> str:
 async def _marks(
     visit: PageVisit, key: ServiceKey, settled: TimeWindow, shown: TimeWindow
 ) -> tuple[list[ChartMark], str]:
-    """Return the latest marks, and why changes of rules are missing if they are."""
+    """Return the latest marks, and the reason if rule changes could not be loaded."""
     # Imported here, so that nodes start without the rule language.
     from ssgovern.capabilities.telemetry.console import marks
 
@@ -155,7 +155,7 @@ def _charts(axis: TimeAxis, found: CallSeriesList, *, is_split: bool) -> list[Li
 
 
 async def _refused(visit: PageVisit, service: str, window: TimeWindow) -> Points:
-    """Return the rate of calls to a service that rules refused, at its callers and itself."""
+    """Return the rate of calls to a service that rules refused, at the callers or the callee."""
     query = SampleSeriesQuery(**visit.scope(window), name="process.calls.refused")
     rates: dict[int, float] = {}
     for series in (await visit.ask(query)).series:

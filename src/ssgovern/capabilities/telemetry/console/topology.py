@@ -72,14 +72,14 @@ class TopologyPage:
             (name for name in sorted(known) if name.casefold() == at.text("q").casefold()), ""
         )
         depth = int(at.choice("depth", _DEPTHS))
-        # A complete graph is cut here; one hop more shows which of the outer services only wait.
+        # Keep one extra hop, to find out which of the outer services are only waiting for a callee.
         focus = (around, depth + 1) if around and whole.more else ("", 1)
         if focus[0]:
             whole = await _graph(visit, window, focus)
         lane, version = at.text("lane"), at.text("version")
         layer = await _graph(visit, window, focus, lane, version) if lane or version else whole
         services, measured = graph.judged(layer), _by_pair(whole)
-        # If edges were left out, a subscription may well have calls.
+        # If edges were omitted, a subscription without an edge may still have calls.
         subscribed, is_certain = (set(), False) if whole.more else await _subscribed(visit, known)
         dotted = subscribed - measured.keys()
         pairs = [*measured, *dotted]
@@ -128,7 +128,7 @@ class TopologyPage:
 
 
 async def _latest_graph(visit: PageVisit) -> tuple[TimeWindow, str, CallGraph]:
-    """Return the graph and its range. An empty default range is widened, and then also named."""
+    """Return the graph and its range. If the default range is empty, use and show a wider one."""
     at = visit.address
     for wider in ("", *(() if at.text("range") or at.text("until") else _WIDER)):
         window = visit.window(wider, settled=True)

@@ -82,7 +82,7 @@ def _parents(spans: Sequence[TraceSpan]) -> list[int | None]:
 
 
 def _near(span: TraceSpan, first_us: int, end_us: int, offset_us: int = 0) -> int:
-    """Return a span's start, or one next to the other spans if it is very far from them."""
+    """Return a span's start time, moved next to the other spans if it is very far from them."""
     start_us = span.start_us + offset_us
     most_us = max(_GAP_US_MIN, _GAP_FACTOR * (end_us - first_us + span.duration_us))
     is_far = start_us - end_us > most_us or first_us - start_us > most_us
@@ -96,7 +96,7 @@ def _child_row(span: TraceSpan, parent: WaterfallRow) -> WaterfallRow:
     start_us = span.start_us + offset_us
     is_answer = (above.kind, span.kind) == ("client", "server")
     if start_us < parent.start_us or (is_answer and start_us > parent.end_us):
-        # As in NTP, the way there is assumed to take as long as the way back.
+        # As in NTP, assume that the request and the response take equally long.
         start_us = parent.start_us + max(above.duration_us - span.duration_us, 0) // 2
     else:
         start_us = _near(span, parent.start_us, parent.end_us, offset_us)

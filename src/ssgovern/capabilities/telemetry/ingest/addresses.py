@@ -17,11 +17,11 @@ AddressPlace = tuple[str, str, str]
 """A namespace, an address, and the caller that uses it, or "" for all callers."""
 
 _FRESH_MS = 60_000
-"""How long an address is not checked again. Another service may take it over."""
+"""How long a learned address is trusted. Another service may take the address over."""
 
 
 class RecentTable(Generic[K, V]):
-    """A table that keeps at least the `most // 2` keys that were put last, and at most `most`."""
+    """A table of at most `most` keys that always keeps the `most // 2` most recent ones."""
 
     def __init__(self, most: int) -> None:
         self._half = most // 2
@@ -51,7 +51,7 @@ class AddressBook:
         self.spawning: RecentTable[AddressPlace, int] = RecentTable(most)
         """When an Envoy last sent a client span of its own for a cluster."""
         self.learned: dict[AddressPlace, str] = {}
-        """Services by their place, until the store has renamed the earlier calls."""
+        """Newly learned services by address, kept until the store has renamed the earlier calls."""
 
     def on_client_span(self, span: int, place: AddressPlace, now_ms: int) -> str:
         """Return the service at an address, or the address while the service is unknown."""

@@ -16,7 +16,7 @@ from ssgovern.model import DEFAULT_GROUP, Reach, ServiceKey, check_name
 
 INTERVAL_S = 10
 CELL_MIN, CELL_MAX = -320, 272
-"""About a microsecond, and a day and a half."""
+"""The lowest and highest cells: about a microsecond, and about a day and a half."""
 DURATION_US_MAX = 86_400_000_000
 OTHER = "(other)"
 
@@ -35,7 +35,7 @@ class CallView(IntEnum):
 
     @property
     def is_callers(self) -> bool:
-        """Whether the caller measured."""
+        """Whether the caller took the measurement."""
         return self in (CallView.CALLER, CallView.CALLER_SPANS)
 
 
@@ -181,7 +181,7 @@ class TelemetryBatch:
         key = ServiceKey(emitter.namespace, DEFAULT_GROUP, emitter.service)
         if self.writable is None or self.writable.matches(key):
             return True
-        # Counted without the names, which this sender has no right to write.
+        # Count the loss without service names, because this sender has no right to write them.
         self.losses[LossName("", "", what, "denied")] += count
         self.denied = f"{emitter.namespace}/{emitter.service}"
         return False
@@ -213,7 +213,7 @@ class TelemetryBatch:
 
     @property
     def plausible_us(self) -> range:
-        """The times that are stored as they are."""
+        """The range of timestamps that are stored unchanged."""
         now_us = self.now_ms * 1000
         past_us, future_us = limits.TELEMETRY_PAST_S * 10**6, limits.TELEMETRY_FUTURE_S * 10**6
         return range(now_us - past_us, now_us + future_us)

@@ -50,7 +50,7 @@ _RPC_CLIENT_FAULTS = (
     *("10", "ABORTED", "11", "OUT_OF_RANGE", "16", "UNAUTHENTICATED"),
 )
 _NESTED = ("array_value", "kvlist_value")
-"""No convention names a call with these, and reading one may take long."""
+"""Nested attribute values. No convention names a call with them, and they are slow to read."""
 _CACHED_BYTES_MAX = 1024
 
 

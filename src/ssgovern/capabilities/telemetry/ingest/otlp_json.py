@@ -21,7 +21,7 @@ from ssgovern.text import decode_text
 _IDS = ("trace_id", "span_id", "parent_span_id")
 _DEPTH_MAX = 64
 _CONTAINERS_MAX = 1 << 20
-"""A real request of the largest size has fewer. Each takes hundreds of bytes of memory."""
+"""The most JSON objects and arrays; each costs hundreds of bytes. Real requests have fewer."""
 
 _Convert = Callable[[Any], object]
 

@@ -1,7 +1,7 @@
-"""Empties outboxes into collectors, from the reporter's thread.
+"""Sends the outboxes' contents to collectors, from the reporter's thread.
 
-Each process ranks the collectors by a hash of its own, so processes spread evenly and only those of
-a failed collector move.
+Each process ranks the collectors by its own hash, so processes spread evenly, and a collector's
+failure moves only the processes that used it.
 """
 
 from __future__ import annotations
@@ -23,11 +23,11 @@ _logger = logging.getLogger("ssgovern.reporter")
 
 _PAUSE_S_MIN, _PAUSE_S_MAX = 0.5, 30.0
 _WARN_AFTER_S = 60.0
-"""A collector that restarts is not worth a warning."""
+"""The delay before a warning, so that a collector's restart does not cause one."""
 
 
 class Courier:
-    """The deliveries of one governor."""
+    """Delivers one governor's reports."""
 
     def __init__(self, finder: CollectorFinder) -> None:
         self._finder = finder
@@ -44,8 +44,8 @@ class Courier:
     ) -> bool:
         """Send the outbox's items; return whether none is left to retry.
 
-        `sender` holds the report's fields that name it. The last delivery ignores pauses, and tries
-        collectors that were down, because it cannot wait for the next refresh.
+        `sender` holds the report fields that identify the sender. The last delivery ignores pauses,
+        and tries collectors that were down, because it cannot wait for the next refresh.
         """
         now_s, endpoints = time.monotonic(), self._finder.endpoints
         if is_last and not endpoints:
@@ -60,7 +60,8 @@ class Courier:
                 if each.id not in outbox.in_doubt or self._send(outbox, sender, each)
             ]
             if ready:
-                # Only while a collector works: otherwise nothing is gained by giving up.
+                # Abandon old reports only while some collector works; otherwise dropping them gains
+                # nothing.
                 outbox.abandon_older(now_s - (0 if is_last else limits.REPORT_DOUBT_S))
             while ready and outbox.has_unsent:
                 if not self._send(outbox, sender, ready[0]):

@@ -104,7 +104,7 @@ class SettingsFeed:
         self._usage: dict[str, Usage] = {}
 
     async def run(self, registry: Registry) -> None:
-        """Follow until cancelled. A node may reject that, for example until a role is granted."""
+        """Follow until cancelled. A rejected subscription is retried, in case a role is granted."""
         while True:
             try:
                 await self._follow(registry)

@@ -15,7 +15,8 @@ class BoundedInbox(Generic[T]):
     def __init__(self, items_max: int) -> None:
         self._items: deque[T] = deque()
         self._items_max = items_max
-        # `next` is atomic, unlike `+=`. Reading draws a number too, which `_drawn` allows for.
+        # `next` is atomic, unlike `+=`. Reading the count also advances it; `_drawn` corrects for
+        # that.
         self._drops = count()
         self._drawn = 0
 

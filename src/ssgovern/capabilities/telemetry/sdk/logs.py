@@ -96,7 +96,7 @@ class LogTap:
         error = record.exc_info[1] if record.exc_info else None
         service, trace_id, span_id, lane, is_sampled = _origin(error)
         if self._share < 1.0 and record.levelno < logging.ERROR and not is_sampled:
-            # By trace, so that every service keeps the lines of the same requests.
+            # Sample by trace id, so that every service keeps the lines of the same requests.
             digits = trace_id[-_TRACE_DIGITS:]
             point = int(digits, 16) / 16**_TRACE_DIGITS if digits else self._rng.random()
             if point >= self._share:
@@ -112,7 +112,7 @@ class LogTap:
         if error is not None:
             attributes["exception.type"] = type(error).__qualname__
             text = record.exc_text or "".join(traceback.format_exception(error))
-            # The end names the error.
+            # Keep the end of the traceback, which names the error.
             attributes["exception.stacktrace"] = text[-chars:]
         body = record.getMessage()[:chars]
         self.inbox.put(

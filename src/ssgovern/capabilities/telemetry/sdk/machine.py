@@ -1,7 +1,7 @@
 """Samples of the machine, and of the container that this process runs in.
 
 Linux is read from `/proc` and `/sys`; other systems need psutil. A file that is missing or has an
-unknown form costs only its own samples.
+unknown form loses only its own samples.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _MOUNTS_MAX = 8
 _NO_LIMIT_BYTES = 1 << 60
 """Version 1 of cgroups writes a number near 2^63 for no limit."""
 _RESOURCES = ("cpu", "memory", "io")
-# Their traffic also passes through a real device, or never leaves the machine.
+# Skip virtual devices: their traffic also passes through a real one, or stays on the machine.
 _VIRTUAL_DISKS = ("loop", "ram", "zram", "dm-", "md")
 _VIRTUAL_LINKS = ("lo", "veth", "docker", "br-", "cni", "cali", "flannel", "lxc", "virbr", "bond")
 
@@ -50,7 +50,7 @@ class MachineClaim:
         self._held: tuple[str, socket.socket] | None = None
 
     def acquire(self, scope: str) -> bool:
-        """Return whether this process is the one for `scope`."""
+        """Try to become the process that reports `scope`; return whether it is."""
         if sys.platform != "linux" or (self._held is not None and self._held[0] == scope):
             return True
         self.release()
@@ -142,7 +142,7 @@ class MachineSampler:
         for line in self._text("proc/mounts").splitlines():
             device, place, _, options = line.split()[:4]
             place = re.sub(r"\\([0-7]{3})", lambda found: chr(int(found[1], 8)), place)
-            # Only local ones: asking a network file system may block for minutes.
+            # Only local file systems: a network file system may block for minutes.
             is_local = place == "/" or device.startswith("/dev/")
             if is_local and options.startswith("rw") and os.path.isdir(self._root / place[1:]):
                 mounts.setdefault(device, place)

@@ -65,7 +65,7 @@ def kind_of(series: CallSeries) -> CallKind:
         # so an edge behind an open breaker does not look healthy.
         status_class = _TURNED_AWAY if is_incoming else NO_ANSWER
     elif status_class == SWITCHED:
-        # Not an error, or an alarm on errors that throws a switch could never clear.
+        # Do not count this as an error, or an error alarm that turns a switch on could never clear.
         status_class = _TURNED_AWAY
     peer = series.caller if is_incoming else series.callee
     return CallKind(

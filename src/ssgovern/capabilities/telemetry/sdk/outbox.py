@@ -1,9 +1,9 @@
 """The items that one service of a process has yet to report. Pure.
 
 Invariants: every item is acknowledged, still here, or counted as lost; a report that may have
-arrived is repeated only to the same collector, which recognises it; memory is bounded. Spans and
-logs fill up first and lose their oldest. Calls lose only their exact time, as intervals are merged,
-until there are too many kinds of them.
+arrived is repeated only to the same collector, which recognises it; memory is bounded. When the
+outbox is full, the oldest spans and logs are dropped. Call counts are merged into longer intervals
+instead, and dropped only if there are too many kinds of calls.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from ssgovern.capabilities.telemetry.sdk.messages import CallKind, LoggedLine, M
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
 _CELLS_PER_REPORT = 20_000
-"""A report takes no further interval after so many cells, to stay within a collector's limits."""
+"""Once a report has this many cells, no further interval is added: collectors limit its size."""
 
 
 @dataclass(slots=True)
@@ -54,7 +54,7 @@ class ReportOutbox:
         self._reporter = reporter
         self._sequence = 0
         self._intervals: list[_Interval] = []
-        # Apart, so that a storm of errors does not displace whole sampled traces.
+        # Separate queues, so that a storm of errors does not displace whole sampled traces.
         self._sampled: deque[CallSpan] = deque()
         self._notable: deque[CallSpan] = deque()
         self._lines: deque[LoggedLine] = deque()
@@ -84,7 +84,7 @@ class ReportOutbox:
 
     @property
     def in_doubt(self) -> list[str]:
-        """The collectors that have a report to acknowledge."""
+        """The collectors that have not yet acknowledged a report."""
         return list(self._in_doubt)
 
     # --- filling ---------------------------------------------------------------------------
@@ -166,7 +166,7 @@ class ReportOutbox:
             self.lose(loss.what, loss.count)
 
     def abandon_older(self, than_s: float) -> None:
-        """Count the reports that were first sent until a time as lost."""
+        """Count as lost the reports that were first sent at or before a given time."""
         for collector, (_, sent_s) in list(self._in_doubt.items()):
             if sent_s <= than_s:
                 self.abandon(collector)

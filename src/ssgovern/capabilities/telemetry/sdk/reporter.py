@@ -36,7 +36,7 @@ _TICK_S = 0.2
 _FIRST_S = 1.0
 """The wait for the first report, and for the one after the first call."""
 _SPREAD = 0.1
-"""All processes end their intervals together, and send within this share of the next one."""
+"""Processes end their intervals together, so they spread sending over this part of the next."""
 _EARLY_S = 1.0
 """The shortest time between reports that are sent because an outbox fills."""
 
@@ -167,7 +167,7 @@ class ProcessReporter:
             self._report_now(source, is_closed=source in closed)
         if now_s >= self._early_at_s and any(each.is_filling for each in sources):
             self._deliver_at_s, self._early_at_s = now_s, now_s + _EARLY_S
-        # After a failure, each tick tries again; the courier knows which collectors to spare.
+        # After a failure, retry at every tick. `Courier` skips the collectors that are in back-off.
         if now_s >= self._deliver_at_s:
             outcomes = [each.deliver() for each in self.sources]
             if all(outcomes):
@@ -192,7 +192,8 @@ class ProcessReporter:
         for source in sources:
             source.collect(now_s, wall_s, readings)
         interval_s = min((each.settings.interval for each in sources), default=_FIRST_S)
-        # Intervals end with the collector's steps. Rates over a sliver of one would be noise.
+        # Align intervals with the collector's steps: a rate over a fraction of a step would be
+        # noisy.
         left_s = interval_s - wall_s % interval_s
         self._collect_at_s = now_s + left_s + (interval_s if left_s < interval_s / 100.0 else 0.0)
         spread_s = self._rng.random() * _SPREAD * interval_s

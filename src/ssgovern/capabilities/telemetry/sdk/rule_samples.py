@@ -31,7 +31,7 @@ class RuleSampler:
         self._quiet_s: dict[_Series, float] = {}
 
     def note_load(self, load: float) -> None:
-        """Record one look at the share of its places that the service uses."""
+        """Record one sample of the service's concurrency utilization."""
         self._loads += load
         self._looks += 1
 

@@ -37,7 +37,7 @@ from ssgovern.client.registry import Registry
 from ssgovern.model import instance_id
 
 FIRST_TRACES = 5
-"""So many traces are sampled at the start, and later one after each interval without any."""
+"""The number of traces sampled at startup. Later, one is sampled after an interval with none."""
 
 
 class ReportedGovernor(Protocol):
@@ -53,11 +53,11 @@ class ReportedGovernor(Protocol):
         """Return its breakers and limits."""
 
     def loads(self) -> Mapping[str, float]:
-        """Return the used share of the places of each served service that has a limit."""
+        """Return the utilization of the concurrency limit of each served service that has one."""
 
 
 class ReportSource:
-    """One governor's way to the collectors of its client's cluster."""
+    """Collects one governor's telemetry and delivers it to its cluster's collectors."""
 
     def __init__(
         self, governor: ReportedGovernor, link: RegistryLink, registry: Registry, now_s: float
@@ -106,7 +106,7 @@ class ReportSource:
             self.link.soon(task.cancel)
 
     def detach(self) -> None:
-        """Stop taking spans, and leave the machine to another process."""
+        """Stop receiving spans, and let another process report the machine."""
         self.governor.counts.span_sink = None
         self.claim.release()
 
@@ -165,9 +165,9 @@ class ReportSource:
             self._outbox(self.service).lose(what, count)
 
     def collect(self, now_s: float, wall_s: float, process: Iterable[Measurement] | None) -> None:
-        """End an interval. Without the samples of the `process`, no samples are taken."""
+        """End an interval. Samples are taken only if the `process` samples are given."""
         period_s, self._collected_s = max(now_s - self._collected_s, 1e-3), now_s
-        # The middle, because an interval ends just after the collector's step does.
+        # Use the interval's midpoint, because it ends just after the collector's step does.
         time_ms = round((wall_s - min(period_s, self.settings.interval) / 2.0) * 1000.0)
         drained = self.governor.counts.drain()
         self.has_had_calls |= bool(drained)
@@ -196,7 +196,7 @@ class ReportSource:
             self._outbox(own).add_readings(time_ms, self._read_machine(now_s))
 
     def _read_machine(self, now_s: float) -> list[Measurement]:
-        # The collector tells clusters apart, whose processes may share a machine.
+        # Include the collector in the scope: processes of different clusters may share a machine.
         cluster = min((each.id for each in self.finder.endpoints), default="")
         is_able = self.settings.samples and self._courier.is_accepted and cluster
         if is_able and self.claim.acquire(f"{cluster} {self.namespace} {self._machine_name}"):

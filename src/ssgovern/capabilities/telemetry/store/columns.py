@@ -46,7 +46,7 @@ class ArrowArray(ctypes.Structure):
 
 
 _unreleased: dict[int, ColumnBatch] = {}
-"""The batches that DuckDB has read and may still point to, by their `private_data`."""
+"""Batches that DuckDB has read and may still reference, keyed by their `private_data`."""
 
 
 def _release_schema(schema: Any) -> None:
@@ -133,7 +133,7 @@ class ColumnBatch:
         return self.__arrow_c_schema__(), _capsule(addressof(array), b"arrow_array", None)
 
     def release_unread(self) -> None:
-        """Release the exports that a failed statement left. DuckDB clears the ones that it owns."""
+        """Release the exports left by a failed statement. DuckDB releases the ones it has taken."""
         for array in self._exports:
             if array.release:
                 _release_array(ctypes.pointer(array))

@@ -33,7 +33,7 @@ FILE = "counts.duckdb"
 FIRST_CALL = "first call"
 """The mark that holds the time of the earliest call."""
 NAME_USED_S = 2 * DAY_S + HOUR_S
-"""How far a row's time can be from the `since_s` of its name: a day of use, and a day of delay."""
+"""The most that a row's time can differ from its name's `since_s`: a day of use plus a day late."""
 
 _SCHEMA = """
 create table if not exists call_names (
@@ -58,7 +58,7 @@ _ROLL = {
     "samples": "id, sum(n), sum(total), max(most)",
 }
 _ROLL_DELAY_S = 30
-"""Most reports of an interval have arrived by then, so most cells are rolled up only once."""
+"""The delay before a roll-up. Most reports arrive within it, so most cells are rolled up once."""
 _DIGEST_KEPT_S = 600
 _REPORTER_KEPT_S = 7 * DAY_S
 _WAL_BYTES = 16 << 20
@@ -108,7 +108,7 @@ class CountStore:
             pass
 
     def _load(self, connection: Connection) -> None:
-        """Read all state from the file, because the outcome of a failed commit is unknown."""
+        """Reload all state from the file, because the outcome of a failed commit is unknown."""
         levels = "".join(_LEVEL_SCHEMA.format(level=each.name) for each in RESOLUTIONS)
         connection.execute(f"begin; {_SCHEMA} {levels} commit")
 
@@ -150,7 +150,7 @@ class CountStore:
     ) -> None:
         """Store the counts of batches and further losses in one durable transaction.
 
-        `renames` maps a place to the service that was found to be there.
+        `renames` maps an address to the service that was found behind it.
         """
         with self.database.writing() as connection:
             if abs(now_s - self._names.since_s) >= DAY_S:

@@ -18,7 +18,7 @@ class Resolution(NamedTuple):
     kept_s: int
     """How long it is kept at most."""
     range_s: int
-    """The longest range that is read from it, except by a series that needs its step."""
+    """The longest range read at this resolution, unless a series needs its finer step."""
 
 
 RAW = Resolution("10s", INTERVAL_S, 2 * DAY_S, HOUR_S + 60)
@@ -34,7 +34,7 @@ _DETAILED_RANGE_S = 6 * HOUR_S + 60
 
 
 class ReadPlan(NamedTuple):
-    """A range that was widened to whole intervals of a resolution, and the step of its series."""
+    """A time range, widened to whole intervals of a resolution, and the step of its series."""
 
     resolution: Resolution
     since_s: int

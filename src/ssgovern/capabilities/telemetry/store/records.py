@@ -1,4 +1,4 @@
-"""The port behind which spans and logs are stored, and the conversion of its rows into answers."""
+"""The interface of span and log storage, and the conversion of its rows into answers."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ class StoredLog(NamedTuple):
 
 
 class RecordsMissingError(Exception):
-    """A part of a distributed store is down. A scope that accepts gaps can read the rest."""
+    """Part of a distributed store is down. Retry with `accepts_gaps` to read the rest."""
 
     def __init__(self, store: str, reason: str) -> None:
         super().__init__(reason)

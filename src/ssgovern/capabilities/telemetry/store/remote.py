@@ -108,7 +108,7 @@ class RemoteSystem:
 
 
 def _is_silent(connection: socket.socket) -> bool:
-    """Whether the peer has neither closed a connection nor sent anything unasked."""
+    """Whether an idle connection is still open and has received no unexpected data."""
     connection.settimeout(0)
     try:
         connection.recv(1)

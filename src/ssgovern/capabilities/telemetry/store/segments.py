@@ -122,7 +122,8 @@ class DuckRecords:
             except duckdb.FatalException:
                 raise
             except duckdb.Error as error:
-                # One damaged period must not cost all others. Retention deletes it in its turn.
+                # Skip a damaged file, so that the others stay readable. Retention deletes it
+                # eventually.
                 log.error("%s is left out: %s", file.path, str(error).partition("\n")[0])
             else:
                 attached.append(file)
@@ -279,7 +280,10 @@ class DuckRecords:
         limit: int,
         trace_id: str = "",
     ) -> Iterator[tuple[Emitter, Row]]:
-        """Yield the first rows of all files with their emitters. `order` is as SQL and as a key."""
+        """Yield the first rows of all files, with emitters.
+
+        `order` is SQL plus a Python sort key.
+        """
         since_us, until_us = scope.since_ms * 1000, scope.until_ms * 1000
         if trace := trace_numbers(trace_id) if trace_id else None:
             where.add("trace_hi = ? and trace_lo = ?", *trace)

@@ -10,12 +10,12 @@ from ssgovern import limits
 from ssgovern.capabilities.telemetry.store.database import Connection
 
 _BITS_PER_ROW = 4
-"""In each of two bitmaps. At most 5 % of the answers are false, below the limit on bytes."""
+"""Bits per row in each of the two bitmaps: at most 5 % false positives, until the size cap."""
 _POSITIVE = (1 << 63) - 1
 
 
 class TraceFilter:
-    """Two bitmaps, indexed by a trace id's remainders of two numbers without a common factor."""
+    """Two bitmaps, indexed by the trace id modulo two coprime numbers."""
 
     def __init__(self, reader: Connection, alias: str) -> None:
         ids = " union all ".join(

@@ -46,8 +46,10 @@ Entry = dict[str, str]
 _INSERT = "/insert/jsonline?_stream_fields=ssg,namespace,service"
 _WRITE_S = 5.0
 _PAUSE_MS_MIN, _PAUSE_MS_MAX, _PAUSE_FACTOR = 1_000, 30_000, 5
-"""After a failed write, none is tried for this many times as long as it took: the counts of calls
-wait behind it in the same thread."""
+"""After a failed write, pause for a multiple of the time that it took.
+
+Call counts are written by the same thread, and would otherwise be delayed.
+"""
 _EMITTER_REPEAT_S = 600
 _EMITTERS_MAX = 100_000
 _LINE_BYTES_MAX = 250_000
@@ -58,11 +60,11 @@ _LATEST_MS = 9 * 10**12
 """Its times are nanoseconds in 63 bits."""
 
 _quoted: Callable[[str], str] = encode_basestring
-"""A JSON string without escapes of surrogates is also a string of Go, and so of LogsQL."""
+"""Quote text for LogsQL, which reads Go strings. JSON is one unless it escapes surrogates."""
 
 
 def store_id(remote: RemoteSystem, own_host: str) -> str:
-    """Return a name that two collectors have in common only if they see the same entries."""
+    """Return an id that is equal for two collectors only if they use the same store."""
     # The same loopback URL on two machines means two stores.
     machine = own_host if is_loopback(urlsplit(remote.url).hostname or "") else ""
     tenant = [remote.headers.get(name, "0") for name in ("accountid", "projectid")]

@@ -115,7 +115,7 @@ class Api:
         await self.aclose()
 
     def _send(self, operation: DeclaredOperation, values: Mapping[str, Any]) -> Any:
-        """Return the response, or a coroutine that does if the method is asynchronous."""
+        """Return the response; for an asynchronous method, return a coroutine."""
         declaration = operation.declaration
         hints = {
             ROUTE: declaration.path,
@@ -138,12 +138,12 @@ class Api:
             return self._given
         if is_async not in self._owned:
             make = httpx_clients.async_client if is_async else httpx_clients.blocking_client
-            # Of two threads, the first one's client is kept; the other has no connection yet.
+            # If two threads race, the first client is kept. The other has no connection to close.
             self._owned.setdefault(is_async, make(self._library, self._registry, None, {}))
         return self._owned[is_async]
 
     def _may_fall_back(self, operation: DeclaredOperation, error: Exception) -> bool:
-        """Return whether the service is unavailable, rather than the request wrong."""
+        """Return whether the error means that the service is unavailable."""
         if operation.declaration.fallback is None:
             return False
         if isinstance(error, self._library.HTTPStatusError):

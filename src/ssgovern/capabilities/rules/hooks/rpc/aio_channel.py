@@ -124,7 +124,7 @@ class _AioExchange(RpcExchange, AsyncExchange[Any]):
         super().__init__(*arguments)
         self.outcome: Any = None
         self.started = asyncio.Event()
-        """Set once `outcome` is the RPC that the caller gets."""
+        """Set once `outcome` holds the RPC that is returned to the caller."""
         self._call: GovernedCall | None = None
 
     async def send(self, call: GovernedCall) -> Any:
@@ -222,7 +222,7 @@ def _delegated(name: str) -> Any:
 
 
 class _AioRpc(aio.Call):
-    """The caller's call object, of any shape. It stands for the attempt that counts."""
+    """The call object returned to the caller, unary or streaming. It wraps the final attempt."""
 
     def __init__(self, exchange: _AioExchange, task: asyncio.Task[None]) -> None:
         self._exchange = exchange

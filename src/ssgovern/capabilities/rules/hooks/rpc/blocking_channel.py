@@ -88,7 +88,7 @@ class GovernedChannel(grpc.Channel):
 
 
 class _RpcCallable:
-    """The library's "multi-callable", of any shape."""
+    """The library's "multi-callable", for unary and streaming methods."""
 
     def __init__(
         self,
@@ -235,7 +235,7 @@ def _connected(channel: Any, timeout_s: float | None) -> bool:
 @grpc.Call.register
 @grpc.Future.register
 class SettledRpcError(grpc.RpcError):
-    """An RPC that never reached an instance. As in the library, it is its own error."""
+    """An RPC that never reached an instance. As in grpcio, it is both a call and an exception."""
 
     def __init__(self, messages: list[Any], code: grpc.StatusCode, details: str) -> None:
         super().__init__(f"{code.name}: {details}")
@@ -309,7 +309,7 @@ class _RpcFuture:
         self._began_s = time.monotonic()
         self._future: concurrent.futures.Future[Any] = concurrent.futures.Future()
         context = contextvars.copy_context()
-        # The first callback, so that the application's callbacks can start further futures.
+        # Added first, so that the thread is free when the application's callbacks start futures.
         self._future.add_done_callback(lambda _: on_end())
         try:
             threading.Thread(

@@ -1,7 +1,7 @@
-"""The common part of the asynchronous and the blocking channel: methods, facts, rules' answers.
+"""Code shared by the asynchronous and the blocking channel.
 
-An attempt first waits until the instance's channel is connected. A failure up to then is known
-to have sent nothing, which gRPC's UNAVAILABLE alone would not show.
+An attempt first waits until the instance's channel is connected. A failure up to then is known to
+have sent nothing, which gRPC's UNAVAILABLE alone would not show.
 """
 
 from __future__ import annotations
@@ -185,7 +185,7 @@ class RpcExchange(Exchange[Any]):
         return self._error(grpc.StatusCode.UNAVAILABLE, details)
 
     def _arguments(self, call: GovernedCall, connecting_s: float) -> dict[str, Any]:
-        """Return the arguments of an attempt. Rules limit only how long a stream may connect."""
+        """Return an attempt's arguments. For a stream, a rule's time-out covers only connecting."""
         headers: HeaderPairs = call.headers()
         timeout_s = self.timeout_s if self.is_streaming else sooner(call.timeout_s, self.timeout_s)
         if self.is_streaming:

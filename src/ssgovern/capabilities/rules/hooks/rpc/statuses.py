@@ -23,7 +23,7 @@ _STATUSES = {
     StatusCode.UNAVAILABLE: 503,
     StatusCode.DEADLINE_EXCEEDED: 504,
 }
-"""As in `google.rpc.Code`. Of codes with one status, the first stands for it."""
+"""As in `google.rpc.Code`. If several codes share a status, that status maps back to the first."""
 _CODES = {502: StatusCode.UNAVAILABLE} | {
     status: code for code, status in reversed(_STATUSES.items())
 }
