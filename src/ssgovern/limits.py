@@ -735,7 +735,10 @@ CONSUL_KEY_CHANGES_KEPT = 4_096
 """Recently changed keys. A blocking query with an older index is answered at once."""
 CONSUL_WOKEN_AT_ONCE_MAX = 8
 CONSUL_HEAD_START_MS = 15
-"""If over `CONSUL_WOKEN_AT_ONCE_MAX` queries wait for a key, one wakes this early to answer all."""
+"""The head start of the first woken query, if more than `CONSUL_WOKEN_AT_ONCE_MAX` wait for a key.
+
+That query usually answers all the others with its own response.
+"""
 CONSUL_LISTING_BYTES_MAX = 64 << 20
 """Total size of the values in one recursive read."""
 CONSUL_ATTEMPTS_MAX = 64

@@ -56,8 +56,7 @@ if not WHY_PURE:
 
 
 def twin(*classes: type, **objects: object) -> Callable[[F], F]:
-    """Mark a function or method that has a twin, and pass the objects that the twin needs
-    (`c/twins.h`).
+    """Mark a function or method that has a twin, and pass the objects it needs (`c/twins.h`).
 
     `limits` and a method's own class are always passed.
     """

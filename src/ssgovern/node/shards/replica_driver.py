@@ -2,7 +2,7 @@
 
 A shard's effects run in order: immediately if the shard has no pending write, otherwise when their
 `Write` completes. A snapshot is installed in the background and delays only its own shard.
-The runs of one message share one place in that order, one answer and one call of the applier.
+All runs of one message are queued, acknowledged and applied together.
 
 If a full disk rejects a write, the core rolls it back and only the dependent effects are dropped. A
 snapshot cannot be rolled back, because the core has discarded the log before it. Its installation

@@ -1,8 +1,8 @@
 """Planted bugs that the cluster simulation must find.
 
 Production code has no switches for them: a mutant patches production classes for the duration of
-one world. Bugs of a single core are found by that core's random walk. The ones here show only, or
-must also show, when nodes, clients and leases interact.
+one world. Bugs of a single core are found by that core's random walk. The bugs here must be found
+in a whole cluster, where nodes, clients and leases interact.
 
 Each bug names a plot (`ssgovern.sim.cluster.plots`) that triggers it, unless every random seed
 triggers it anyway. Random seeds find some of the remaining bugs quickly, and some hardly ever.

@@ -152,7 +152,7 @@ class Allowance:
 
     @property
     def overload_share(self) -> float | None:
-        """The share, if the limit is under overload and past its cold start."""
+        """This client's share if the limit is contended and past its cold start; else None."""
         return self._share if self._is_contended and not self.is_cold else None
 
     @property

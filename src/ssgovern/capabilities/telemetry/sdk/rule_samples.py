@@ -38,7 +38,7 @@ class RuleSampler:
     def read(
         self, calls: Iterable[CallSeries], state: GovernorState | None, period_s: float
     ) -> list[Measurement]:
-        """Return the samples of a period with these calls."""
+        """Compute one period's samples from its calls and the governor's state."""
         rates: dict[_Series, float] = {}
         for series in calls:
             callee = ("service", series.callee)

@@ -63,7 +63,7 @@ class GovernedChannel(grpc.Channel):
     def subscribe(self, callback: Callable[[Any], None], try_to_connect: bool = False) -> None:
         state = grpc.ChannelConnectivity
         now = state.SHUTDOWN if self._channels.is_closed else state.READY
-        # From a thread, as in the library: `channel_ready_future` holds a lock while it subscribes.
+        # Call back from a thread, as grpcio does: `channel_ready_future` subscribes under a lock.
         threading.Thread(target=callback, args=(now,), name="ssgovern rpc", daemon=True).start()
 
     def unsubscribe(self, callback: Callable[[Any], None]) -> None:
