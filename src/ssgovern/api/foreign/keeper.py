@@ -173,7 +173,8 @@ class Keeper:
             if name.holder:
                 return False
             raise
-        # If another holder remains, the list may not change, and reads would wait in vain.
+        # Do not make reads wait for one holder's removal: if another holder remains, the instance
+        # list does not change.
         if response.removed and not name.holder:
             self._catalogue.note_write(name.key, response.revision)
         if response.removed and self.document_of(response.before) is None:

@@ -51,7 +51,7 @@ class StandIns:
             self._mute[node.name].start()
 
     def end_mute(self, node: Process) -> None:
-        """Stop the mute process, to free the node's port."""
+        """Stop the process that listens silently on the node's port, to free that port."""
         if node.name in self._mute:
             self._mute[node.name].kill()
 

@@ -180,7 +180,8 @@ class RuleFeed:
             return []
         if follower is None:
             return list(companions.needed)
-        # An item that the list does not name was deleted before it, or created after it.
+        # An item missing from the companions was either deleted before the instance list's
+        # revision, or created after that revision.
         needed = {
             name: companions.revision for name in follower.versions if not name.endswith(SCHEMA)
         }

@@ -155,7 +155,7 @@ def _charts(axis: TimeAxis, found: CallSeriesList, *, is_split: bool) -> list[Li
 
 
 async def _refused(visit: PageVisit, service: str, window: TimeWindow) -> Points:
-    """Return the rate of calls to a service that rules refused, at the callers or the callee."""
+    """Return a service's rate of refused calls, counting the rules of both callers and callee."""
     query = SampleSeriesQuery(**visit.scope(window), name="process.calls.refused")
     rates: dict[int, float] = {}
     for series in (await visit.ask(query)).series:
