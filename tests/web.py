@@ -22,7 +22,7 @@ from ssgovern.capabilities.configuration.native import encoded_changes, step_res
 from ssgovern.capabilities.configuration.plain import published
 from ssgovern.capabilities.configuration.sdk.content import bytes_of
 from ssgovern.capabilities.configuration.service import ConfigService
-from ssgovern.capabilities.configuration.validation import validate
+from ssgovern.capabilities.configuration.validating.validation import validate
 from ssgovern.capabilities.telemetry.service import TelemetryService
 from ssgovern.client.capability import CapabilityClient
 from ssgovern.client.connecting.retries import RetrySchedule

@@ -104,7 +104,7 @@ class Capability:
     item_mark: str = ""
     """Claims the configuration items `@SERVICE/...` whose names contain this text."""
     item_format: str = ""
-    """Checks and compiles the claimed items (`capabilities.configuration.formats.ItemFormat`)."""
+    """Checks and compiles the claimed items (`configuration.validating.formats.ItemFormat`)."""
     implied_rights: str = ""
     """A function of a granted action and its service pattern. It yields the further pairs of action
     and pattern that the grant includes. Each pattern ends in `*`, and allows only requests that

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from seed_search import SeedSearch
 
-from ssgovern.capabilities.configuration import settling
 from ssgovern.capabilities.configuration.log import FrozenItems, Items
-from ssgovern.capabilities.configuration.preparing import PreparedItems
+from ssgovern.capabilities.configuration.releasing import settling
+from ssgovern.capabilities.configuration.releasing.preparing import PreparedItems
 from ssgovern.capabilities.configuration.sdk import following
 from ssgovern.capabilities.configuration.sdk.config import Config
 from ssgovern.model import LogPosition, Outcome

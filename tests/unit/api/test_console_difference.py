@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ssgovern.capabilities.configuration.commands.text import show_side_by_side
-from ssgovern.capabilities.configuration.difference import difference, side_by_side
+from ssgovern.capabilities.configuration.content.difference import difference, side_by_side
 
 TEXTS = st.lists(st.sampled_from(["a\n", "b\n", "c\r\n", "\n", "d"]), max_size=30).map("".join)
 

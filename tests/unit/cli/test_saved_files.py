@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ssgovern.capabilities.configuration.commands.apply import read_files
-from ssgovern.capabilities.configuration.saved_files import read_saved
+from ssgovern.capabilities.configuration.content.saved_files import read_saved
 from ssgovern.errors import InvalidArgumentError
 
 CHINESE = "# 订单服务的数据库连接池\n名称: 订单\npool: 5\n"

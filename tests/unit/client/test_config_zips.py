@@ -13,9 +13,9 @@ from typing import Any
 import pytest
 
 from ssgovern import limits
+from ssgovern.capabilities.configuration.content.zips import Archive, write_archive
 from ssgovern.capabilities.configuration.sdk.syntax import plain_value
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
-from ssgovern.capabilities.configuration.zips import Archive, write_archive
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
 
 

@@ -13,9 +13,9 @@ from lite import Lites, simulate_lites
 from nodes import config_of, run_world, serving
 
 import ssgovern
-from ssgovern.capabilities.configuration.positions import place_of
 from ssgovern.capabilities.configuration.settings import ConfigurationSettings
-from ssgovern.capabilities.configuration.validation import Text, Validation, validate
+from ssgovern.capabilities.configuration.validating.positions import place_of
+from ssgovern.capabilities.configuration.validating.validation import Text, Validation, validate
 from ssgovern.errors import (
     DeadlineExceededError,
     InvalidArgumentError,

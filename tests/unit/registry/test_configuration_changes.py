@@ -6,7 +6,7 @@ import hashlib
 import time
 
 from ssgovern import limits
-from ssgovern.capabilities.configuration.audit_diff import changes_between
+from ssgovern.capabilities.configuration.content.audit_diff import changes_between
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 

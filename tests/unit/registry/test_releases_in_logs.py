@@ -9,7 +9,7 @@ import pytest
 
 from ssgovern.capabilities.configuration.item import Item
 from ssgovern.capabilities.configuration.log import Items
-from ssgovern.capabilities.configuration.preparing import PreparedItems
+from ssgovern.capabilities.configuration.releasing.preparing import PreparedItems
 from ssgovern.errors import (
     InvalidArgumentError,
     NotFoundError,

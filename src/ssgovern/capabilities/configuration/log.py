@@ -16,7 +16,6 @@ from ssgovern.capabilities.configuration.conflicts import (
     is_unchanged,
     version_conflict,
 )
-from ssgovern.capabilities.configuration.formats import claim_on
 from ssgovern.capabilities.configuration.item import (
     CONFIG,
     PREPARED,
@@ -34,12 +33,13 @@ from ssgovern.capabilities.configuration.item import (
 from ssgovern.capabilities.configuration.packing import (
     unpack_all,
 )
-from ssgovern.capabilities.configuration.preparing import (
+from ssgovern.capabilities.configuration.proposals import FrozenProposals, Proposals, proposal_of
+from ssgovern.capabilities.configuration.releasing.preparing import (
     FrozenReleases,
     PreparedItems,
     describe_release,
 )
-from ssgovern.capabilities.configuration.proposals import FrozenProposals, Proposals, proposal_of
+from ssgovern.capabilities.configuration.validating.formats import claim_on
 from ssgovern.compiled import twin
 from ssgovern.errors import (
     LimitExceededError,

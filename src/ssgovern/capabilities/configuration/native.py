@@ -12,13 +12,16 @@ from typing import Any
 
 from ssgovern import limits
 from ssgovern.api.native.capabilities import NativeOperation, NativeRequest
-from ssgovern.capabilities.configuration.formats import claim_on
-from ssgovern.capabilities.configuration.group_schemas import GroupSchemas, NotCachedError
 from ssgovern.capabilities.configuration.item import CONFIG, without_content
 from ssgovern.capabilities.configuration.plain import published
 from ssgovern.capabilities.configuration.service import VersionDraft
 from ssgovern.capabilities.configuration.shortcut import publish_plain
-from ssgovern.capabilities.configuration.validation import validate
+from ssgovern.capabilities.configuration.validating.formats import claim_on
+from ssgovern.capabilities.configuration.validating.group_schemas import (
+    GroupSchemas,
+    NotCachedError,
+)
+from ssgovern.capabilities.configuration.validating.validation import validate
 from ssgovern.errors import NotFoundError, PermissionDeniedError, SsGovernError, UnavailableError
 from ssgovern.model import Outcome, ServiceKey
 from ssgovern.model.topics import SCHEMA, split_group, topic_of

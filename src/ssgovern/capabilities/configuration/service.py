@@ -10,10 +10,8 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
 from ssgovern import limits
-from ssgovern.capabilities.configuration import searching
-from ssgovern.capabilities.configuration.audit_diff import changes_between
-from ssgovern.capabilities.configuration.formats import Compilation, FormatClaim, claim_on
-from ssgovern.capabilities.configuration.group_schemas import GroupSchemas, text_of
+from ssgovern.capabilities.configuration.content import searching
+from ssgovern.capabilities.configuration.content.audit_diff import changes_between
 from ssgovern.capabilities.configuration.item import (
     CONFIG,
     PREPARED,
@@ -27,11 +25,17 @@ from ssgovern.capabilities.configuration.item import (
 )
 from ssgovern.capabilities.configuration.log import Items
 from ssgovern.capabilities.configuration.plain import PlainText, plain_entry
-from ssgovern.capabilities.configuration.release_steps import ReleaseSteps
+from ssgovern.capabilities.configuration.releasing.release_steps import ReleaseSteps
 from ssgovern.capabilities.configuration.requests import check_search, copy_checked
 from ssgovern.capabilities.configuration.secrets import Keys, used_keys
 from ssgovern.capabilities.configuration.settings import ConfigurationSettings
-from ssgovern.capabilities.configuration.validation import WITH_SCHEMA, Text, Validation
+from ssgovern.capabilities.configuration.validating.formats import (
+    Compilation,
+    FormatClaim,
+    claim_on,
+)
+from ssgovern.capabilities.configuration.validating.group_schemas import GroupSchemas, text_of
+from ssgovern.capabilities.configuration.validating.validation import WITH_SCHEMA, Text, Validation
 from ssgovern.errors import (
     InvalidArgumentError,
     NotFoundError,

@@ -12,7 +12,12 @@ import click
 from ssgovern.capabilities.configuration.commands.sync import DesiredItem, ItemSync
 from ssgovern.capabilities.configuration.commands.text import checked_text, encoding_option
 from ssgovern.capabilities.configuration.sdk.content import check_size, type_of
-from ssgovern.capabilities.configuration.validation import WITH_SCHEMA, Text, Validation, validate
+from ssgovern.capabilities.configuration.validating.validation import (
+    WITH_SCHEMA,
+    Text,
+    Validation,
+    validate,
+)
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_FAILED
 from ssgovern.cli.options import Target, client_command

@@ -9,8 +9,12 @@ from itertools import zip_longest
 
 import click
 
-from ssgovern.capabilities.configuration.difference import DiffLine, difference, side_by_side
-from ssgovern.capabilities.configuration.saved_files import read_saved
+from ssgovern.capabilities.configuration.content.difference import (
+    DiffLine,
+    difference,
+    side_by_side,
+)
+from ssgovern.capabilities.configuration.content.saved_files import read_saved
 from ssgovern.capabilities.configuration.sdk.syntax import check_syntax
 from ssgovern.cli.output import columns_of, toned, visible
 from ssgovern.errors import InvalidArgumentError

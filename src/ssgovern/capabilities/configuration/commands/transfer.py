@@ -12,10 +12,10 @@ import click
 
 from ssgovern.capabilities.configuration.commands.sync import DesiredItem, ItemSync
 from ssgovern.capabilities.configuration.commands.text import encoding_option, show_form
+from ssgovern.capabilities.configuration.content.zips import Archive, Packed, write_archive
 from ssgovern.capabilities.configuration.sdk.configuration import Configuration
 from ssgovern.capabilities.configuration.sdk.syntax import check_syntax
 from ssgovern.capabilities.configuration.sdk.values import ConfigItem
-from ssgovern.capabilities.configuration.zips import Archive, Packed, write_archive
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.options import Target, client_command

@@ -17,7 +17,8 @@ from ssgovern.api.http.console.calls import ConsoleCall, form_of
 from ssgovern.api.http.console.site import Site, action_response, html
 from ssgovern.api.http.problems import RefusedError
 from ssgovern.capabilities.configuration.console.queries import of_versions
-from ssgovern.capabilities.configuration.difference import Diff, shown_difference
+from ssgovern.capabilities.configuration.content.difference import Diff, shown_difference
+from ssgovern.capabilities.configuration.content.zips import Unpacked
 from ssgovern.capabilities.configuration.http.bodies import ConfigItem
 from ssgovern.capabilities.configuration.http.items import (
     Condition,
@@ -26,7 +27,6 @@ from ssgovern.capabilities.configuration.http.items import (
     page_of_items,
     read_version,
 )
-from ssgovern.capabilities.configuration.zips import Unpacked
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey, valid_key
 from ssgovern.model.topics import SCHEMA

@@ -34,7 +34,8 @@ from ssgovern.capabilities.configuration.console.queries import (
 )
 from ssgovern.capabilities.configuration.console.template_globals import audience_text
 from ssgovern.capabilities.configuration.console.transfer import Transfers
-from ssgovern.capabilities.configuration.difference import Diff, shown_difference
+from ssgovern.capabilities.configuration.content.difference import Diff, shown_difference
+from ssgovern.capabilities.configuration.content.saved_files import read_saved
 from ssgovern.capabilities.configuration.http.items import (
     Condition,
     History,
@@ -46,7 +47,6 @@ from ssgovern.capabilities.configuration.http.items import (
     version_of,
 )
 from ssgovern.capabilities.configuration.http.proposals import decide, proposal_of
-from ssgovern.capabilities.configuration.saved_files import read_saved
 from ssgovern.capabilities.configuration.sdk.content import type_of
 from ssgovern.capabilities.configuration.sdk.syntax import TYPES
 from ssgovern.errors import (

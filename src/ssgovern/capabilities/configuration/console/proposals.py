@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
 from ssgovern.api.http.console.calls import ConsoleCall
-from ssgovern.capabilities.configuration.difference import Diff
+from ssgovern.capabilities.configuration.content.difference import Diff
 from ssgovern.capabilities.configuration.http import items
 from ssgovern.capabilities.configuration.http.proposals import proposal_of, proposals_of
 from ssgovern.errors import SsGovernError

@@ -17,12 +17,12 @@ from ssgovern import limits
 from ssgovern.api.http.console.calls import ConsoleCall
 from ssgovern.api.http.console.site import Site
 from ssgovern.capabilities.configuration.console.batches import Batch, Batches, Form, readable_items
+from ssgovern.capabilities.configuration.content.zips import Unpacked, unpack, write_archive
 from ssgovern.capabilities.configuration.http.bodies import ConfigItem
 from ssgovern.capabilities.configuration.http.items import (
     version_of,
 )
 from ssgovern.capabilities.configuration.sdk.documents import version_from_wire
-from ssgovern.capabilities.configuration.zips import Unpacked, unpack, write_archive
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, NotFoundError
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey
 from ssgovern.wire.pb import configuration_pb2 as pb

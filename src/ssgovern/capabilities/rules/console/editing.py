@@ -17,7 +17,7 @@ from ssgovern import limits
 from ssgovern.api.http.console.calls import ConsoleCall, form_of
 from ssgovern.api.http.console.site import Site, action_response, html
 from ssgovern.api.http.request import WANTED, note_changed
-from ssgovern.capabilities.configuration.difference import Diff, shown_difference
+from ssgovern.capabilities.configuration.content.difference import Diff, shown_difference
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capabilities.rules.checking.rewriting import flow, rewritten
 from ssgovern.capabilities.rules.console import forms

@@ -22,8 +22,8 @@ from referencing import Resource
 from referencing.exceptions import Unresolvable
 from referencing.jsonschema import specification_with
 
-from ssgovern.capabilities.configuration.positions import place_of
 from ssgovern.capabilities.configuration.sdk.syntax import plain_value
+from ssgovern.capabilities.configuration.validating.positions import place_of
 from ssgovern.errors import InvalidArgumentError
 
 _ERRORS_MAX = 100

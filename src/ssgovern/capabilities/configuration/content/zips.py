@@ -19,7 +19,7 @@ from typing import IO, Any, NamedTuple
 from zlib import error as DeflateError  # noqa: N812
 
 from ssgovern import limits
-from ssgovern.capabilities.configuration.saved_files import SavedFile, codec_of, read_saved
+from ssgovern.capabilities.configuration.content.saved_files import SavedFile, codec_of, read_saved
 from ssgovern.capabilities.configuration.sdk.content import type_of
 from ssgovern.capabilities.configuration.sdk.syntax import TYPES, plain_value
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion

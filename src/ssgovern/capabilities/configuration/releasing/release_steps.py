@@ -12,8 +12,8 @@ from contextlib import suppress
 from ssgovern import limits
 from ssgovern.capabilities.configuration.item import CONFIG
 from ssgovern.capabilities.configuration.log import Items
-from ssgovern.capabilities.configuration.preparing import PreparedItems
-from ssgovern.capabilities.configuration.releases import attempt_to_wire
+from ssgovern.capabilities.configuration.releasing.preparing import PreparedItems
+from ssgovern.capabilities.configuration.releasing.releases import attempt_to_wire
 from ssgovern.errors import LimitExceededError, SsGovernError
 from ssgovern.model import SHARDS, ServiceKey, ShardId, check_name, check_text, shard_of
 from ssgovern.model.topics import topic_of

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from typing import NamedTuple, Protocol
 
 from ssgovern.capabilities.configuration.item import CONFIG, PREPARED, PRESENT, Item, topics_of
-from ssgovern.capabilities.configuration.releases import (
+from ssgovern.capabilities.configuration.releasing.releases import (
     Attempt,
     ReleaseAttempt,
     Releases,

@@ -11,8 +11,8 @@ from types import ModuleType
 from typing import NamedTuple, cast
 
 from ssgovern import limits
-from ssgovern.capabilities.configuration.formats import Compilation
 from ssgovern.capabilities.configuration.sdk.syntax import check_syntax
+from ssgovern.capabilities.configuration.validating.formats import Compilation
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model.topics import SCHEMA
 
@@ -116,7 +116,7 @@ def _schemas() -> ModuleType:
     # and is only needed for `format` checks, which are not used here.
     is_hidden = sys.modules.setdefault(_GRAMMAR, cast("ModuleType", None)) is None
     try:
-        return import_module("ssgovern.capabilities.configuration.schema")
+        return import_module("ssgovern.capabilities.configuration.validating.schema")
     except ImportError as error:
         raise InvalidArgumentError(
             f"reading a JSON Schema requires a library ({error}): pip install 'ss-govern[server]'",

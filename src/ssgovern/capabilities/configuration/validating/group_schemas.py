@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from ssgovern import limits
 from ssgovern.capabilities.configuration.item import Item
-from ssgovern.capabilities.configuration.validation import Text
+from ssgovern.capabilities.configuration.validating.validation import Text
 from ssgovern.errors import UnavailableError
 from ssgovern.model import ServiceKey, shard_of
 from ssgovern.model.topics import SCHEMA

@@ -14,7 +14,11 @@ from collections.abc import Hashable
 from ssgovern import limits
 from ssgovern.api.gateway import Gateway
 from ssgovern.capabilities.configuration.item import CONFIG
-from ssgovern.capabilities.configuration.releases import Attempt, attempt_from_wire, attempt_to_wire
+from ssgovern.capabilities.configuration.releasing.releases import (
+    Attempt,
+    attempt_from_wire,
+    attempt_to_wire,
+)
 from ssgovern.capabilities.configuration.service import ConfigService
 from ssgovern.errors import SsGovernError
 from ssgovern.model import LogPosition, ServiceKey

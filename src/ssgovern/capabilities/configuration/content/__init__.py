@@ -1,0 +1,1 @@
+"""Pure functions of item content: encodings, diffs, search and zip archives."""

@@ -1,0 +1,1 @@
+"""Atomic releases: a two-phase commit across shards."""
