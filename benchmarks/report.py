@@ -90,7 +90,7 @@ def humane(value: float, unit: Unit) -> str:
                 return f"{value * 1e6:,.0f} µs"
             return f"{value * 1e3:,.3g} ms" if value < 1 else f"{value:,.2f} s"
         case "bytes":
-            return f"{value:,.0f} B" if value < 10_000 else f"{value / 1e6:,.2f} MB"
+            return f"{value:,.0f} B" if value < 100_000 else f"{value / 1e6:,.2f} MB"
         case "share":
             return f"{value * 100:.1f} %"
         case "":
