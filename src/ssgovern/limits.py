@@ -904,7 +904,7 @@ REPORT_INBOX_MAX = 2_048
 REPORT_SPANS_MAX = 2_048
 """Unsent spans of a service, counted separately for sampled and other spans.
 
-The oldest go first.
+Beyond it, the oldest are dropped.
 """
 REPORT_LOG_CHARS_MAX = 1 << 20
 REPORT_SAMPLES_MAX = 4_096

@@ -190,7 +190,10 @@ def run_server(config: ServerConfig, source: str, failpoints: str) -> int:
 
 
 def _summed(nodes: list[NodeReady]) -> NodeReady:
-    """Return the first node's summary, with the counts of all nodes added up."""
+    """Return the first node's summary, with figures that cover all nodes.
+
+    Nodes hold different shards, so services, instances and entries add up.
+    """
     return nodes[0]._replace(
         services=sum(node.services for node in nodes),
         instances=sum(node.instances for node in nodes),

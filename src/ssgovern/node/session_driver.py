@@ -41,9 +41,7 @@ class SessionDriver:
         self.remove_lost: Callable[[], object] = lambda: None
         """Removes persistent instances whose process has been gone past the retention period."""
         self.is_behind_on_lost: Callable[[], bool] = lambda: False
-        """Whether a long scan is under way, so that `remove_lost` must run again in the
-        next tick.
-        """
+        """Whether `remove_lost` must run again in the next tick, to continue a long scan."""
         self.stall_ms_max = 0.0
         """The longest delay of a tick."""
         self.stalled_s = 0.0

@@ -395,10 +395,9 @@ class Access:
     ) -> Reach | None:
         """Return the services for which an action is allowed, or None for all.
 
-        A node that forwards a request uses `asked` to restrict it to the services that its own
-        client may access. That restriction applies even if this node has not yet learned that
-        access control is on. `asked` is ignored if a user or token sends it. Raises like
-        `check_somewhere`.
+        `asked` is the reach of the client on whose behalf another node forwards the request. It
+        applies even if this node has not yet learned that access control is on. If the principal is
+        a user or a token, `asked` is ignored. Raises like `check_somewhere`.
         """
         self.check_somewhere(principal, action)
         if principal is None or principal.credential == INTERNAL:

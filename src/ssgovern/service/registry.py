@@ -221,7 +221,7 @@ class RegistryService:
         waiter: Waiter,
         lease_ms: int = 0,
     ) -> None:
-        """Like `register`, but without a request message. For callers in this process.
+        """Like `register`, but faster for callers in this process: it needs no request message.
 
         The key must be valid, and the instance must have no checks.
         """

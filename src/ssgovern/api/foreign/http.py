@@ -259,7 +259,7 @@ class Router:
             (node._here if table is None else table)[method] = handler, names
 
     def route(self, method: str, raw_path: str) -> tuple[Handler, dict[str, str]] | None:
-        """Return `find(raw_path).get(method)`, in one descent if that leads to a handler."""
+        """Return `find(raw_path).get(method)`, but first try a fast path without backtracking."""
         node, values = self, []
         for segment in filter(None, raw_path.split("/")):
             if segment in node._fixed:

@@ -165,8 +165,8 @@ class ConfigService:
         entry = pb.ConfigEntry()
         published = entry.published
         published.item.CopyFrom(name)
-        # Drop unknown fields: no size limit applies to them, and every node caches the encoded
-        # name.
+        # Drop unknown fields: no size limit covers them, and every copy of the shard caches the
+        # encoded name.
         published.item.DiscardUnknownFields()
         version = published.version
         copy_checked(sent, version)

@@ -263,7 +263,8 @@ def read_service(sent: BodyFields, name: str, node: AgentNode) -> Definition:
     instance = model_pb2.Instance(
         id=names.instance_id_of(extras.id, node.name),
         host=address or node.address,
-        # Our instances need a port; weight 0 keeps other protocols' callers away from this one.
+        # Consul allows a service without a port, but we do not. Store port 1 instead, with weight 0
+        # so that clients of other protocols never choose the instance.
         port=port or 1,
         weight=weight_of(passing) if port else 0.0,
         zone=meta.get("zone", ""),

@@ -42,7 +42,7 @@ class KeyCopy:
         self._forgotten_at = 0
         """Changes up to this clock number may be missing from `_changed_at`."""
         self._waiters: dict[tuple[str, bool], dict[asyncio.Future[None], None]] = {}
-        """By key, and whether it is a prefix."""
+        """The waiting queries, by (key, whether the key is a prefix)."""
 
     @property
     def is_current(self) -> bool:

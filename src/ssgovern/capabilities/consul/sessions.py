@@ -68,7 +68,7 @@ class ConsulSessions:
         principal.everywhere = ("register", "write")
         self._self = Caller(principal, "")
         self.ended = asyncio.Event()
-        """Set when a session leaves the copy; cleared by `KeyStore.free_abandoned`."""
+        """Set when this node sees a session end; cleared by `KeyStore.free_abandoned`."""
 
     def _key(self, session_id: str) -> ServiceKey:
         # Sixteen services spread the sessions over shards and keep each list short.

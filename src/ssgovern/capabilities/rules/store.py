@@ -192,9 +192,7 @@ class RuleStore:
         *,
         instead: Iterable[RuleDocument] = (),
     ) -> Explanation:
-        """Explain a call under the current rules, or as if the `instead` documents were
-        published.
-        """
+        """Explain a call under the current rules, or as if `instead` had been published."""
         documents = {each.name: each.document for each in await self.stored(service, EVERY_SERVICE)}
         documents |= {DocumentName.of(each): each for each in instead}
         rules = rules_for(service, filter(None, documents.values()), now_s)

@@ -238,7 +238,7 @@ class Watches:
         if self.cache is None:
             return
         if isinstance(watch.target, ShardPattern):
-            # Most of these prefixes match nothing. Cache that too, for a start without a node.
+            # Most of these prefixes match nothing, which the cache can confirm without a node.
             watch.was_whole = self.cache.has_all(watch.target)
         if isinstance(watch.target, Pattern):
             for kept in self.cache.load_matching(watch.target):

@@ -182,7 +182,7 @@ class Director:
         return session is not None and session.quiet_ms > 0
 
     def relies_on(self, client: Process, node: Process) -> bool:
-        """Whether a client believes that a node keeps one of its lists current."""
+        """Whether a client has a subscription at this node that it considers up to date."""
         watches = [each._watch for each, _ in self.stage.lives[client.name].subscriptions]
         feeds = [feed for watch in watches if watch is not None for feed in watch.serving.values()]
         return any(feed.is_current and feed.feeder.node_id == self.number(node) for feed in feeds)

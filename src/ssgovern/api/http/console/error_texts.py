@@ -46,7 +46,7 @@ IN_CHINESE: Mapping[ErrorCode, tuple[str, ...]] = {
 }
 """Message templates by error code.
 
-The first template is used for which the error has a field for every placeholder.
+An error uses the first template whose placeholders it can all fill from its fields.
 """
 
 

@@ -81,7 +81,7 @@ class Content(NamedTuple):
     """The text to display, or None if the content is binary."""
     is_cut: bool
     form: str
-    """The encoding of content that was published as bytes other than UTF-8, else empty."""
+    """The encoding detected for content that is not UTF-8 text; otherwise empty."""
 
 
 def add(site: Site) -> None:

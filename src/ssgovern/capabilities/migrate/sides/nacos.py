@@ -55,7 +55,10 @@ class NacosScope(NamedTuple):
     namespace: str
     group: str
     item_group: str | None
-    """Our group for the configuration of `group`; None copies all groups under their own names."""
+    """The ss-govern group that receives the configuration items of the Nacos `group`.
+
+    If None, the items of all Nacos groups are copied, each to the group of the same name.
+    """
 
 
 class _NacosPlace(NamedTuple):

@@ -99,7 +99,7 @@ class RuleQueries:
     async def documents(self) -> list[StoredDocument] | SsGovernError:
         """Return the documents that apply to the service.
 
-        Unchanged versions come from the cache.
+        Their texts are cached under the versions of all of them.
         """
 
         async def ask_names() -> list[ListedDocument]:

@@ -61,7 +61,7 @@ class _AsgiRequest(LazyFacts):
         self.method = scope.get("method", "GET")
         self.path = path = scope["path"]
         if root_path and path.startswith(f"{root_path}/"):
-            # Strip the prefix that a proxy has removed: callers and their rules do not see it.
+            # Strip `root_path`, the prefix under a proxy: callers and their rules do not see it.
             self.path = path.removeprefix(root_path)
 
     @property

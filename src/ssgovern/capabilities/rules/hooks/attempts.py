@@ -30,7 +30,10 @@ from ssgovern.capabilities.rules.sdk.waiting import wait, wait_blocking
 from ssgovern.runtime.tasks import cancelled
 
 MIRROR_TASKS_MAX = 100
-"""The most mirrored requests in flight per client. Extra ones are dropped."""
+"""The most mirrored requests in flight per client.
+
+Extra ones are dropped, so that a slow mirror does not burden the caller.
+"""
 MIRROR_THREADS_MAX = 8
 
 _logger = logging.getLogger("ssgovern.calls")

@@ -111,7 +111,7 @@ def _setup(
 
 
 def _name(request: Any) -> str:
-    """Return the name to look up. The port is kept, so such a name matches no service."""
+    """Return the name to look up. It includes any port, so a URL with one names no service."""
     url = request.url
     host: str = url.host if url.port is None else f"{url.host}:{url.port}"
     services = request.extensions.get(SERVICES)

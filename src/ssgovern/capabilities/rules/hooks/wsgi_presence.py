@@ -70,9 +70,7 @@ class WsgiPresence:
             self._maybe_hold_signal()
 
     def on_request(self) -> None:
-        """Start the thread and intercept the stop signal, now that the server has set up the
-        process.
-        """
+        """Start the thread and intercept the stop signal, now that the process is set up."""
         self.is_settled = True
         if self._thread is None or not self._thread.is_alive():
             self._start()
@@ -93,7 +91,7 @@ class WsgiPresence:
         self._wake: Callable[[], object] = lambda: None
         self._handler: Any = None
         self._inherited: Any = None
-        """The master's handler, which the worker is going to replace."""
+        """The SIGTERM handler inherited from the master, before the worker sets its own."""
         self._signalled_s: float | None = None
         self._is_drained = False
 

@@ -185,7 +185,7 @@ class Conversion:
         key = service, kind
         earlier, size = self._checked.get(key) or ([], len(_yaml_of(head | {"rules": []}).encode()))
         with self._checking(kind):
-            # Check only the new rule: rechecking the whole document each time would take minutes.
+            # Pass only the new rule through YAML: the whole document each time would take minutes.
             alone = check_text(_yaml_of(head | {"rules": [rule]}))
             data = alone.source.data()
             data["rules"] = [*earlier, *data["rules"]]

@@ -172,7 +172,8 @@ def _virtual_service(
     if "mesh" not in gateways:
         raise NotCarriedError("it is for a gateway, not for calls between services")
     routes = as_list(spec.take("http"))
-    # The first matching call rule wins, so each earlier route needs a call rule too.
+    # Routes up to the last one with a time-out or retries all need a call rule. Otherwise their
+    # requests could match the call rule of a later route.
     tuned = [n for n, r in enumerate(routes) if ForeignFields(r).has("timeout", "retries")]
     services: dict[str, None] = {}
     for host in as_list(spec.take("hosts")):

@@ -127,7 +127,7 @@ class Allowance:
 
     @property
     def is_hurried(self) -> bool:
-        """Whether to report early, because other clients are about to release part of the limit."""
+        """Whether to report early, to receive a fair share that other clients still hold."""
         return self._share < 0.75 * self._due
 
     @property

@@ -280,7 +280,7 @@ class GovernedCall(Passage):
             self._maybe_mirror(route, route.mirror, now_s)
 
     def _present_route(self) -> RoutePlan | None:
-        """Match the routes again, in case the rules and instances changed since the call began."""
+        """Match the routes again, so that a call does not reach new instances by an old route."""
         self._routes = routes = self._target.routes
         return next((each for each in routes if each.matches(self._facts)), None)
 
@@ -479,7 +479,7 @@ class GovernedCall(Passage):
             )
 
     def end(self) -> None:
-        """Release the call's limits and count it. A call without an outcome counts as cancelled."""
+        """Free the call's bulkhead places and count it; without an outcome, as cancelled."""
         surroundings = self._surroundings
         lock = surroundings.lock
         try:

@@ -38,7 +38,10 @@ FIRST_LIST_S = 5.0
 FIRST_LIST_DOTTED_S = 1.0
 """The same for a name with a dot, which is most likely a host on the internet."""
 SILENCE_S = 10.0
-"""While an earlier lookup is unanswered, names with a dot skip the wait, for up to this long."""
+"""After a lookup times out, names with a dot skip the wait for this long.
+
+The period ends early if that lookup is answered.
+"""
 FIRST_RULES_S = 1.0
 """How much longer the first call waits if the list needs rules that have not arrived."""
 RESUBSCRIBE_S = 30.0

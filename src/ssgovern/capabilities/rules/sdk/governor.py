@@ -74,7 +74,7 @@ class Governor:
     def _start_afresh(self) -> None:
         self._link = RegistryLink(self._registry, self._options)
         self.targets: dict[str, CallTarget] = {}
-        """The hosts whose lookup has finished."""
+        """The hosts whose calls no longer wait for the first lookup, answered or not."""
         self._followers: dict[str, ServiceFollower | None] = {}
         """By host, oldest first; None for a host that cannot be a service."""
         self.guards: dict[tuple[str, str], ServiceGuard] = {}

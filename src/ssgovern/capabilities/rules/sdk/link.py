@@ -37,9 +37,7 @@ class RegistryLink:
         self._opening: asyncio.Task[None] | None = None
         self._is_inherited = self._is_left = False
         self.unanswered: tuple[asyncio.Event, float] | None = None
-        """The last lookup that timed out: an event set by its answer, and the time of
-        the time-out.
-        """
+        """The last lookup that timed out: an event set by its answer, and when it timed out."""
 
     def note_fork(self) -> None:
         """Record that this process has just been forked."""

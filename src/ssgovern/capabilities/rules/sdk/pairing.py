@@ -70,7 +70,7 @@ class RulePairing:
             self._feed.apply()
 
     def step(self) -> None:
-        """Apply each received change whose preceding changes in the other topic have arrived."""
+        """Apply the received rules and instances, or hold them until earlier changes arrive."""
         feed = self._feed
         if not feed.is_started:
             return

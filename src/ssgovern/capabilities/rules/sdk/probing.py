@@ -22,9 +22,7 @@ _STATUS_BYTES = len("HTTP/1.1 200")
 
 
 async def probe_until_closed(target: CallTarget, circuit: Circuit) -> None:
-    """After a circuit's pause, probe its rule's path until `probe.calls` consecutive
-    GETs succeed.
-    """
+    """After a circuit's pause, GET its rule's path until `probe.calls` in a row succeed."""
     surroundings, group = target.surroundings, circuit.group
 
     def is_wanted() -> bool:

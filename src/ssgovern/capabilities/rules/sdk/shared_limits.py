@@ -106,7 +106,10 @@ class SharedLimits:
         self._is_reporting = False
         self._unanswered = 0
         self._awaited_since_s: float | None = None
-        """When the oldest unanswered request to the primary was sent."""
+        """When the current wait for the primary began; None if it has answered every request.
+
+        An answer restarts the wait. A failed request backdates it, so the primary counts as silent.
+        """
         self._paused_until_s = 0.0
         self._fault = ""
 
@@ -257,7 +260,8 @@ class SharedLimits:
         ticket: Ticket | None,
         alone: CallVerdict,
     ) -> None:
-        # The ticket's time includes the rule's delay, so the request needs its own time-out.
+        # The ticket's wait includes the rule's delay, so a separate timer limits the wait for the
+        # primary.
         timer = None
         if ticket is not None and request.wait_s:
             timer = self._loop.call_later(_ASK_S, self._settle, ticket, alone)
@@ -343,10 +347,7 @@ class SharedLimiter:
                 self._state.give_back()
 
     def configure(self, rule: LimitRule, /) -> None:
-        """Apply new settings.
-
-        Counts are reset only if the limit changes between divided and per-call.
-        """
+        """Apply new settings. The counts stay, unless `_kind_of` the rule has changed."""
         with self._shared.lock:
             kind = _kind_of(rule)
             if isinstance(self._state, kind):

@@ -114,8 +114,7 @@ class CallTarget:
             for instance in instances:
                 upstream = self.upstreams.get(instance.id)
                 if upstream is None or upstream.address != instance.address:
-                    # Use the registration's wall-clock time only for instances older than this
-                    # process.
+                    # Compare wall clocks only for the first list; later instances count as new.
                     age_s = 0.0 if self._has_list else wall_s - instance.registered_at_ms / 1000.0
                     upstream = Upstream(instance, now_s - max(0.0, age_s))
                 elif upstream.instance is not instance:
@@ -178,8 +177,9 @@ class CallTarget:
         self._find_plain_statuses()
 
     def _find_plain_statuses(self) -> None:
-        """Find the statuses that no breaker or retry reacts to, so that `answered` can
-        skip them.
+        """Find the statuses that no breaker or retry reacts to, for the fast path of `answered`.
+
+        There are none while a circuit is open or a breaker counts slow calls.
         """
         groups = self.breakers.values()
         if any(group.opened or group.slow_s < inf for group in groups):

@@ -40,7 +40,7 @@ def _messages(ledger: AlarmLedger) -> Iterator[tuple[AlarmEvent, AlarmMessage]]:
 def apply_silences(ledger: AlarmLedger, silences: Sequence[AlarmSilence], now_ms: int) -> None:
     """Hold back silenced messages, and release them for alarms that outlast their silence.
 
-    A receiver is notified of an episode's end only if it was notified of its start.
+    An episode's end is held back from a receiver if and only if its start was.
     """
     open_episodes = {each.episode for each in ledger.alarms}
     held: set[tuple[int, str]] = set()

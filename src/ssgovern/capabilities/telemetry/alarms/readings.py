@@ -38,7 +38,10 @@ Subject = tuple[str, str]
 
 
 class AlarmReading(NamedTuple):
-    """A metric's value in one interval, averaged over `instances` instances."""
+    """A metric's value in one interval.
+
+    `instances` is the number of instances whose samples it combines; 0 for other readings.
+    """
 
     value: float
     instances: int = 0

@@ -88,10 +88,11 @@ def graph_fields(calls: MergedCalls, query: queries.TopologyQuery) -> dict[str, 
 def _named_elsewhere(
     pairs: dict[Pair, list[CallTally]], edges: dict[Pair, list[CallTally]]
 ) -> dict[Pair, list[CallTally]]:
-    """For each edge from unknown callers, return the calls that named edges also count.
+    """Find the calls that appear twice: once from an unknown caller, and once from a named one.
 
-    A callee's spans never name the caller, and a caller with only OpenTelemetry does not name
-    itself to the SDK. The caller's own measurements name both ends.
+    Returns them by the unknown caller's edge. A callee's spans never name the caller, and a caller
+    with only OpenTelemetry does not name itself to the SDK. The caller's own measurements name both
+    ends.
     """
     named: dict[Pair, list[CallTally]] = {}
     for pair, tallies in pairs.items():

@@ -60,7 +60,7 @@ class PageVisit:
         self.shown: TimeWindow | None = None
         """The range that was asked for last."""
         self.covered: TimeWindow | None = None
-        """The range that the answer covers. It is wider if only coarse data is kept."""
+        """The range of the first answer for `shown`. It is wider if only coarse data is kept."""
 
     def window(self, range_: str = "", *, settled: bool = False) -> TimeWindow:
         """Return the chosen range.

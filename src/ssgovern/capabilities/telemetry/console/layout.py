@@ -19,7 +19,7 @@ _Slot = tuple[str, str, int]
 
 _SWEEPS = 4
 _PASSAGES_MAX = 600
-"""Above this many passages, long links are drawn straight, or passages would dwarf the nodes."""
+"""Above this many passages, long links get none, because the passages would dwarf the nodes."""
 _PASSAGE_HEIGHT = 4
 _MARGIN_X, _MARGIN_Y = 92, 20
 _COLUMNS = 4

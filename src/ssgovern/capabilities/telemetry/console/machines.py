@@ -83,7 +83,7 @@ def _rows(
     window: TimeWindow,
     order: Sequence[Measure],
 ) -> list[SenderRow]:
-    """Return the senders, sorted by whether they still report and then by `order`."""
+    """Return the senders: those that still report first, then by highest value in `order`."""
     rows = []
     for sender in senders:
         time_ms = max((each.time_ms for each in sender.samples), default=0)

@@ -51,7 +51,7 @@ async def fill_traces(visit: PageVisit) -> None:
 
 
 def _traces_end_ms(rows: Sequence[SpanSummary], until_ms: int) -> int:
-    """Return where the next page ends. It may repeat a trace, but never misses one.
+    """Return where the next page ends, preferring to repeat a trace rather than miss one.
 
     A trace was found by its newest span, which may start as late as the listed span ends.
     """

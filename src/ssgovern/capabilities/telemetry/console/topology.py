@@ -72,7 +72,8 @@ class TopologyPage:
             (name for name in sorted(known) if name.casefold() == at.text("q").casefold()), ""
         )
         depth = int(at.choice("depth", _DEPTHS))
-        # Keep one extra hop, to find out which of the outer services are only waiting for a callee.
+        # A complete graph is narrowed locally. Otherwise query again, with one extra hop to show
+        # which outer services only wait for a callee.
         focus = (around, depth + 1) if around and whole.more else ("", 1)
         if focus[0]:
             whole = await _graph(visit, window, focus)

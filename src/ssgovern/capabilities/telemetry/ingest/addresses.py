@@ -17,11 +17,11 @@ AddressPlace = tuple[str, str, str]
 """A namespace, an address, and the caller that uses it, or "" for all callers."""
 
 _FRESH_MS = 60_000
-"""How long a learned address is trusted. Another service may take the address over."""
+"""The time until a learned address is checked again, in case another service has taken it over."""
 
 
 class RecentTable(Generic[K, V]):
-    """A table of at most `most` keys that always keeps the `most // 2` most recent ones."""
+    """A table of at most `most` keys that always keeps the `most // 2` most recently put."""
 
     def __init__(self, most: int) -> None:
         self._half = most // 2

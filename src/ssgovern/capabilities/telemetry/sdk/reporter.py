@@ -192,8 +192,8 @@ class ProcessReporter:
         for source in sources:
             source.collect(now_s, wall_s, readings)
         interval_s = min((each.settings.interval for each in sources), default=_FIRST_S)
-        # Align intervals with the collector's steps: a rate over a fraction of a step would be
-        # noisy.
+        # End intervals with the collector's steps. Add a tiny remainder to the next interval,
+        # because a rate over it would be noise.
         left_s = interval_s - wall_s % interval_s
         self._collect_at_s = now_s + left_s + (interval_s if left_s < interval_s / 100.0 else 0.0)
         spread_s = self._rng.random() * _SPREAD * interval_s

@@ -143,7 +143,7 @@ class Api:
         return self._owned[is_async]
 
     def _may_fall_back(self, operation: DeclaredOperation, error: Exception) -> bool:
-        """Return whether the error means that the service is unavailable."""
+        """Whether a fallback exists and the error is an outage rather than a wrong request."""
         if operation.declaration.fallback is None:
             return False
         if isinstance(error, self._library.HTTPStatusError):
