@@ -281,7 +281,7 @@ Examples:
 async def switch(
     target: Target, service: str, name: str, state: str, comment: str, wait_s: float | None
 ) -> int:
-    """Turn a service's switch on, so that callers get its answer instead of calling, or off."""
+    """Turn a service's switch on or off. While it is on, it answers in the service's place."""
     async with connected(target) as registry:
         store = RuleStore(registry, target.group_name)
         thrown = await store.set_switch(service, name, on=state == "on", comment=comment)
