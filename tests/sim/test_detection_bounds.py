@@ -82,7 +82,7 @@ class Rig:
         self.world = world
         self.nodes: dict[NodeId, Node] = {}
         self.processes: dict[NodeId, Process] = {}
-        scenario = scripted_cluster(world.seed, [], copies=2, min_in_sync=1, pace_s=1.0)
+        scenario = scripted_cluster(int(world.seed), [], copies=2, min_in_sync=1, pace_s=1.0)
         for plan in scenario.nodes:
             process = world.process(plan.name, partial(self._node, plan.number, plan.server))
             self.processes[plan.number] = process
