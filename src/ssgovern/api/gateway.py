@@ -33,20 +33,20 @@ M = TypeVar("M", bound=Message)
 class Gateway:
     """A node's client of its own cluster. Used from the node's loop only.
 
-    `connect` creates the unopened client. It raises UnavailableError until the node listens.
+    `connect` returns a new, unopened client, or raises UnavailableError until the node listens.
     """
 
     def __init__(self, connect: Callable[[], Registry]) -> None:
         self._connect = connect
         self._registry: Registry | None = None
         self._followers: dict[type[ServiceView], Registry] = {}
-        """Further clients that only subscribe, one for each kind of view."""
+        """Extra clients used only for subscriptions, one for each `ServiceView` class."""
         self._opening = asyncio.Lock()
         self._closed = False
         self.drains: Shares[str] = Shares(limits.HTTP_DRAINS_MAX)
         """Drains in progress per HTTP caller.
 
-        The limit is enforced here, because to the nodes all callers look like this one client.
+        The limit is enforced here, because the nodes see only the gateway, not its HTTP callers.
         """
 
     def __repr__(self) -> str:
@@ -79,7 +79,7 @@ class Gateway:
         return RemoteChanges(await self.watches(PositionView), target, reach)
 
     async def watches(self, view: type[ServiceView]) -> Watches:
-        """Return the watches of a client that keeps this kind of view. Raises like `registry`."""
+        """Return the `Watches` that store each service as a `view`. Raises like `registry`."""
         async with self._opening:
             self._check_open()
             if view not in self._followers:

@@ -39,7 +39,7 @@ class RemoteChanges:
 
     @property
     def is_current(self) -> bool:
-        """Whether every shard currently has an up-to-date feed."""
+        """Whether the subscription is currently up to date in every shard."""
         return self._watch.is_current
 
     @property

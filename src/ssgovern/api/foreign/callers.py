@@ -49,9 +49,9 @@ class Callers:
         self._attempts = Attempts()
         self._digest_key = runtime.random_bytes(32)
         self._verified: dict[str, bytes] = {}
-        """Cache by user: one digest over the last accepted password and the stored hash.
+        """For each user, a digest of the last accepted password together with the stored hash.
 
-        Clients send the password with every request, and argon2 takes tens of milliseconds.
+        This cache avoids running argon2, which takes tens of milliseconds, on every request.
         """
 
     def by_token(self, token: str, address: str) -> Caller:
@@ -89,8 +89,9 @@ class Callers:
         digest = hmac.digest(
             self._digest_key, f"{hashed}\0{password}".encode(errors="replace"), hashlib.sha256
         )
-        # Throttle first, or the cache would allow unlimited guessing. A cached user is throttled
-        # only per address, so that failures elsewhere cannot block its clients' renewals.
+        # Throttle before looking in the cache, which would otherwise allow unlimited guessing. A
+        # cached user is throttled only per address, so that failed attempts from other addresses
+        # cannot stop the user's real clients from renewing their leases.
         attempt = self._attempts.begin(
             user, address, self._runtime.wall_ms(), is_known=user in self._verified
         )

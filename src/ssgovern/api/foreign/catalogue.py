@@ -102,7 +102,10 @@ class ChangeClock:
         return self._last
 
     def observe(self, number: int) -> bool:
-        """Advance to a number that a client got from another node; False if it is too far ahead."""
+        """Advance the clock to a number that a client got from another node.
+
+        If the number is too far ahead, leave the clock unchanged and return False.
+        """
         if number > max(self._last, self._wall_ms() + limits.FOREIGN_CLOCK_AHEAD_MS):
             return False
         self._last = max(self._last, number)
@@ -178,7 +181,10 @@ class Catalogue:
         self._followed: OrderedDict[Target, Followed] = OrderedDict()
         """The least recently used comes first."""
         self._written: OrderedDict[ServiceKey, tuple[int, float]] = OrderedDict()
-        """Recent writes through this node: revision, and until when reads wait for it."""
+        """For each service recently written through this node: (revision, deadline).
+
+        Until the deadline, reads wait for the copy to reach that revision.
+        """
 
     def __len__(self) -> int:
         return len(self._followed)
@@ -239,7 +245,8 @@ class Catalogue:
         keys = (
             list(filter(target.matches, self._written)) if isinstance(target, Pattern) else [target]
         )
-        # Fix the revisions now, so that a steady stream of writes cannot delay the read.
+        # Wait only for the writes made so far, so that a steady stream of new ones cannot delay the
+        # read.
         awaited = {key: self._written[key][0] for key in keys if self._lacks_write(followed, key)}
         if not awaited:
             return

@@ -24,7 +24,7 @@ from ssgovern.transport.tls import TlsListener
 
 
 class PortTls(NamedTuple):
-    """The node's TLS: a ready listener, and file names for ports that need their own listener."""
+    """The node's TLS listener, plus the certificate files for ports that cannot use it."""
 
     listener: TlsListener
     cert: str
@@ -35,7 +35,7 @@ class PortTls(NamedTuple):
 
 @dataclass(slots=True)
 class ProtocolContext:
-    """A node as one protocol sees it. It exists only while the node serves."""
+    """A node as one protocol sees it. It exists only while the node is serving."""
 
     name: str
     backend: Backend
@@ -63,7 +63,7 @@ class ProtocolContext:
 
     @contextmanager
     def binding(self, host: str, port: int) -> Iterator[None]:
-        """Turn an OSError of the block into a ConfigError that names the setting to change."""
+        """Turn an OSError raised in the block into a ConfigError naming the setting to change."""
         try:
             yield
         except OSError as error:

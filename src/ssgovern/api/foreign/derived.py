@@ -21,7 +21,7 @@ class DerivedContent(NamedTuple):
 
 
 class DerivedItem(Protocol):
-    """One followed item."""
+    """A derived item that is being watched for changes."""
 
     async def read(self) -> DerivedContent | None:
         """Return the content, or None if there is none. Raises `SsGovernError`s."""
@@ -34,7 +34,7 @@ class DerivedItems(Protocol):
     """The derived items of one capability. It is constructed with the `ProtocolContext`."""
 
     def open(self, key: ServiceKey, on_change: Callable[[], None]) -> DerivedItem | None:
-        """Return the item, or None if the capability never has one of this name. Does no I/O.
+        """Return the item, or None if the capability derives no item of this name. Does no I/O.
 
         `on_change` is called when the content differs from the one that was last read.
         """

@@ -1,7 +1,7 @@
 """HTTP as the clients of other registries speak it: requests, responses and routes.
 
-Lenient where those clients differ: empty path segments, missing media types and unknown parameters
-are accepted. Connection limits and deadlines are those of `api.http.port.server`.
+Those clients vary, so this module accepts empty path segments, missing media types and unknown
+parameters. Connection limits and deadlines are those of `api.http.port.server`.
 
 Invariants: a path segment is decoded exactly once; web pages of other origins can neither write nor
 read; a bug fails one request, not the node.
@@ -136,7 +136,7 @@ class Request:
         self.method: str = scope["method"]
         self.raw_path: str = scope["raw_path"].decode("ascii")
         self.headers = headers_of(scope["headers"])
-        """By lower-case name."""
+        """The headers, keyed by lower-case name."""
         peer = scope["client"] or ("?", 0)
         self.address = port.outside.client(peer, self.headers.get("x-forwarded-for", ""))[0]
         self.path: dict[str, str] = {}
@@ -169,8 +169,9 @@ class Request:
 def answer_together(requests: Iterable[Request], response: Response) -> None:
     """Send one response to waiting GET requests now, with one write each, and end their waits.
 
-    That is several times faster than resuming each handler first. A request is left to its handler
-    if a plain write is not enough, for example under backpressure or without keep-alive.
+    That is several times faster than resuming each handler first. Requests that need more than a
+    plain write, for example under backpressure or without keep-alive, are skipped; their handlers
+    answer them.
     """
     encoded, answered = b"", []
     for request in requests:
@@ -190,7 +191,7 @@ def answer_together(requests: Iterable[Request], response: Response) -> None:
 def _answer_empty(request: Request, response: Response) -> bool:
     """Send a status-only response with one direct write, if possible.
 
-    This is the answer to most registrations and renewals, and ASGI makes it slower.
+    Most registrations and renewals get such a response, and sending it through ASGI is slower.
     """
     if response.body or response.media_type or response.headers:
         return False

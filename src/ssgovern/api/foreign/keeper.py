@@ -1,8 +1,9 @@
 """Registers and renews instances by name, for clients that hold no lease token.
 
 The lease's secret is derived from the protocol and the instance's name, so any node can renew it
-and no node keeps state. The secret is therefore no proof of ownership: a caller's right to the
-service is checked instead. Expiry, protection and failover work as for any other lease.
+and no node keeps state. Anybody could compute such a secret, so it does not prove ownership; the
+caller's right to the service is checked instead. Expiry, protection and failover work as for any
+other lease.
 
 Invariant: an instance that a protocol registered can be renewed through that protocol only.
 """
@@ -35,9 +36,9 @@ class Lifetime(NamedTuple):
     """
 
     unhealthy_after_ms: int = 0
-    """0: it stays healthy until it is removed."""
+    """If 0, the instance stays healthy until it is removed."""
     remove_after_ms: int = 0
-    """0: never."""
+    """If 0, silence never causes the instance to be removed."""
 
 
 class LeaseName(NamedTuple):
@@ -87,7 +88,7 @@ class Keeper:
     ) -> model_pb2.Instance | None:
         """Register an instance, which must have an id; return the instance that it replaces.
 
-        Repeating it only renews the lease. `instance` is modified.
+        Repeating the same registration only renews the lease. This method modifies `instance`.
         """
         name = LeaseName(key, instance.id, holder)
         self._check(caller, "register", name)
@@ -124,7 +125,8 @@ class Keeper:
         if await self._registrar.renew(name.key, self._lease(name)):
             return True
         found = await self._registrar.find(name.key, name.id) if revive_ms else None
-        # Reads omit parts of check definitions, so an instance with checks must register again.
+        # An instance with checks cannot be revived from `found`, because reads omit parts of the
+        # check definitions. Its client must register again.
         if found is None or found.checks or not found.unhealthy or self.document_of(found) is None:
             return False
         try:
@@ -161,8 +163,9 @@ class Keeper:
     async def deregister(self, caller: Caller, name: LeaseName) -> bool:
         """Remove an instance; return whether it existed.
 
-        Without a holder, a caller with the right `write` acts as an operator: it removes any
-        instance together with its operator overrides, as other registries do.
+        If `name` has no holder and the caller has the right `write`, the caller acts as an
+        operator: the instance is removed whoever owns it, together with its operator overrides.
+        Other registries behave the same way.
         """
         self._check(caller, "register", name)
         as_operator = not name.holder and self._access.allows(caller.principal, "write", name.key)

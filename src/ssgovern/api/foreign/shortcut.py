@@ -36,21 +36,21 @@ class _Commit:
 
 
 class Shortcut:
-    """Proposes registrations to this node's log, and waits for them as long as the gateway does."""
+    """Proposes registrations to this node's log, with the same timeout as the gateway."""
 
     def __init__(self, server: NativeServer) -> None:
         self._server = server
         self._loop = asyncio.get_running_loop()
         self._commits: deque[_Commit] = deque()
-        """Oldest first. They share one timer, which is cheaper than a timer for each."""
+        """The pending registrations, oldest first. They share one timer, which is cheaper."""
         self._timer: asyncio.TimerHandle | None = None
 
     async def register(
         self, key: ServiceKey, instance: model_pb2.Instance, secret: bytes, ttl_ms: int
     ) -> Committed | None:
-        """Register an instance under the lease with this secret; with `ttl_ms` 0, under none.
+        """Register an instance under the lease with this secret, or without one if `ttl_ms` is 0.
 
-        Return None if the gateway must do it. Raises DeadlineExceededError.
+        Return None if the caller must use the gateway instead. Raises DeadlineExceededError.
         """
         if instance.checks:
             return None
@@ -84,7 +84,7 @@ class Shortcut:
             self._timer = None
 
     def _expire(self, due_s: float) -> None:
-        """Fail the registrations that are due, and set the timer for the next one."""
+        """Fail the registrations whose deadline has passed, and set the timer for the next one."""
         self._timer = None
         for commit in self._commits:
             if commit.deadline_s > due_s:

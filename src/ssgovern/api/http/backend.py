@@ -1,7 +1,7 @@
 """The interface that the HTTP API needs from its node.
 
-Invariant: only `gateway` waits or writes. The other members return the node's current state, which
-is valid only until the caller's next await.
+Invariant: only calls through `gateway` can wait or change state. The other members return the
+node's current state, which is valid only until the caller's next await.
 """
 
 from __future__ import annotations

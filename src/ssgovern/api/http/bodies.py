@@ -1,6 +1,6 @@
 """The response bodies of the open API, from which the OpenAPI schemas are generated.
 
-Names are those of the command line's `--json`. This module knows no requests and no state. Fields
+Field names match the command line's `--json` output. This module only defines types. Fields
 may be added and are never renamed, because other people's programs read them.
 """
 
@@ -64,7 +64,8 @@ class ServicePage(Body):
     complete: bool = Field(description="false: only the shards that this node holds were read")
 
 
-# A dict for speed: a page can hold a thousand instances, and a model costs twice as much.
+# Instances and their parts are dicts, for speed: a page can hold a thousand instances, and a
+# pydantic model costs twice as much.
 @with_config(ConfigDict(extra="forbid"))
 class Own(TypedDict):
     """The instance's own values for fields that an operator overrode. Other fields are null."""

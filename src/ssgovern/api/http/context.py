@@ -45,7 +45,7 @@ class Lingering:
         self._kept: dict[Target, tuple[RemoteChanges, asyncio.TimerHandle]] = {}
 
     def keep(self, target: Target, following: RemoteChanges) -> None:
-        """Close a subscription after a delay. An older one for the same target is closed now."""
+        """Schedule `following` to be closed later, and close any older one for the same target."""
         self._drop(target)
         loop = asyncio.get_running_loop()
         timer = loop.call_later(limits.HTTP_FOLLOWED_MS / 1000.0, self._drop, target)

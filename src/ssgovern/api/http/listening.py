@@ -14,7 +14,7 @@ from starlette.types import Receive
 from ssgovern.errors import SsGovernError
 
 
-class ListenerLeft(Exception):  # noqa: N818 - it unwinds an answer that nobody waits for
+class ListenerLeft(Exception):  # noqa: N818 - it aborts a response, and is not an error
     """The client disconnected before the response was complete."""
 
 

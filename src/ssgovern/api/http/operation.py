@@ -1,4 +1,4 @@
-"""The definition of an open API operation, and the headers and errors that many share."""
+"""The definition of an open API operation, and common request headers and error codes."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
 """Parameters and bodies of requests to the open API, as types.
 
 Requests are validated against these types first, and the OpenAPI description is generated from
-them. Field names match the responses (`bodies`). The types bound size and shape; the model's limits
-on values are checked where a value is used.
+them. Field names match the responses (`bodies`). The types check only size and shape; the rules of
+`ssgovern.model` are checked later, where a value is used.
 """
 
 from __future__ import annotations
@@ -259,7 +259,7 @@ class HealthCheckAsk(Ask):
         default=0, ge=0, le=limits.CHECK_TIMEOUT_MS_MAX, description="0: 10 seconds"
     )
     method: str = Field(default="", max_length=16, description="empty: GET")
-    # Without `repr`, these stay out of the audit.
+    # The audit log shows a check by its `repr`, so `repr=False` keeps these fields out of it.
     headers: Metadata = Field(default={}, repr=False)
     body: str = Field(default="", max_length=limits.CHECK_REQUEST_BYTES_MAX, repr=False)
     tls: bool = Field(default=False, description="for tcp and grpc")

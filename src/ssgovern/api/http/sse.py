@@ -28,7 +28,7 @@ def failure(error: SsGovernError) -> bytes:
 
 
 def not_now(error: SsGovernError) -> bytes:
-    """Return a complete stream with only a retry delay and an error.
+    """Return a complete event stream that holds only a retry delay and an error.
 
     It is sent with status 200, because after any other status a browser's EventSource stops
     reconnecting.

@@ -1,8 +1,8 @@
 """Access control for the native protocol, and the requests that administer it.
 
 Maps each request type to the right it requires; `service.access` checks the right. While access
-control is off, the server uses its unguarded handlers, at no cost. Invariant: a type missing from
-`GUARDS` requires admin rights, so a new type is never left open by mistake.
+control is off, the server calls the handlers without these guards, so they cost nothing. Invariant:
+a type missing from `GUARDS` requires admin rights, so a new type is never left open by mistake.
 """
 
 from __future__ import annotations
@@ -213,7 +213,8 @@ def recheck_connections(
 ) -> None:
     """Close connections whose principal is invalid or may no longer read its subscriptions.
 
-    Connections opened while access control was off are authenticated with their hello's token.
+    A connection opened while access control was off is authenticated now, with the token that it
+    sent in its hello.
     """
     others = dict.fromkeys(changed)
     for connection in connections:
@@ -239,7 +240,8 @@ def recheck_connections(
 def _check_followed(access: Access, principal: Principal | None, target: Target) -> None:
     """Raise if a subscription no longer fits the principal's rights.
 
-    That is the case if its service is unreadable, or if the readable part of its pattern changed.
+    A subscription to a service fails if the principal may not read it. A subscription to a pattern
+    fails if the part of the pattern that the principal may read has changed.
     """
     if isinstance(target, ServiceKey):
         access.check_topic(principal, target)

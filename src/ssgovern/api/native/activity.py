@@ -1,7 +1,7 @@
 """Handlers for session listings and recent events.
 
-Long polls for events are checked a few times a second, by a timer that runs only while there are
-any. Invariants: each long poll is answered once, by its deadline, unless its connection closes; the
+A timer checks the long polls for events a few times a second; it runs only while some are waiting.
+Invariants: each long poll is answered once, by its deadline, unless its connection closes; the
 response is filtered by the client's rights at that time.
 """
 

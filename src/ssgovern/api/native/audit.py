@@ -1,11 +1,11 @@
-"""Audits native requests, and serves reads of the audit.
+"""Records native requests in the audit log, and answers requests to read that log.
 
-Recorded: operators' changes, on commit and with the previous values; backups of users, tokens and
-roles; rejected requests. Clients' changes to their own instances are not recorded.
+The log records operators' changes (once committed, with the previous values), backups of users,
+tokens and roles, and rejected requests. Clients' changes to their own instances are not recorded.
 
-A forwarded request is recorded under the forwarding node's name, and that node records the original
-caller. A forwarded request without a principal is not recorded here, because anonymous callers
-could otherwise flood the audit log.
+A forwarded request is recorded under the forwarding node's name, and the forwarding node records
+the original caller in its own log. A forwarded request without a principal is not recorded here,
+because anonymous callers could otherwise flood the audit log.
 """
 
 from __future__ import annotations

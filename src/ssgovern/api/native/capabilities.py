@@ -2,8 +2,9 @@
 
 All capabilities share one message type, so they need not coordinate type numbers.
 
-Looks up the operation, checks its right and calls it. No capability is named here: each supplies a
-table of `NativeOperation`s and a service object. Invariant: every request gets exactly one reply.
+This module looks up the operation, checks the caller's right, and calls the handler. No capability
+is named here: each supplies a table of `NativeOperation`s and a service object. Invariant: every
+request gets exactly one reply.
 """
 
 from __future__ import annotations
@@ -58,7 +59,7 @@ class NativeOperation(Generic[R]):
     about: Callable[[R], model_pb2.ServiceKey | None] | None = None
     """Returns the key to check the right on.
 
-    Without one, the caller needs the right on at least one key, and the handler filters its
+    If there is no key, the caller needs the right on at least one key, and the handler filters its
     results by `NativeRequest.reach`.
     """
     shortcut: Callable[[NativeConnection, int, bytes], bool] | None = None
@@ -152,8 +153,9 @@ class NativeRequest(Generic[R]):
     def reply(self, response: Message, *, long: bool = False) -> None:
         """Send the response.
 
-        With `long`, raises OverloadedError if too many large responses are already being sent. The
-        limit exists because all subscribers of a large document tend to fetch it at the same time.
+        Set `long` for a large response. This then raises OverloadedError if too many large
+        responses are already being sent. The limit exists because all subscribers of a large
+        document tend to fetch it at the same time.
         """
         if long:
             self._admit_long_reader()
@@ -221,7 +223,7 @@ class NativeRequest(Generic[R]):
         connection.flush()
 
     def try_admit(self) -> bool:
-        """Whether an expensive query may run now. If not, it is queued and dispatched again."""
+        """Whether an expensive query may run now. If not, its handler is called again later."""
         return self._connection.try_admit(_CAPABILITY, self._request_id, self._body)
 
     def note(

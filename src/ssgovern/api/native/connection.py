@@ -1,8 +1,8 @@
 """One client's connection: handshake, requests, responses and pushes.
 
-Translates between frames and use cases, and has no registry logic. An invalid request gets an error
-response; a protocol violation closes the connection. Requests in flight, subscriptions and unsent
-bytes are all bounded.
+Translates between frames and calls to `service`, and has no registry logic. An invalid request gets
+an error response; a protocol violation closes the connection. Requests in flight, subscriptions and
+unsent bytes are all bounded.
 """
 
 from __future__ import annotations
@@ -91,7 +91,7 @@ class ConnectionHost(Protocol):
     handlers: Mapping[int, Handler]
     """Request handlers by message type."""
     access: Access
-    """Access control, which `handlers` consult when it is enforced."""
+    """Access control. While it is on, `handlers` check each request against it."""
     audit: Audit
     work_queue: WorkQueue
     """Spreads expensive requests over event loop iterations."""
@@ -122,7 +122,7 @@ class ConnectionHost(Protocol):
         """Handle a completed handshake."""
 
     def leaving(self, connection: NativeConnection) -> None:
-        """Start the timeout after which a connection that lost its session is closed by force."""
+        """Abort this connection, which has lost its session, unless it closes within a timeout."""
 
     def idle(self, connection: NativeConnection) -> None:
         """Handle a connection that has lately sent only heartbeats and applied positions."""
@@ -215,9 +215,12 @@ class NativeConnection(FrameConnection):
         super().__init__(limits.HELLO_FRAME_BODY_BYTES_MAX)
         self.host = host
         self.descriptor: int | None = None
-        """The socket, unless it is simulated or has TLS. Valid only while `transport` is set."""
+        """The socket's file descriptor, valid only while `transport` is set.
+
+        It is None for simulated and TLS connections.
+        """
         self._idle_reads = 0
-        """Consecutive reads of heartbeats or applied positions."""
+        """How many reads in a row contained heartbeats or applied positions."""
         self._output: list[bytes] = []
         self._output_bytes = 0
         self._reading = False
@@ -227,7 +230,7 @@ class NativeConnection(FrameConnection):
         self.principal: Principal | None = None
         self.token = ""
         self.nonce = b""
-        """The challenge sent on this connection. A node must answer it in its token."""
+        """The challenge sent on this connection. A node's token must be computed from it."""
         self.in_flight = 0
         self.subscriptions: dict[int, Target] = {}
         self._subscription_ids = count(1)
@@ -330,8 +333,9 @@ class NativeConnection(FrameConnection):
             self.reply_error(type_, request_id, error_to_wire(error))
 
     def _on_quiet_heartbeat(self, session: ServerSession, request_id: int, body: bytes) -> None:
-        """Answer a heartbeat that begins, renews or ends the session's quiet time."""
-        # Avoid protobuf in the usual case: with cold caches it adds half to the heartbeat's cost.
+        """Answer a heartbeat that requests, renews or ends permission to send fewer heartbeats."""
+        # Compare bytes in the usual case: with cold CPU caches, decoding makes a heartbeat about
+        # 50% more expensive.
         wanted = body == _ONLY_FOLLOWS or decode(native_pb2.HeartbeatRequest, body).only_follows
         quiet_ms = self.host.registry.sessions.set_quiet(session, wanted=wanted)
         self.reply(_HEARTBEAT, request_id, self.host.heartbeat_body + _encode_grant(quiet_ms))
@@ -433,7 +437,7 @@ class NativeConnection(FrameConnection):
     @property
     def can_push(self) -> bool:
         """Whether pushes may be sent now."""
-        # This and `send_push` repeat `is_open` and `send` for speed: they run for every subscriber.
+        # `can_push` and `send_push` run for every subscriber, so they inline `is_open` and `send`.
         transport = self.transport
         return not (self._write_paused or transport is None or transport.is_closing())
 
@@ -584,7 +588,7 @@ class NativeConnection(FrameConnection):
             )
 
     def try_admit(self, type_: int, request_id: int, body: bytes) -> bool:
-        """Whether an expensive request may run now. If not, it is queued and dispatched again.
+        """Whether an expensive request may run now. If not, its handler is called again later.
 
         Raises OverloadedError if this connection has too many requests in flight.
         """
@@ -617,9 +621,9 @@ class NativeConnection(FrameConnection):
         self.in_flight += 1
 
     def _begin_streak(self) -> RegistrationStreak | None:
-        """Run the checks of `on_frame` once for consecutive registrations; None if one fails.
+        """Run the checks of `on_frame` once for a series of registrations; None if a check fails.
 
-        Only the twin of `_handle_frames` calls this and `_admit_to_streak`.
+        This method and `_admit_to_streak` are called only by the C version of `_handle_frames`.
         """
         session, host, transport = self.session, self.host, self.transport
         if session is None or session.connection is not self or self._write_paused or host.stopping:
@@ -704,7 +708,7 @@ def _shared_features(features: str) -> str:
 
 @cache
 def _encode_grant(quiet_ms: int) -> bytes:
-    """Return the field to append to an encoded HeartbeatResponse."""
+    """Encode the `quiet_ms` field, for appending to an encoded HeartbeatResponse."""
     return native_pb2.HeartbeatResponse(quiet_ms=quiet_ms).SerializeToString()
 
 

@@ -27,9 +27,9 @@ class ConnectionLimits:
         """`descriptors` is the process's file descriptor limit, or 0 if unknown.
 
         The descriptor limit affects only the clients' fair shares. Other nodes can still connect
-        when descriptors run out, because the server then evicts the oldest connection without a
-        hello. `spare` connections beyond the limits may start a handshake, since they may come from
-        other nodes.
+        when descriptors run out, because the server then evicts the oldest connection that has not
+        sent a hello. `spare` connections beyond the limits may start a handshake, since they may
+        come from other nodes.
         """
         self._most = most
         self._most_per_address = most_per_address

@@ -2,7 +2,8 @@
 
 Each update starts at the version last sent to that client, so a congested client gets one combined
 update. An update is encoded once per starting version, because thousands of clients need the same
-one after a failover. The map's content is opaque here; the state is one number per connection.
+one after a failover. This module never looks inside the map; it stores only one version number per
+connection.
 """
 
 from __future__ import annotations

@@ -23,7 +23,7 @@ from ssgovern.compiled import twin
 from ssgovern.wire.frames import MessageType
 
 _EVENTS_MAX = 1024
-"""Sockets that one system call reports."""
+"""The maximum number of ready sockets that one `epoll` call returns."""
 _READ_BYTES = 512
 _IDLE_TYPES = tuple(each.to_bytes(2) for each in (MessageType.HEARTBEAT, MessageType.APPLIED))
 
@@ -39,15 +39,16 @@ class Parkable(Protocol):
 
 
 def is_idle_read(received: bytes) -> bool:
-    """Whether a read has emptied its socket and begins with a heartbeat or applied positions.
+    """Whether `received` is short and begins with a heartbeat or applied positions.
 
-    The frame is not validated, because a wrong guess only delays that client's next read.
+    A short read means that the socket has no more data. The frame is not validated, because a wrong
+    guess only delays that client's next read.
     """
     return len(received) < _READ_BYTES and received[6:8] in _IDLE_TYPES
 
 
 class Parking:
-    """The parked connections of one port. Holds a descriptor and a timer while there are any."""
+    """The parked connections of one port. Its epoll and timer exist only while any are parked."""
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
@@ -97,7 +98,8 @@ class Parking:
             epoll.close()
             return
         self._poll_later(epoll)
-        # Read every ready socket, or slow iterations of the loop would starve heartbeats.
+        # Read all ready sockets now. With only one batch per poll, heartbeats would pile up unread
+        # whenever the event loop is slow.
         for _ in range(len(self._parked) // _EVENTS_MAX + 1):
             ready = epoll.poll(0, _EVENTS_MAX)
             self._read(ready)

@@ -1,12 +1,15 @@
 """Limits the client input that one iteration of the event loop handles.
 
 Without a limit, an iteration reads the whole input of every client, which can take seconds. The
-node's own heartbeats, Raft and replication need several iterations each, so the node would lose its
-lease to its clients. Beyond the budget a connection waits in a queue with one read, and is not read
-again until that is handled; TCP then slows the client down.
+node's own heartbeats, Raft and replication need several iterations each, so busy clients could make
+the node lose its lease.
 
-The queue also pauses while many entries are uncommitted, because all copies apply a backlog in one
-iteration. The pause is limited, so that a shard that cannot commit does not block the others.
+Each iteration therefore has a budget. Once it is spent, a connection's received bytes wait in a
+queue, and its socket is not read again until they are handled; TCP then slows the client down.
+
+The queue also pauses while many entries are uncommitted, because every copy of a shard applies the
+whole backlog in one iteration. The pause has a time limit, so that a shard that cannot commit does
+not block the other shards.
 
 The budget is in bytes, not in time, so that simulations stay deterministic.
 
@@ -40,7 +43,7 @@ class QueuedReader(Protocol):
 
 
 class ReadQueue:
-    """Handles reads at once within a budget, and the others in later iterations, oldest first."""
+    """Handles reads at once while the budget lasts, and queues the rest for later iterations."""
 
     def __init__(self, is_backlogged: Callable[[], bool]) -> None:
         """`is_backlogged` returns whether many of this node's entries wait for their commit."""
@@ -49,7 +52,7 @@ class ReadQueue:
         self._left_bytes = limits.CLIENT_READ_BUDGET_BYTES
         self._keep_alive_at_s = 0.0
         self._refills = False
-        """Whether a refill is scheduled. It always is while connections wait."""
+        """Whether a refill of the budget is scheduled. Always true while connections wait."""
         self.waiting: OrderedDict[QueuedReader, bytes] = OrderedDict()
         """The unhandled bytes of each connection that is paused. Do not modify."""
 
@@ -57,7 +60,7 @@ class ReadQueue:
         return f"<ReadQueue waiting={len(self.waiting)} left_bytes={self._left_bytes}>"
 
     def offer(self, reader: QueuedReader, received: bytes) -> None:
-        """Let `reader` handle the bytes now, or pause it until their turn."""
+        """Let `reader` handle the bytes now, or queue the bytes and pause its socket."""
         if reader in self.waiting:
             # TLS may still deliver bytes that it has already decrypted.
             self.waiting[reader] += received

@@ -201,7 +201,7 @@ class NativeServer:
             self._server.close()
 
     def close_all(self) -> None:
-        """Close every connection after what is queued has been sent."""
+        """Close every connection once its queued output has been sent."""
         for connection in list(self._connections):
             connection.flush()
             connection.close()
@@ -330,14 +330,14 @@ class NativeServer:
         self._strangers.pop(connection, None)
 
     def leaving(self, connection: NativeConnection) -> None:
-        # Unpark it, or parking would keep reading after the transport has stopped.
+        # Unpark the connection, or `Parking` would keep reading after the transport has stopped.
         self.parking.unpark(connection)
         # Reinsert at the end, to keep the dict ordered by deadline.
         self._strangers.pop(connection, None)
         self._strangers[connection] = self.now_ms() + limits.HELLO_TIMEOUT_MS
 
     def idle(self, connection: NativeConnection) -> None:
-        # A connection without a session may still be handed over to the peer acceptor.
+        # Never park a connection without a session: it may yet be handed over to the peer acceptor.
         if len(self) >= limits.PARKING_CONNECTIONS_MIN and connection.session is not None:
             self.parking.maybe_park(connection)
 

@@ -1,7 +1,7 @@
 """The forms of the access page, which change users, tokens and roles.
 
 Invariants: a new secret appears only in the response to the requester, never in the audit log;
-admins cannot remove their own admin rights, so one always remains who can log in.
+admins cannot remove their own admin rights, so at least one admin can always log in.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Describes audit log entries in the reader's language.
 
 An entry records the name of a native request, or the method and path of an HTTP request. This
-module maps those to texts; unknown requests are shown as recorded. Pure.
+module turns each known request into a phrase, and shows an unknown one as recorded. It does no I/O.
 """
 
 from __future__ import annotations

@@ -195,7 +195,10 @@ class Console:
     # --- requests --------------------------------------------------------------------------
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Serve one request. Errors become a page if HTML is expected, else a RefusedError."""
+        """Serve one request.
+
+        An error is shown as a page if the client expects HTML, and raised as RefusedError if not.
+        """
         raw_path = scope["raw_path"].decode("ascii")
         headers = reading.headers_of(scope["headers"])
         if raw_path == "/":
@@ -218,7 +221,8 @@ class Console:
             response = await self._answer(call)
         except SsGovernError as error:
             if not _wants_page(call):
-                # `HttpApp` sends and audits this error; only its message is translated here.
+                # Only translate the message here. `HttpApp` sends the error and writes the audit
+                # entry.
                 raise RefusedError(error, detail=renderer.fault(error)) from error
             response = self._failed(call, error)
         if call.query.get("lang") in LANGUAGES and not is_live:
@@ -537,7 +541,7 @@ class Console:
             self._gate.access.check_everywhere(call.who, action)
 
     def _reach(self, call: ConsoleCall) -> Reach | None:
-        """Return the services the caller may read, or None for all. Raises if there are none."""
+        """Return the services the caller may read (None means all). Raises if it may read none."""
         return None if self._gate is None else self._gate.access.reach(call.who, "read")
 
 

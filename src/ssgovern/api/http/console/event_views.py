@@ -1,8 +1,8 @@
 """Renders events: timelines, and the events page with its filters.
 
 Controller decisions are described in the user's language from their structured `ClusterFact`.
-Invariant: shard moves do not drown out service events, because moves are shown only on request and
-similar ones are merged into one line.
+Invariant: shard moves do not drown out service events. They are shown only on request, and similar
+moves are merged into one line.
 """
 
 from __future__ import annotations
@@ -81,7 +81,7 @@ class EventSelection(NamedTuple):
     ends: str = ""
     """The end of the time range, in local time and in the format of a `datetime-local` input."""
     zone: int = 0
-    """Minutes from local time to UTC."""
+    """The minutes to add to local time to get UTC."""
     more: bool = False
 
     @classmethod
@@ -109,7 +109,7 @@ class EventSelection(NamedTuple):
         return tuple(_CHOICES)
 
     def query(self, **other: object) -> str:
-        """Return the filter as a query string; values in `other` replace its own."""
+        """Return the filter as a query string; `other` overrides individual parameters."""
         parameters = {
             "ns": self.ns,
             "q": self.q,

@@ -34,7 +34,10 @@ class ConsoleExtension(NamedTuple):
     form_bytes_max: int = limits.HTTP_BODY_BYTES_MAX
     """Size limit for its form submissions."""
     service_link: Callable[[ServiceKey], str] | None = None
-    """Returns the URL of the capability's page about a service. Its label is `MENU_of_service`."""
+    """Returns the URL of the capability's page about a service.
+
+    The link's label is the text with the key `<menu>_of_service`.
+    """
 
 
 @cache

@@ -1,8 +1,8 @@
 """Keeps open pages up to date: sends the changed parts as server-sent events.
 
 Invariants: the first change after an idle period is sent immediately, and further ones at most once
-per `CONSOLE_TICK_MS`; only differences are sent, or everything if the page's content is unknown;
-keep-alives continue however slow other nodes are; streams and cached views are bounded.
+per `CONSOLE_TICK_MS`; only differences are sent, unless the node does not know what the page shows;
+slow nodes never delay keep-alives; streams and cached views are bounded.
 """
 
 from __future__ import annotations
@@ -120,7 +120,8 @@ class Streams:
     async def _pause(self, seen: int, *, is_busy: bool) -> bool:
         """Wait until the next refresh; return whether anything changed meanwhile.
 
-        A change of rights always ends the wait early; other changes do so unless `is_busy`.
+        A change of rights always ends the wait early. A change of data ends it early only if
+        `is_busy` is false, which means that nothing changed during the previous wait.
         """
         loop = asyncio.get_running_loop()
         ends_s = loop.time() + limits.CONSOLE_TICK_MS / 1000.0

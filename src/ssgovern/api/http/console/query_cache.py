@@ -1,8 +1,8 @@
 """Cached cluster-wide queries for pages: events, sessions, subscribers, audit log, access.
 
 Results are cached briefly, so nodes are queried about once a second however many pages are open.
-Invariants: errors are returned as values, so that a page shows one in place of the affected section
-and keeps the rest; the cache is bounded.
+Invariants: errors are returned as values, so that a page can show the error in the affected section
+and still show the other sections; the cache is bounded.
 """
 
 from __future__ import annotations
@@ -213,8 +213,8 @@ class QueryCache:
     ) -> T | SsGovernError:
         """Return a query's cached or fresh result, or its error.
 
-        A result is reused for `fresh_s`. With `lasts`, a successful one is reused until it is
-        evicted or invalidated.
+        A result is reused for `fresh_s`. If `lasts` is true, a successful result is reused until it
+        is evicted or invalidated.
         """
         loop = asyncio.get_running_loop()
         cached = self._results.setdefault(cache_key, _CachedResult())

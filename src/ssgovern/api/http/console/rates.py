@@ -1,8 +1,9 @@
 """Cluster-wide chart data, combined from each node's recent measurements.
 
-Pure. Nodes measure over unaligned periods; a point is the sum of all nodes' rates at one instant.
-Invariants: a finished point never changes, so pages receive only new ones; memory is bounded by
-`limits.CHART_PERIODS_MAX`, regardless of the number of nodes.
+This module does no I/O. The nodes' measuring periods start at different times, so a chart point
+sums the rates of the periods that contain its timestamp. Invariants: a finished point never
+changes, so pages receive only new ones; memory is bounded by `limits.CHART_PERIODS_MAX`, regardless
+of the number of nodes.
 """
 
 from __future__ import annotations
@@ -79,7 +80,8 @@ class Rates:
         for period in details.periods:
             ended_ms = now_ms - period.ended_ms
             if ended_ms < known_ms + _PERIOD_MS // 2:
-                # Already counted. The half-period tolerance absorbs varying network delay.
+                # This period is already counted. Its computed end varies with network delay, so the
+                # comparison tolerates half a period.
                 continue
             began_ms = ended_ms - period.took_ms
             if abs(began_ms - known_ms) < _PERIOD_MS // 2:

@@ -64,9 +64,9 @@ def renderers() -> dict[Language, Renderer]:
 
 
 async def compile_templates(worker_queue: WorkerQueue) -> None:
-    """Have the worker process compile the templates, unless that has been done.
+    """Compile the templates in the worker process, if they are not compiled yet.
 
-    Compiling takes most of a second, which would delay a node's start or stall its event loop.
+    Compiling takes most of a second. In this process it would delay startup or stall the loop.
     """
     if not _COMPILED.is_complete:
         _COMPILED.by_key |= await worker_queue.do("templates", _bytecode)

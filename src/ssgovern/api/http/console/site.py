@@ -34,7 +34,7 @@ class Page(NamedTuple):
     menu: str = ""
     """The menu entry to highlight; defaults to the template's name."""
     wait_ms: int = limits.CONSOLE_RENDER_WAIT_MS
-    """How long loading the page waits for a query. A later result arrives as a live update."""
+    """How long loading the page waits for a query. Slower results come as live updates."""
 
 
 class Site:
@@ -55,7 +55,7 @@ class Site:
         self.pages: Routes[Page] = Routes()
         self.handlers: Routes[Handler] = Routes()
         self.service_panels: dict[str, Callable[[ConsoleCall], Awaitable[str]]] = {}
-        """Renders the live fragments under a service's instances, by their element ids."""
+        """By element id, the function that renders each live panel below a service's instances."""
         self.worker_queue = WorkerQueue(backend.runtime)
         """Keeps long computations, such as diffs, off the event loop."""
 

@@ -2,7 +2,7 @@
 
 Local shards are counted from this node's state, and recounted only when they change; the rest is
 fetched from other nodes. Invariants: nothing is collected while no page is open; collection runs at
-most once per `limits.CONSOLE_PERIOD_MS`, however many are open; instances are never scanned,
+most once per `limits.CONSOLE_PERIOD_MS`, however many pages are open; instances are never scanned,
 because services keep their own counts.
 """
 

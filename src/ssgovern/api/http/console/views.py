@@ -44,7 +44,7 @@ class TableQuery:
     first: int = 0
 
     def query(self, **other: object) -> str:
-        """Return these settings as a query string; values in `other` replace them."""
+        """Return these settings as a query string; `other` overrides individual parameters."""
         parameters: dict[str, object] = {
             "q": self.q,
             "ns": self.ns,

@@ -72,7 +72,7 @@ class _Source(Protocol):
 
     @property
     def is_behind(self) -> bool:
-        """Whether some shards could not be read, and will be read again."""
+        """Whether reading some shards failed. Those shards are retried later."""
 
     @property
     def has_more(self) -> bool:
@@ -84,7 +84,7 @@ class _Source(Protocol):
     def following(self) -> AbstractAsyncContextManager[None]:
         """Enable change notifications for the duration of the block.
 
-        Earlier changes are not notified, so call `read` after entering the block.
+        Changes made before the block cause no notification, so call `read` after entering it.
         """
 
     async def woken(self, seconds: float) -> None:
@@ -130,7 +130,7 @@ class _LocalChanges:
 
 
 class _PrimaryChanges:
-    """Reads changes from the primaries of the shards that the node's client reports as changed.
+    """Reads changes from the primaries, for the shards in which the gateway reports a change.
 
     An unavailable shard never blocks the changes of other shards.
     """
@@ -164,9 +164,9 @@ class _PrimaryChanges:
         now_s = self._loop.time()
         is_current = self._notifications is not None and self._notifications.is_current
         if now_s - self._all_read_s >= _REFRESH_S or (is_current and not self._was_current):
-            # Also read the shards without a notification. This keeps the reader's position recent,
-            # so that resuming resends little. It also finds changes made while a shard's feed was
-            # not up to date, which produce no notification.
+            # Read all shards, even those with no notification. This keeps the reader's position
+            # recent, so that little is resent when it resumes. It also finds the changes that
+            # caused no notification because the gateway's subscription was not up to date.
             self._unread = dict.fromkeys(known)
             self._all_read_s = now_s
         self._was_current = is_current

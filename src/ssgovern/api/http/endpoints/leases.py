@@ -90,7 +90,7 @@ async def renew(context: ApiContext, request: ApiRequest) -> Answer:
 
 
 async def _why_unknown(context: ApiContext, key: ServiceKey, instance_id: str) -> SsGovernError:
-    """Return the error for an unknown lease, naming the instance's new owner if it has one.
+    """Return the error for an unknown lease. It says whether the instance has a new owner.
 
     The error includes the new owner's address, because the previous owner should register again
     only if it serves that same address.
@@ -127,7 +127,7 @@ def _result(outcome: int | SsGovernError) -> bodies.RenewalResult:
 
 
 def registrar_of(backend: Backend) -> Registrar:
-    """Return a registrar that renews leases locally in shards whose primary is this node."""
+    """Return a registrar that skips the gateway when renewing in a shard that this node leads."""
 
     def renew_locally(
         key: ServiceKey, request: native_pb2.RenewRequest

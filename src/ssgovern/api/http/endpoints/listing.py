@@ -1,8 +1,8 @@
 """Endpoints that list the services and namespaces of the whole cluster, in pages.
 
 A page is merged from one page of each primary; a node that holds all shards reads locally.
-Invariants: every shard is listed by a node that was its primary, or the request fails; the cost of
-a page depends only on its size and the number of nodes.
+Invariants: a merged page gets each shard's services from that shard's primary, or the request
+fails; the cost of a page depends only on its size and the number of nodes.
 """
 
 from __future__ import annotations
@@ -329,9 +329,10 @@ async def namespaces(context: ApiContext, api_request: ApiRequest) -> Answer:
 async def _of_all_nodes(
     context: ApiContext, request: native_pb2.NamespacesRequest
 ) -> tuple[list[str], bool]:
-    """Merge the namespaces of all responding nodes. A failed node's replicas stand in for it.
+    """Merge the namespaces of all nodes that respond.
 
-    Raises a failed node's error if no in-sync copy of one of its shards responded.
+    A failed node is ignored if, for each of its shards, another in-sync copy responded. Otherwise
+    its error is raised.
     """
     outcomes = await context.backend.gateway.ask_all(
         MessageType.NAMESPACES, request, native_pb2.NamespacesResponse

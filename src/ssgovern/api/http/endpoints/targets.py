@@ -1,7 +1,7 @@
 """The instances of a namespace, in the format of Prometheus's HTTP service discovery.
 
-Prometheus replaces its targets with each answer and keeps them after an error. So the list is
-complete, or the request fails.
+Prometheus replaces all its targets with each answer, but keeps the old ones after an error. So this
+endpoint fails rather than return a partial list.
 """
 
 from __future__ import annotations

@@ -1,13 +1,13 @@
 """Waits for changes of one service, by long poll or as an event stream.
 
 For a local shard, a change wakes the request, which then reads the difference from the state.
-Nothing is buffered for a slow reader, and its changes coalesce. Other shards are followed through
-the node's own client.
+Nothing is buffered: a slow reader receives several changes merged into one. Other shards are
+followed through the node's own client.
 
 Invariants: a stream starts by bringing the reader up to date or confirming that it is, and each
 delta follows the previous event; an event's id is the position to resume from, and is sent only
-after everything before it; a stream ends when its shard leaves this node, and resuming it elsewhere
-misses nothing.
+after all changes up to that position; a stream ends when its shard leaves this node, and resuming
+it elsewhere misses nothing.
 """
 
 from __future__ import annotations
@@ -253,8 +253,9 @@ async def _here(
     waker.behind.clear()
     position = position_here(context, key)
     if known == position and known.revision:
-        # The reader is up to date. Its position pairs the shard's current epoch with the service's
-        # last revision, which may be from an older epoch, so continue from the shard's position.
+        # The reader is up to date, but `known` may not be a real log position: it combines the
+        # shard's current epoch with the service's last revision, which may be from an older epoch.
+        # So continue from the shard's position instead.
         known = context.backend.registry.state_of(key).position
     first, has_none, quiet_s = True, False, 0.0
     try:

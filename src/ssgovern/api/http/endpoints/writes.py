@@ -1,7 +1,8 @@
 """Registers, changes and removes instances over HTTP.
 
-Translates between HTTP and `Registrar`. Invariants: a request with a lease acts only as that
-lease's owner; repeating a successful request has no further effect.
+Translates between HTTP and `Registrar`. Invariants: a request that carries a lease acts as that
+lease's owner, and so cannot change another owner's instance; repeating a successful request has no
+further effect.
 """
 
 from __future__ import annotations

@@ -75,11 +75,12 @@ _EVENTS = {
 class HttpApp:
     """The ASGI application. `hosts` are the accepted Host names; None accepts any.
 
-    Checking the Host header prevents DNS rebinding, by which any web page could read a node that
-    has no access control. If other machines can reach the node (`reached`), Host is checked only
-    for browsers, and only while access control is off.
+    Checking the Host header prevents DNS rebinding, an attack that lets any web page read from a
+    node without access control. If other machines can reach the node (`reached`), Host is checked
+    only for browsers, and only while access control is off.
 
-    `pages` (the console) handles all unrouted paths. `outside` holds the proxy settings.
+    `pages` is the console, which handles the paths that match no route here. `outside` holds the
+    proxy settings.
     """
 
     def __init__(

@@ -1,9 +1,9 @@
 """Throttles failed log-ins, to slow down guessing without locking other users out.
 
 Pure. A (name, address) pair is throttled after a few failures. An address or a name alone is
-throttled only after many more, because all clients behind a load balancer share an address. A
-browser in which the user has logged in before is exempt from those wider limits. Client-supplied
-origin headers are not trusted. Invariant: memory is bounded.
+throttled only after many more, because all clients behind a load balancer share an address. If the
+user has logged in from the same browser before, only the limit on the pair applies. Headers in
+which a client states its own address are not trusted. Invariant: memory is bounded.
 """
 
 from __future__ import annotations

@@ -4,8 +4,8 @@ Handles headers, cookies and forms; `service.access` decides on permissions. A l
 memory, so it is valid only on this node and until it restarts.
 
 Invariants: a write needs a CSRF token besides the cookie; only hashes of passwords and cookies are
-stored; neither message nor timing reveals whether the name or the password was wrong; every table
-is bounded.
+stored; a failed log-in does not reveal, by its message or timing, whether the user exists; every
+table is bounded.
 """
 
 from __future__ import annotations

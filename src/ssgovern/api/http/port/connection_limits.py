@@ -4,9 +4,10 @@ Pure. A connection is `idle` between requests, `receiving` while request headers
 while its request is handled, and `leaving` while it closes. Leaving connections do not count
 against the limit.
 
-Busy connections are never evicted, and each address gets a fair share of them (`transport.shares`).
-Idle connections are evicted first, then slow senders. If the new connection's address holds most of
-the idle connections, one of those is evicted.
+Busy connections are never evicted, and each address is limited to a fair share of them
+(`transport.shares`). Idle connections are evicted first, then `receiving` ones. If the new
+connection's address holds most of the idle connections, one of that address's idle connections is
+evicted.
 """
 
 from __future__ import annotations

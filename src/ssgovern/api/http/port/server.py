@@ -1,13 +1,13 @@
-"""The HTTP port: uvicorn's protocol in the node's own loop, with the limits it lacks.
+"""The HTTP port: runs uvicorn's protocol class in the node's event loop, and adds limits to it.
 
 Uvicorn limits neither the size of a request head nor the time it takes to arrive, and its server
-takes over the process's signals, so only its protocol class is used.
+class would take over the process's signal handlers. So only its protocol class is used.
 
 Invariants:
 - A connection uses bounded memory, and is closed if it makes no progress (`_deadline_s`).
-- At the limit, a new connection evicts one that is not busy. No address can occupy them all, and
-  health checks are answered even if all are busy (`room`).
-- A rejected client gets the reason as problem+json, if it can still read it.
+- At the limit, a new connection evicts one that is not busy. No single address can occupy all
+  connections, and health checks are answered even if all of them are busy (`room`).
+- A rejected client is sent the reason as problem+json, if the connection still allows that.
 - `stop` leaves no task, socket or timer behind.
 """
 
@@ -69,7 +69,7 @@ class Bounds(NamedTuple):
     idle_ms: int = limits.HTTP_IDLE_MS
 
 
-class _Refused(Exception):  # noqa: N818 - it unwinds a parser, and is no error of ours
+class _Refused(Exception):  # noqa: N818 - it aborts the parser, and is not an error
     """Raised from a parser callback to abort parsing and end the connection."""
 
 
@@ -87,7 +87,7 @@ class HttpServer:
             limits.HTTP_BODY_BYTES_MAX
         ),
     ) -> None:
-        """`body_bytes_max` returns the body limit of a method and path, if above the default."""
+        """`body_bytes_max(method, path)` may allow a route larger bodies than the default."""
         self.bounds = bounds or Bounds()
         self.room: ConnectionTable[HttpConnection] = ConnectionTable(
             self.bounds.connections_max, limits.HTTP_CONNECTIONS_SPARE
@@ -287,7 +287,8 @@ class HttpConnection(HttpToolsProtocol):
         self._host.room.on_closed(self)
         self._hang_up()
         super().connection_lost(exc)
-        # Break the reference cycles with requests: a node's garbage collector skips old objects.
+        # Break the reference cycles between this connection and its requests. They could leak,
+        # because a node's garbage collector almost never scans old objects.
         self.pipeline.clear()
         self._forget_request()
 
