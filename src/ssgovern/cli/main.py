@@ -10,7 +10,7 @@ from ssgovern.cli.exits import EXIT_USAGE
 
 def main() -> None:
     """Run the command line and exit with its code."""
-    # Objects created by imports are never freed, so collecting now would only slow the start.
+    # Objects created by imports are never freed, so garbage collection would only slow startup.
     gc.set_threshold(200_000)
     try:
         import click  # noqa: F401

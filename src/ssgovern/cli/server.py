@@ -144,7 +144,8 @@ def run_server(config: ServerConfig, source: str, failpoints: str) -> int:
     from ssgovern.node.server import run
 
     is_supervised = processes.needs_supervisor(config)
-    # Two processes cannot rotate one file, and the first node writes to `log.dir` itself.
+    # The supervisor logs to a subdirectory, because the first node logs to `log.dir` and two
+    # processes cannot rotate the same file.
     own_dir = {"dir": str(Path(config.log.dir) / "supervisor")} if is_supervised else {}
     setup = set_up_logs(config.log.model_copy(update=own_dir))
     progress = StartProgressLine(sys.stderr, time.monotonic)

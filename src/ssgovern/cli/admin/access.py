@@ -335,7 +335,7 @@ def _when(time_ms: int) -> str:
 
 
 def _used(token_id: str, uses: TokenUses) -> str:
-    """Describe a token's last use. Nodes know only of uses since they started."""
+    """Describe a token's last use. A node remembers only the uses since its own start."""
     use = uses.by_token.get(token_id)
     if use is None:
         known = f"not in the last {duration_text(uses.minutes * 60_000)}"

@@ -1,7 +1,8 @@
 """`access init`: create the first admin before any node is running.
 
 For a single node, writes the `access` file in its data directory. For a cluster, prints or writes a
-setting for every node's configuration, because there is no metadata log to store it in yet.
+setting for every node's configuration, because the metadata log, which would store the admin, does
+not exist yet.
 """
 
 from __future__ import annotations

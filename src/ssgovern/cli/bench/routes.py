@@ -1,7 +1,7 @@
 """Routes the load generator's sessions by the shard map, fetched from any reachable node.
 
-Needs only one connection and two messages, so it bypasses the SDK. Invariant: the map version never
-decreases within one cluster.
+Fetching the map takes only one connection and two messages, so this module does not use the SDK.
+Invariant: the map version never decreases within one cluster.
 """
 
 from __future__ import annotations

@@ -49,7 +49,7 @@ class NodeSecrets(NamedTuple):
 
 
 class RotationStep(NamedTuple):
-    """The next step of a rotation, with its name in JSON output, its nodes and its instructions."""
+    """The next step of a rotation: its JSON keyword, the nodes to change, and the instructions."""
 
     word: str
     nodes: tuple[int, ...]

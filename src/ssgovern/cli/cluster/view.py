@@ -35,8 +35,8 @@ class HealthSummary(NamedTuple):
 def health_of(status: ClusterStatus) -> HealthSummary:
     """Rate a cluster's health as good, degraded or bad.
 
-    It is bad if it rejects requests, and degraded if one more failure could make it do so. Rejected
-    writes are detected only if `status` was fetched with `shards=True`.
+    Bad means that the cluster rejects requests; degraded, that one more failure could cause that.
+    Rejected writes are detected only if `status` was fetched with `shards=True`.
     """
     missing = [node for node in status.awaited if not node.live]
     if missing:

@@ -26,7 +26,7 @@ def _lifeline() -> int:
 class Child:
     """A child process, in its own session so that the terminal's Ctrl-C does not reach it.
 
-    It runs `python -m module`, by default `ss-govern`, and ends at the latest with this process.
+    The child runs `python -m module` (by default `ss-govern`), and stops if this process ends.
     """
 
     def __init__(

@@ -142,7 +142,7 @@ class _NodeDemonstration(RegistryDemonstration):
 
         async def listen(view: PrefixSubscription) -> None:
             async for change in view:
-                changes.append(change)  # noqa: PERF401 - read while the loop runs
+                changes.append(change)  # noqa: PERF401 - the list must grow as changes arrive
 
         async with registry.subscribe_prefix("") as view:
             listening = asyncio.create_task(listen(view))

@@ -265,12 +265,13 @@ def console_port(port: int, others: Sequence[int] = ()) -> int:
 
 
 def spare_ports(nodes: Sequence[int], count: int) -> list[int]:
-    """Return `count` free ports following the first node's. A busy one is replaced by any port."""
+    """Return the `count` ports after the first node's, replacing each busy one by a free port."""
     ports = []
     with contextlib.ExitStack() as probes:
         for port in range(nodes[0] + 1, nodes[0] + 1 + count):
             probe = probes.enter_context(socket.socket())
-            # Outgoing connections could take a fixed port in that range before its server does.
+            # Avoid fixed ports in the ephemeral range: an outgoing connection could take one before
+            # the server binds it.
             is_usable = port < _EPHEMERAL_PORT_MIN and port not in nodes
             try:
                 ports.append(_bound(probe, port if is_usable else 0))

@@ -1,6 +1,7 @@
 """Runs `python -m MODULE ARGUMENT...`, and stops it when standard input ends.
 
-A demonstration holds the other end of that pipe, so its children stop even after `kill -9`.
+Standard input is a pipe from the demonstration, so the module stops even if the demonstration is
+killed with `kill -9`.
 """
 
 from __future__ import annotations

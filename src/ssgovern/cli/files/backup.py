@@ -160,7 +160,7 @@ async def _write(
 
 
 def _with_processes(data_dirs: tuple[Path, ...]) -> list[Path]:
-    """Add the directories of each machine's further processes, which hold other shards."""
+    """Add the directories of extra nodes (`server --processes`), which hold other shards."""
     paths = (
         directory_of(path, number)
         for path in data_dirs

@@ -1,7 +1,7 @@
 """One node under the supervisor, and the messages that the two exchange over a socket pair.
 
 The supervisor sends the configuration, so secrets never appear in arguments or the environment. The
-node stops cleanly when the supervisor closes its end or is killed.
+node stops cleanly when the supervisor closes its socket or is killed.
 """
 
 from __future__ import annotations
@@ -38,12 +38,12 @@ def values_of(config: ServerConfig) -> dict[str, Any]:
 
 
 def main(supervisor: Connection[Any, Any]) -> int:
-    """Run the node that the supervisor describes, reporting its progress and how it ended."""
+    """Run a node with the configuration from the supervisor; report its progress and outcome."""
     from ssgovern.node.logs import set_up_logs
     from ssgovern.node.server import run
 
     def report(message: object) -> None:
-        # A node that outlives its supervisor is already stopping.
+        # If the supervisor is gone, this node is already stopping, so the error can be ignored.
         with suppress(ConnectionError):
             supervisor.send(message)
 

@@ -1,4 +1,4 @@
-"""The cluster secret of processes that form a cluster by themselves."""
+"""Provides the cluster secret when the nodes of `server --processes` have no other peers."""
 
 from __future__ import annotations
 
@@ -16,9 +16,10 @@ FILE = "cluster.secret"
 
 
 def with_secret(config: ServerConfig) -> ServerConfig:
-    """Give a configuration without peers a secret, generated once and kept in its data directory.
+    """Add a cluster secret to a configuration that has neither peers nor a secret.
 
-    Without one, any program that reaches a port could join as a node. Raises ConfigError.
+    The secret is generated once and kept in the data directory. Without it, any program that
+    reaches a port could join as a node. Raises ConfigError.
     """
     if config.is_clustered or config.cluster.secret:
         return config

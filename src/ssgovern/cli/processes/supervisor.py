@@ -1,8 +1,9 @@
 """Starts a machine's nodes, restarts those that die, and stops them in order.
 
-It holds no state of the cluster and is not on any request's path. Invariants: no node outlives it;
-a wrong configuration ends the first start instead of being retried; the first process stops last,
-because it may be the controller that the others hand their shards to.
+The supervisor holds no cluster state and handles no requests. Invariants: no node outlives the
+supervisor; a configuration error during the first start stops all nodes instead of causing a
+restart; the first process stops last, because it may be the controller, which the other nodes need
+in order to hand over their shards.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ class NodeProcessHandle:
         self.ready: NodeReady | None = None
         self.ending: child.NodeFailed | child.NodeLeft | None = None
         self.channel: Connection[Any, Any] | None = None
-        """Open while the process runs."""
+        """The connection to the process; None unless the process is running."""
         self.start_at_s: float | None = 0.0
         """When to start the process; None while it runs, and if it must stay down."""
         self._process: subprocess.Popen[bytes] | None = None
