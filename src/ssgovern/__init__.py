@@ -5,8 +5,8 @@
         async with registry.subscribe("payments") as payments:
             instance = payments.choose()
 
-`ssgovern.blocking` offers the same API without `async`. Two lines put a service and its calls under
-the registry's rules:
+`ssgovern.blocking` offers the same API without `async`. Two lines make a service and its calls obey
+the registry's traffic rules:
 
     app = ssgovern.asgi.govern(app, service="web", port=8000)  # or ssgovern.wsgi
     http = ssgovern.httpx.client()  # or ssgovern.aiohttp, .requests, .grpc, .Api
@@ -270,7 +270,10 @@ _HOMES = {
 quickly.
 """
 _MODULES = ("aiohttp", "asgi", "blocking", "grpc", "httpx", "httpx2", "requests", "wsgi")
-"""Modules that need another library are not in `__all__`, so that `import *` works without it."""
+"""The submodules that are imported on first use.
+
+Those that need a third-party library are left out of `__all__`, so that `import *` always works.
+"""
 
 
 def __getattr__(name: str) -> object:

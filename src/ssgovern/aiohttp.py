@@ -40,5 +40,5 @@ def session(
 def middleware(
     registry: AnyRegistry | None = None, *, services: Mapping[str, str] | None = None
 ) -> aiohttp.ClientMiddlewareType:
-    """Return the client middleware alone, to be placed last in `middlewares`."""
+    """Return only the middleware, for your own session. Put it last in `middlewares`."""
     return GoverningMiddleware(registry, services)

@@ -82,8 +82,10 @@ class Capability:
     `api.gateway.Gateway` to other nodes.
     """
     companion: str = ""
-    """An asynchronous context manager that is open while a real process serves, but never in the
-    simulator, so it may start processes. It receives the `node.node.Node` and its configuration.
+    """An asynchronous context manager that is open while the node serves.
+
+    It receives the `node.node.Node` and its configuration. The simulator never runs it, so it may
+    start processes.
     """
     operations: str = ""
     """The capability's native protocol operations by name
@@ -102,13 +104,17 @@ class Capability:
     metrics: str = ""
     """A function that receives the service and yields `prometheus_client` metric families."""
     item_mark: str = ""
-    """Claims the configuration items `@SERVICE/...` whose names contain this text."""
+    """Configuration items `@SERVICE/...` whose names contain this text belong to the capability."""
     item_format: str = ""
-    """Checks and compiles the claimed items (`configuration.validating.formats.ItemFormat`)."""
+    """The format that checks and compiles the items selected by `item_mark`.
+
+    See `configuration.validating.formats.ItemFormat`.
+    """
     implied_rights: str = ""
-    """A function of a granted action and its service pattern. It yields the further pairs of action
-    and pattern that the grant includes. Each pattern ends in `*`, and allows only requests that
-    stay within it.
+    """A function that yields the extra rights that come with a granted right.
+
+    It receives the granted action and service pattern, and yields (action, pattern) pairs. Each
+    yielded pattern ends in `*`. A request that reaches beyond that pattern is denied, not filtered.
     """
     simulated: str = ""
     """The capability's simulator workload and checker (see `sim.judges.capability`)."""

@@ -244,7 +244,7 @@ class ClosedError(SsGovernError):
 
 
 class CorruptionError(SsGovernError):
-    """Bytes on disk that were known durable are damaged. Nothing was changed."""
+    """Data that had been written durably is now damaged on disk. Nothing was changed."""
 
     code = ErrorCode.CORRUPTION
 
@@ -280,7 +280,7 @@ class CallRefusedError(SsGovernError):
 
 
 class SwitchedOffError(CallRefusedError):
-    """A switch is on for this call."""
+    """The call was not sent, because a switch rule that matches it is turned on."""
 
 
 class CallLimitedError(CallRefusedError):

@@ -1,4 +1,4 @@
-"""gRPC channels to a service, and interceptors for the server of one.
+"""gRPC channels for calling a service, and interceptors for serving one.
 
 stub = OrdersStub(ssgovern.grpc.channel("orders"))
 server = grpc.aio.server(interceptors=[ssgovern.grpc.interceptor(service="orders")])
@@ -40,8 +40,8 @@ def channel(
     """Return a `grpc.aio.Channel` to a service. It needs no running loop until it is used.
 
     Without `registry`, the process's own connection is used. `idempotent` lists the methods that
-    may be repeated after they were sent, as in `["shop.Orders/Get*"]`. A name that is no service,
-    such as `host:port`, is passed to gRPC.
+    may be retried even after the request was sent, as in `["shop.Orders/Get*"]`. A name that is not
+    a service, such as `host:port`, is passed to gRPC.
     """
     channels = RpcChannels(grpc.aio, service, credentials, options, compression, idempotent)
     return GovernedAioChannel(registry, channels)
@@ -70,7 +70,8 @@ def interceptor(
 ) -> grpc.aio.ServerInterceptor:
     """Return an interceptor that applies a service's limits and context in a `grpc.aio` server.
 
-    It does not register the server. `labels` describe this process to rules, such as its version.
+    It does not register the server. `labels` are facts about this process, such as its version,
+    that rules can match.
     """
     return AioServerInterceptor(_identified(registry, service, group, labels), service, group)
 
@@ -82,7 +83,7 @@ def blocking_interceptor(
     group: str = DEFAULT_GROUP,
     labels: Mapping[str, str] | None = None,
 ) -> grpc.ServerInterceptor:
-    """Return `interceptor` for a blocking server."""
+    """Like `interceptor`, but for a blocking server."""
     return BlockingServerInterceptor(_identified(registry, service, group, labels), service, group)
 
 

@@ -25,8 +25,9 @@ INSTANCE_BYTES_MAX = 16 << 10
 CLIENT_NAME_BYTES_MAX = 128
 
 HOSTS_WARNED_MAX = 1_000
-"""How many instances are remembered so that the warning about a host that callers cannot connect to
-is not repeated.
+"""Instances remembered as already warned about, so that each gets only one warning.
+
+The warning says that callers cannot connect to the instance's host.
 """
 
 # --- configuration ------------------------------------------------------------------------
@@ -86,7 +87,7 @@ CONFIG_PAGE_BYTES_MAX = 512 << 10
 RULE_DOCUMENT_BYTES_MAX = 64 << 10
 """Size of one rule document, both before and after expanding its aliases."""
 RULE_DOCUMENTS_PER_SERVICE_MAX = 100
-"""Rule documents of one service. Lanes and the documents for `*` together count as one service."""
+"""Rule documents of one service. Lane documents and those for `*` share one such limit."""
 RULES_PER_DOCUMENT_MAX = 200
 RULE_DEPTH_MAX = 20
 """Nesting of lists and mappings in a rule document."""
@@ -94,9 +95,9 @@ RULE_REGEXES_MAX = 50
 """Different regular expressions in one rule document."""
 RULE_REGEX_CHARS_MAX = 300
 RULE_FEATURES_CHARS_MAX = 512
-"""The list of rule features that a client reports."""
+"""Length of the list of rule features that a client reports."""
 RULE_FILE_BYTES_MAX = 8 << 20
-"""A local file of rules, or of another tool's export."""
+"""Size of a local rule file, or of a file exported from another tool."""
 
 # --- messages -----------------------------------------------------------------------------
 FRAME_HEADER_BYTES = 12
@@ -145,7 +146,10 @@ DECISION_KEPT_MS = 7 * 24 * 3_600_000
 """How long an instance's operator overrides are kept after the instance is removed."""
 LOST_REMOVALS_MAX = 1_000
 LOST_CHECKS_MAX = 2_000
-"""How many lost persistent instances one step of the cleanup removes, and how many it checks."""
+"""Limits on one step of the scan that removes long-unhealthy persistent instances.
+
+The first bounds the instances removed, and the second the instances examined.
+"""
 OWNERS_PER_INSTANCE_MAX = 256
 """Sessions and leases that own one instance. A further owner evicts the oldest."""
 SUBSCRIPTIONS_PER_SESSION_MAX = 10_000
@@ -168,11 +172,11 @@ SESSION_CLAIM_BATCH_MAX = 2_048
 ENDING_INSTANCES_MAX = 2_048
 """Total instances in the large session-end entries that a node has proposed but not applied.
 
-Further large ends wait, because every copy applies all committed entries in one iteration of its
-event loop.
+Beyond it, sessions with many instances wait to be ended. Otherwise they could stall every copy of
+the shard, which applies all committed entries in one iteration of its event loop.
 """
 SMALL_END_INSTANCES_MAX = 8
-"""The end of a session with at most this many instances in a shard never waits for other ends."""
+"""`ENDING_INSTANCES_MAX` never delays a session with at most this many instances in a shard."""
 ENDS_RETRIED_MAX = 1024
 """Session-end entries retried per tick after their shard rejected them."""
 EPOCH_STARTS_KEPT = 64
@@ -232,14 +236,20 @@ CLIENT_READ_BUDGET_BYTES = 256 << 10
 """Client input read per iteration of the event loop. Further reads are queued."""
 CLIENT_READ_UNCOMMITTED_MAX = 4_096
 CLIENT_READ_PAUSE_MS_MAX = 1_000
-"""With more entries uncommitted, queued reads pause for up to this long after each iteration."""
+"""Backpressure on client input.
+
+While more than `CLIENT_READ_UNCOMMITTED_MAX` entries are uncommitted, the node pauses queued reads
+for up to `CLIENT_READ_PAUSE_MS_MAX` after each iteration of the event loop.
+"""
 CLIENT_READ_FREE_BYTES = 512
 """A read up to this size, such as a heartbeat or a single request, is never queued."""
 PARKING_CONNECTIONS_MIN = 2_000
 PARKED_AFTER_READS = 2
 PARKED_POLL_MS = 10
-"""Parking of idle connections: the node's connection count from which it applies, the consecutive
-idle reads after which a connection is parked, and the polling interval of parked connections.
+"""Settings for parking idle connections (`api.native.parking`).
+
+Once a node has `PARKING_CONNECTIONS_MIN` connections, it parks a connection after
+`PARKED_AFTER_READS` idle reads in a row. It reads parked connections every `PARKED_POLL_MS`.
 """
 UNCOMMITTED_ENTRIES_MAX = 65_536
 UNCOMMITTED_BYTES_MAX = 64 << 20
@@ -279,8 +289,9 @@ APPLIED_CHANGES_PER_SERVICE_MAX = 16
 APPLIED_SCAN_MAX = 20_000
 """Subscribers scanned per metrics scrape to find the maximum lag."""
 APPLIED_DEPARTED_MS = 5_000
-"""How long a wait for subscribers to apply a change still includes a subscriber that has
-disconnected but whose session is alive.
+"""How long a disconnected subscriber whose session is alive still counts as a subscriber.
+
+Until then, requests that wait for all subscribers to apply a change wait for it too.
 """
 AWAIT_APPLIED_MAX = 81
 """Requests waiting for subscribers to apply a change, per node; shared among clients. Further
@@ -343,7 +354,7 @@ HTTP_SCAN_MAX = 5_000
 HTTP_SCAN_PAGES_MAX = 20
 """Pages of services scanned to fill one filtered page. At the limit, a partial page is returned."""
 HTTP_TARGETS_BYTES_MAX = 64 << 20
-"""One answer to Prometheus's service discovery: about 200,000 instances."""
+"""Size of one response to Prometheus's service discovery; enough for about 200,000 instances."""
 HTTP_PAGE_CACHE_BYTES = 16 << 20
 """Size of the response cache. A cached response is valid until its service changes."""
 HTTP_WATCHES_MAX = 576
@@ -461,7 +472,7 @@ CONSOLE_TICK_MS = 500
 CONSOLE_POLL_MS = 100
 """Maximum delay before open pages show the first change after a quiet period."""
 CONSOLE_PERIOD_MS = 1_000
-"""How long the console waits, at least, before it collects the data shared by all pages again."""
+"""The usual interval between collections of the data that all console pages share."""
 CONSOLE_PERIOD_MS_MAX = 10_000
 """The longest interval between collections of the console's shared data. The interval grows when
 other nodes respond slowly.
@@ -533,9 +544,7 @@ controller.
 NODE_LEASE_MS = 3_000
 """Duration of the lease granted with each heartbeat, counted from when the heartbeat was sent."""
 NODE_GONE_AFTER_MS = NODE_LEASE_MS + 200
-"""How long a node must be silent before it may be fenced, if its process is known to have
-exited.
-"""
+"""The silence after which a node may be fenced, if its process is known to have exited."""
 NODE_CUT_OFF_AFTER_MS = 2_000
 """How long a node waits after its lease expires before it redirects its subscribers to other
 nodes.
@@ -686,9 +695,12 @@ CHECK_STREAK_MAX = 100
 """The most consecutive results that a check may require before its state changes."""
 CHECK_OUTPUT_EVERY_MS = 60_000
 CHECK_OUTPUT_BURST = 5
-"""Output-only changes logged in a burst; after that, one per `CHECK_OUTPUT_EVERY_MS`."""
+"""The rate limit for check results that change the output but not the state.
+
+This many are written to the log in a burst; after that, one per `CHECK_OUTPUT_EVERY_MS`.
+"""
 CHECK_TAKEOVER_MS = 35_000
-"""Minimum wait of a new primary for a TTL report, since clients must first find the primary."""
+"""A new primary waits at least this long for a TTL report, because clients must first find it."""
 CHECK_TTL_SLACK_MS = 400
 """Added to a time to live, so that a report that has arrived is read before the check expires."""
 CHECK_PROBES_MAX = 256
@@ -704,7 +716,10 @@ FOREIGN_PARAMETERS_MAX = 256
 FOREIGN_JSON_DEPTH_MAX = 32
 FOREIGN_TICKET_CHARS_MAX = 512
 FOREIGN_FOLLOWED_MAX = SUBSCRIPTIONS_PER_SESSION_MAX - 1_000
-"""Services and groups that one node copies. At the limit, the longest unused one is dropped."""
+"""Services and groups that one node keeps a copy of for the clients of other registries.
+
+At the limit, the least recently used one is dropped.
+"""
 FOREIGN_GROUPS_MAX = 256
 """Whole groups that one node copies. Each costs a subscription on every node."""
 FOREIGN_UNUSED_MS = 240_000
@@ -735,9 +750,10 @@ CONSUL_KEY_CHANGES_KEPT = 4_096
 """Recently changed keys. A blocking query with an older index is answered at once."""
 CONSUL_WOKEN_AT_ONCE_MAX = 8
 CONSUL_HEAD_START_MS = 15
-"""The head start of the first woken query, if more than `CONSUL_WOKEN_AT_ONCE_MAX` wait for a key.
+"""How much earlier one blocking query is woken than the others that wait for the same key.
 
-That query usually answers all the others with its own response.
+This applies only if more than `CONSUL_WOKEN_AT_ONCE_MAX` queries wait. The first query's response
+can usually be sent to all the others too.
 """
 CONSUL_LISTING_BYTES_MAX = 64 << 20
 """Total size of the values in one recursive read."""
@@ -749,15 +765,18 @@ CONSUL_SWEEP_MS = 1_000
 # --- Nacos -------------------------------------------------------------------------------------
 
 NACOS_MESSAGE_BYTES_MAX = HTTP_CONFIG_BODY_BYTES_MAX
-"""One gRPC message. It fits the largest item, escaped as JSON."""
+"""Size of one gRPC message. It is enough for the largest configuration item, escaped as JSON."""
 NACOS_HEADER_BYTES_MAX = 8 << 10
-"""The HTTP/2 headers of one call. Nacos sends its own headers inside the message."""
+"""Size of the HTTP/2 headers of one call. Nacos sends its own headers inside the message."""
 NACOS_CALLS_MAX = 256
 """Concurrent calls of one connection. Clients queue further ones."""
 NACOS_BUFFERED_BYTES_MAX = 64 << 20
 """Unfinished input and unsent output of one connection. Beyond it, the connection is closed."""
 NACOS_BUFFERED_TOTAL_BYTES_MAX = 256 << 20
-"""The same for all connections. Beyond it, those above `NACOS_BUFFERED_BYTES_FREE` are closed."""
+"""Unfinished input and unsent output of all connections together.
+
+Beyond it, connections that buffer more than `NACOS_BUFFERED_BYTES_FREE` are closed.
+"""
 NACOS_BUFFERED_BYTES_FREE = 64 << 10
 NACOS_IDLE_MS = 20_000
 """Silence after which a client is probed, or closed if it has not set up its connection."""
@@ -772,7 +791,10 @@ NACOS_BATCH_MAX = 1_000
 NACOS_HELD_MAX = 10_000
 """Instances of one connection."""
 NACOS_SUBSCRIPTIONS_MAX = 10_000
-"""Applies separately to a connection's services, its items, and the items of one long poll."""
+"""Subscriptions of one connection, counted separately for services and configuration items.
+
+It also limits the items of one long poll.
+"""
 NACOS_RENDERINGS_MAX = 8
 """Encoded variants of one service's list that a node keeps."""
 NACOS_PAGE_MAX = 500
@@ -785,9 +807,9 @@ NACOS_PAGE_BYTES_MAX = 32 << 20
 CALLED_SERVICES_MAX = 1_000
 """Services that a governor follows. Beyond it, the oldest is dropped until its next call."""
 EXTERNAL_HOSTS_MAX = 256
-"""The same for host names that are no service."""
+"""Like `CALLED_SERVICES_MAX`, but for host names that are not services."""
 LIMIT_KEYS_MAX = 10_000
-"""Counters of one limit with `by`. Beyond it, the least recently used is dropped."""
+"""Per-key counters of one limit rule with `by`. Beyond it, the least recently used is dropped."""
 LIMIT_KEY_CHARS_MAX = 128
 """A longer key is replaced by its hash."""
 BULKHEAD_WAITING_MAX = 1_000
@@ -801,19 +823,22 @@ ROUTE_CHARS_MAX = 128
 BAGGAGE_CHARS_MAX = 8_192
 TRACESTATE_CHARS_MAX = 512
 CALLER_HEADER_CHARS_MAX = 2_048
-"""Longer headers are ignored. The last applies to `ssg-caller` and to `ssg-labels`."""
+"""Longer headers are ignored. `CALLER_HEADER_CHARS_MAX` is for `ssg-caller` and `ssg-labels`."""
 
 # --- telemetry ---------------------------------------------------------------------------------
 
 TELEMETRY_BODY_BYTES_MAX = 16 << 20
-"""One request to a collector, before and after decompression."""
+"""Size of one request to a collector, both before and after decompression."""
 TELEMETRY_QUEUE_BYTES_MAX = 64 << 20
-"""Requests that are arriving or waiting to be stored. OTLP may fill three quarters of it."""
+"""Total size of requests being received or waiting to be stored. OTLP may use three quarters."""
 TELEMETRY_REQUESTS_MAX = 4_096
 TELEMETRY_ITEMS_MAX = 200_000
 """Spans, log lines, samples or histogram cells in one request."""
 TELEMETRY_ATTRIBUTES_MAX = 1_000_000
-"""Attributes, events and nested values in one request. A full body has fewer at 17 bytes each."""
+"""Attributes, events and nested values in one request.
+
+If they average 17 bytes or more, a request reaches `TELEMETRY_BODY_BYTES_MAX` first.
+"""
 TELEMETRY_COMMIT_MS = 20
 """The least time between two commits, so that small requests share one."""
 TELEMETRY_NAME_CHARS_MAX = 256
@@ -821,7 +846,7 @@ TELEMETRY_NAME_CHARS_MAX = 256
 TELEMETRY_VALUE_CHARS_MAX = 8 << 10
 """Longer attribute values and log lines are cut."""
 TELEMETRY_RECORD_BYTES_MAX = 32 << 10
-"""One stored span, resource or set of attributes. Attributes and events beyond it are left out."""
+"""Size of one stored span, resource or attribute set. Excess attributes and events are dropped."""
 TELEMETRY_PAST_S = 86_400
 TELEMETRY_FUTURE_S = 300
 """A time further in the past or future is replaced by the time of arrival."""
@@ -830,9 +855,12 @@ TELEMETRY_SKEW_MS = 30_000
 TELEMETRY_SERVICE_NAMES_MAX = 5_000
 """Kinds of calls of one service in a day. Further routes, and then peers, become `(other)`."""
 TELEMETRY_NAMES_MAX = 200_000
-"""Applies separately to the kinds of calls and to the sampled series of one day."""
+"""Kinds of calls that a collector stores per day. Sampled series have the same limit."""
 TELEMETRY_RECEIPTS_MAX = 200_000
-"""Applies separately to the reporters and to the OTLP requests whose repeats are recognised."""
+"""Reporters that a collector remembers in order to detect duplicate requests.
+
+The same limit applies separately to the OTLP requests that it remembers.
+"""
 TELEMETRY_JOINED_SPANS_MAX = 100_000
 """Recent spans that are remembered to find out which service is behind an address."""
 TELEMETRY_QUERY_MS = 10_000
@@ -842,15 +870,18 @@ TELEMETRY_ROWS_MAX = 100_000
 """Rows that one query may read from a store."""
 TELEMETRY_TRACE_SPANS_MAX = 2_000
 TELEMETRY_FILTER_BYTES_MAX = 2 << 20
-"""The filter of one file's trace ids. Retention keeps about 50 files."""
+"""Size of the filter that tells which trace ids a file may contain. About 50 files are kept."""
 TELEMETRY_ANSWER_BYTES_MAX = 32 << 20
 TELEMETRY_ANSWERS_BYTES_MAX = 128 << 20
-"""Answers that one node or collector reads from collectors at a time. Further ones are refused."""
+"""Total size of the answers that one node or collector is reading from collectors.
+
+Further answers fail with `OverloadedError`.
+"""
 TELEMETRY_COLLECTORS_MAX = 64
 TELEMETRY_TOTALS_MAX = 5_000
-"""Applies separately to the histograms and to the losses that a collector keeps for Prometheus."""
+"""Histograms that a collector keeps for Prometheus. Its loss counters have the same limit."""
 TELEMETRY_FORWARD_BYTES_MAX = 32 << 20
-"""Requests that wait to be forwarded. Further ones are dropped and counted."""
+"""Total size of requests waiting to be forwarded. Further ones are dropped and counted."""
 TELEMETRY_SPAN_NAMES_MAX = 5_000
 TELEMETRY_SUBSCRIPTIONS_MAX = 10_000
 """Subscriptions, and instances, that a node reads for the topology's dotted edges."""
@@ -870,25 +901,32 @@ ALARMS_ROUND_MS = 3_000
 ALARMS_LAG_MS = 15_000
 """How long after its end an interval is evaluated, so that its reports have arrived."""
 ALARMS_CATCH_UP_MS = 300_000
-"""The longest backlog that an evaluator catches up on. After a longer gap, `for` restarts."""
+"""The longest backlog that an evaluator catches up on.
+
+After a longer gap, the time that a condition must last (an alarm's `for`) is counted afresh.
+"""
 ALARMS_CHECKPOINT_MS = 30_000
-"""The least time between two writes of the ledger that hold no event."""
+"""The minimum time between ledger writes, unless there is an urgent change such as an event."""
 ALARMS_NO_DATA_S = 90
 """Silence after which an alarm has no data. It exceeds OpenTelemetry's one-minute sample period."""
 ALARMS_FORGET_S = 3_600
-"""How long an alarm outlives the last sign of its instance, machine, or service under `*`."""
+"""An alarm is ended after this long without data from its subject.
+
+This applies to alarms about one instance or machine, and to those from a rule for all services
+(`*`).
+"""
 ALARMS_MAX = 20_000
 ALARMS_STORED_MAX = 2_000
 """Alarms that are not ok. Further ones are evaluated, but not listed."""
 ALARMS_OPEN_MAX = 500
 """Alarms that have fired and are not resolved. Further ones stay pending."""
 ALARMS_RULES_LISTED_MAX = 2_000
-"""Rules that the ledger describes, those with a problem first. Further ones are evaluated too."""
+"""Rules listed in the ledger, preferring those with a problem. Unlisted rules are still run."""
 ALARMS_HOLDS_MAX = 500
-"""Switches that alarms hold on. Further ones are turned on only when others are released."""
+"""Switches that alarms keep turned on. Further ones are turned on only when others are released."""
 ALARMS_EVENTS_MAX = 1_000
 ALARMS_LEDGER_BYTES_MAX = 16 << 20
-"""The ledger after decompression."""
+"""Size of the alarm ledger after decompression."""
 ALARMS_SILENCES_MAX = 200
 ALARMS_SILENCE_MS_MAX = 30 * 86_400_000
 ALARMS_RECEIVERS_MAX = 64
@@ -914,14 +952,20 @@ REPORT_CELLS_MAX = 100_000
 """Unsent call intervals, histograms and cells. Beyond these limits, intervals are merged."""
 REPORTS_IN_DOUBT_MAX = 3
 REPORT_DOUBT_S = 900.0
-"""How long an unacknowledged report waits for its collector while another one works."""
+"""How long a report is kept for a collector that has not acknowledged it.
+
+After that the report is dropped, but only if some collector is working.
+"""
 
 # --- shared rate limits ------------------------------------------------------------------------
 
 QUOTA_REPORT_MS = 100
 """How often a client that uses a shared limit reports its demand and receives its share."""
 QUOTA_LEASE_MS = 1_000
-"""Silence after which the primary reassigns a share, and the client follows the rule's `alone`."""
+"""How long a client's share of a limit lasts without contact between client and primary.
+
+After that the primary reassigns the share, and the client does what the rule's `alone` field says.
+"""
 QUOTA_RECOVERY_MS = 5_000
 """How long a new primary reserves the shares of clients that have not reported to it yet. It covers
 a client's pause between two attempts to connect.
@@ -931,15 +975,15 @@ QUOTA_ASK_MS = 20
 QUOTA_REPORTS_MAX = 256
 """Limits in one report."""
 QUOTA_HOLDERS_MAX = 100_000
-"""Shares on one node. Beyond it, further clients follow `alone`."""
+"""Shares tracked by one node. Further clients do what the rule's `alone` field says."""
 QUOTA_SESSION_HOLDERS_MAX = 4_096
 """Shares of one session on one node."""
 QUOTA_COUNTERS_MAX = 200_000
-"""Counters of small limits on one node.
+"""Counters on one node for the limits that are too small to divide into shares.
 
-Beyond it, one is evicted from the service with the most.
+Beyond it, the service with the most counters loses its oldest one.
 """
 QUOTA_CLIENT_KEYS_MAX = 10_000
 """Keys of one rule that a client remembers; the most recently used stay."""
 QUOTA_CLIENT_REQUESTS_MAX = 256
-"""Unanswered requests of one client for one service. Further calls follow `alone`."""
+"""Unanswered requests of one client for one service. Further calls use the rule's `alone`."""

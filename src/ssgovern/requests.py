@@ -42,5 +42,8 @@ def adapter(
     services: Mapping[str, str] | None = None,
     **options: Any,
 ) -> HTTPAdapter:
-    """Return the adapter alone, to be mounted. `HTTPAdapter`'s options apply to other hosts."""
+    """Return only the adapter, for mounting on your own session.
+
+    `options` are those of `HTTPAdapter`, and apply to hosts that are not services.
+    """
     return GoverningAdapter(registry, services, **options)

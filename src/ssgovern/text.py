@@ -69,7 +69,8 @@ def looks_like(raw: bytes) -> str:
 def coerce(value: object, kind: object, choices: Iterable[str] = ()) -> object:
     """Coerce a value to `kind` or one of `choices` if possible; else return it unchanged.
 
-    Integers convert to strings but floats do not, because parsing has already turned 1.10 into 1.1.
+    An integer is converted to a string, but a float is not: its original spelling is lost, since
+    parsing has already turned a version such as 1.10 into 1.1.
     """
     if kind is str and type(value) is int:
         return str(value)

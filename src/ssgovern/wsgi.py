@@ -1,4 +1,4 @@
-"""Governs a WSGI application: registration, limits, context and counts.
+"""Governs a WSGI application: registers it, enforces limits, passes on context, counts calls.
 
 app.wsgi_app = ssgovern.wsgi.govern(app.wsgi_app, service="payments", port=8000)
 """
@@ -31,7 +31,7 @@ def govern(
     grace: float = GRACE_S,
     **options: Unpack[Options],
 ) -> GovernedWsgi:
-    """Return the application under the rules of `service`. It may be loaded before a fork.
+    """Wrap the application so that it obeys the rules of `service`. Safe to call before a fork.
 
     With `port`, each worker also registers once it listens, and drains on SIGTERM. Leave `port` out
     if `ss-govern run` registers the server. The arguments are as in `ssgovern.asgi.govern`.
@@ -42,7 +42,7 @@ def govern(
     served.identify(port)
     if port is None:
         return GovernedWsgi(app, served, None)
-    # A connection of its own, made after any fork.
+    # Each worker registers over a separate connection, which `make` creates after the fork.
     make = (lambda: connect(**served.connecting)) if registry is None else registry._make
     presence = WsgiPresence(served, make, port, place_of(port, listen), drain_timeout, grace)
     return GovernedWsgi(app, served, presence)

@@ -1,4 +1,4 @@
-"""Governs an ASGI application: registration, limits, context and counts.
+"""Governs an ASGI application: registers it, enforces limits, passes on context, counts calls.
 
 app = ssgovern.asgi.govern(app, service="payments", port=8000)
 """

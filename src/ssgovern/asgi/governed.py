@@ -1,9 +1,9 @@
 """Wraps an ASGI application: registers it once its server listens, and drains it on shutdown.
 
-The `lifespan` protocol reports only startup and completed shutdown; `listening` and `stopping`
-detect the steps between. Requests go through `asgi_middleware`. Invariants: no network or signal
-handling starts before the server has started the application in its worker process; a registry
-outage does not block startup or shutdown.
+The `lifespan` protocol reports only startup and completed shutdown; the modules `listening` and
+`stopping` detect when the server starts to listen and when it is told to stop. Requests go through
+`asgi_middleware`. Invariants: no network or signal handling starts before the server has started
+the application in its worker process; a registry outage does not block startup or shutdown.
 """
 
 from __future__ import annotations
@@ -51,17 +51,18 @@ def govern(
     grace: float = GRACE_S,
     **options: Unpack[Options],
 ) -> Governed:
-    """Return the application, registered as an instance of `service` while its server takes calls.
+    """Wrap the application so that it is an instance of `service` while its server listens.
 
     Works with uvicorn, hypercorn and gunicorn, with any number of workers. `port` is where callers
     connect. `listen` is the server's own port or Unix socket path, if that differs, as behind a
     proxy or in a container. After a stop signal, the server keeps serving until every subscriber
-    knows (at most `drain_timeout` seconds), plus `grace` seconds for requests in flight. A second
-    signal stops it immediately. Other arguments are as in `ssgovern.connect` and
-    `Registry.register`.
+    knows that the instance is out of traffic (at most `drain_timeout` seconds), plus `grace`
+    seconds for requests in flight. A second signal stops it immediately. Other arguments are as in
+    `ssgovern.connect` and `Registry.register`.
 
     Requests obey the service's limits, and carry their lane, trace and deadline into the calls that
-    they make. Without `registry`, clients such as `ssgovern.httpx.client()` connect as given here.
+    they make. Without `registry`, clients such as `ssgovern.httpx.client()` use the connection
+    options given here.
 
     If `lifespan` is disabled in the server, nothing is registered.
     """
@@ -93,7 +94,7 @@ class Governed(GuardedApplication):
         try:
             served.identify(port)
         except SsGovernError:
-            # The lifespan's startup fails with the same error.
+            # Do not raise here: the lifespan's startup fails with the same error and reports it.
             self._guarded = frozenset()
 
     def __repr__(self) -> str:
@@ -172,8 +173,9 @@ class Governed(GuardedApplication):
         )
 
     async def _disconnect(self, *, was_open: bool) -> None:
-        """Close the connection of governed calls, unless the program opened it beforehand."""
-        # A server that re-raises its stop signal exits without running `atexit` handlers.
+        """Close the registry connection that governed calls use, unless the program opened it."""
+        # Flush telemetry now: a server that re-raises its stop signal exits without running
+        # `atexit` handlers.
         await flush_reports_soon()
         if self._registry is None:
             self._served.governor.close()
@@ -221,7 +223,7 @@ class _Lifespan:
             self.address = await self._listening()
             if not self.address:
                 return
-            # Rules first, so that the first requests already obey them.
+            # Load the rules before registering, so that the first requests already obey them.
             await self._served.governor.load_guard(self._served.name, group=self._served.group)
             async with self._presence as presence:
                 presence.want(Status.UP)

@@ -1,8 +1,8 @@
 """Delays the signal that stops a server until the program has been drained.
 
 uvicorn, hypercorn and gunicorn's workers close their sockets before they notify the application.
-They stop on a signal (hypercorn's workers on an event), so both are intercepted here. The server's
-handlers are restored before the signal is raised again.
+So this module intercepts what makes them stop: a signal or, for hypercorn's workers, an event. The
+server's handlers are restored before the signal is raised again.
 
 Invariants: nothing is intercepted after `release`; other signals are never affected.
 """
