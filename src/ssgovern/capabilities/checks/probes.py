@@ -50,7 +50,7 @@ _GRPC_STATUSES = {
 """Status names, keyed by the encoded `grpc.health.v1.HealthCheckResponse`."""
 
 Resolve = Callable[[str], Awaitable[list[str]]]
-"""Returns the addresses of a host name; none if it does not resolve."""
+"""Returns the addresses of a host name, or an empty list if the name does not resolve."""
 
 
 class NameLookups:
@@ -69,7 +69,7 @@ class NameLookups:
             with suppress(TimeoutError):
                 async with asyncio.timeout(_LOOKUP_QUEUED_S_MAX):
                     await asyncio.shield(answer)
-            # Only a lookup that has not started can be cancelled.
+            # `cancel` succeeds only if the lookup is still queued, so all threads are busy.
             if lookup.cancel():
                 raise OSError(errno.ENOBUFS, "every thread is busy with another name")
             found = await answer
@@ -128,7 +128,10 @@ async def probe(
 async def _try_each(
     check: model_pb2.Check, target: ProbeTarget, addresses: list[str], deadline: float
 ) -> CheckResult:
-    """Probe the first address that accepts a connection: the target may listen on only one."""
+    """Probe the first address that accepts a connection.
+
+    A name may have several addresses, and the target may listen on only one of them.
+    """
     attempt = _call_grpc if check.kind == model_pb2.CHECK_KIND_GRPC else _connect
     errors: list[OSError] = []
     for address in addresses:
@@ -252,7 +255,8 @@ async def _call_grpc(
         ("grpc.enable_http_proxy", 0),
         ("grpc.enable_retries", 0),
         ("grpc.max_receive_message_length", _LINE_BYTES_MAX),
-        # A shared pool would remember failures, and back off instead of connecting.
+        # gRPC's shared connection pool would remember earlier failures, and back off instead of
+        # connecting.
         ("grpc.use_local_subchannel_pool", 1),
     ]
     channel = (

@@ -1,7 +1,8 @@
 """Drives the timetable: runs the checks of the shards this node leads, and proposes new results.
 
-Invariants: a shard's checks run only while this node may answer as its primary, and restart as on a
-takeover after any interruption; a node without checks has no timer.
+Invariants: a shard's checks run only while this node may answer as its primary; after any
+interruption they restart as if the node had just become primary; a node without checks runs no
+timer.
 """
 
 from __future__ import annotations
@@ -51,7 +52,7 @@ _logger = logging.getLogger("ssgovern.checks")
 _TICK_MS = 250.0
 _USUAL_LATENESS_MS = 100.0
 _LONG_STALL_MS = 2_000.0
-"""After a stall this long, clients may have disconnected, so every TTL check starts afresh."""
+"""After an event loop stall this long, clients may have disconnected, so TTL timers restart."""
 _LOOKUP_S = 2.0
 
 _CheckName = tuple[ServiceKey, str, str]
@@ -182,7 +183,8 @@ class CheckService:
             output = ""
         result = CheckResult(request.state, output)
         is_new = self.timetable.on_report((key, instance_id), check, result, self._now_ms())
-        # A change in flight, such as an expiry, would overwrite a report that is not logged.
+        # If an earlier change (such as an expiry) is not committed yet, log even a report that
+        # repeats the committed result. Otherwise that change would override the newer report.
         if is_new or (key, instance_id, check_id) in self._in_flight:
             return entry.encoded, CheckChange(key, instance_id, check_id, 0, result)
         return entry.encoded, None
@@ -240,7 +242,7 @@ class CheckService:
         stalled_ms = self._clock.stalled_ms(_real_ms()) - stalled_ms
         has_stalled = stalled_ms > timeout_ms_of(timed.check) / 4
         if has_stalled and result is not None and result.output.startswith(TIMED_OUT):
-            # Our own stall may have caused the timeout, so discard the result.
+            # A stall of this node's event loop may have caused the timeout, so discard the result.
             result = None
         change = self.timetable.on_probed(timed, result, self._now_ms())
         if change is not None:

@@ -36,7 +36,11 @@ class CheckResult(NamedTuple):
 
 
 class CheckChange(NamedTuple):
-    """A result to log. `revision` identifies the check's definition; it is 0 for a report."""
+    """A check result to write to the log.
+
+    `revision` identifies the check definition that produced the result. It is 0 for a result that a
+    client reported.
+    """
 
     key: ServiceKey
     instance_id: str
@@ -65,17 +69,20 @@ class TimedCheck:
         """The definition, with the committed result."""
         self.due_ms = 0.0
         self.queued_ms: float | None = None
-        """The time of its current heap item; None while its probe is queued or running."""
+        """The time under which this check is in the heap; None while a probe waits or runs."""
         self.failures = self.passes = 0
         self.output_ms = float("-inf")
-        """Rate limit for output-only changes: the time at which its token bucket is full again."""
+        """The time at which this check's token bucket is full again.
+
+        The bucket limits the rate of log entries that change only the output.
+        """
         self.is_dropped = False
 
     def __repr__(self) -> str:
         return f"<TimedCheck {self.place[0]} {self.place[1]} {self.check.id} due={self.due_ms}>"
 
     def change(self, result: CheckResult) -> CheckChange:
-        """Return the change that applies a result to this registration of the check only."""
+        """Return a change with this result. It has no effect if the check is redefined first."""
         return CheckChange(*self.place, self.check.id, self.check.revision, result)
 
 
@@ -89,7 +96,10 @@ class Timetable:
         self._heap: list[tuple[float, int, TimedCheck]] = []
         self._order = count()
         self._ready: dict[str, deque[TimedCheck]] = {}
-        """Due probes by origin, served round-robin so that one slow origin cannot delay others."""
+        """The due probes, by the address that registered their check (the origin).
+
+        Origins take turns, so that slow targets of one origin cannot delay the other origins.
+        """
         self._running: Counter[str] = Counter()
 
     def __len__(self) -> int:
@@ -164,7 +174,8 @@ class Timetable:
 
     def _set_due(self, timed: TimedCheck, due_ms: float) -> None:
         timed.due_ms = due_ms
-        # A later time needs no new item: `tick` requeues the old one when it pops it.
+        # Postponing a check needs no new heap item. When `tick` pops the old item too early, it
+        # pushes the check again with the new time.
         if timed.queued_ms is None or due_ms < timed.queued_ms:
             timed.queued_ms = due_ms
             heapq.heappush(self._heap, (due_ms, next(self._order), timed))
@@ -259,7 +270,11 @@ def _is_valid(queued_ms: float, timed: TimedCheck) -> bool:
 
 
 def _is_worth_logging(timed: TimedCheck, result: CheckResult, now_ms: float) -> bool:
-    """Whether the state changed, or the output changed within its rate limit (uses a token)."""
+    """Whether a result needs a log entry.
+
+    A new state always does. A new output alone does only if the check's rate limit has a token
+    left; this call then consumes the token.
+    """
     if result.state != timed.check.state:
         return True
     full_ms = max(timed.output_ms, now_ms) + limits.CHECK_OUTPUT_EVERY_MS
@@ -271,7 +286,11 @@ def _is_worth_logging(timed: TimedCheck, result: CheckResult, now_ms: float) -> 
 
 
 class StallFreeClock:
-    """A clock that stops while the event loop stalls, since no report or response is read then."""
+    """A clock that stops while the event loop stalls.
+
+    The node reads no reports or responses during a stall, so that time must not count against
+    checks.
+    """
 
     def __init__(self, step_ms_max: float) -> None:
         self._step_ms_max = step_ms_max
@@ -283,7 +302,7 @@ class StallFreeClock:
         return self._stalled_ms + max(0.0, real_ms - self._ticked_ms - self._step_ms_max)
 
     def now_ms(self, real_ms: float) -> float:
-        """Return the time, which is at most one step after the last tick."""
+        """Return this clock's time, which advances at most `step_ms_max` between two ticks."""
         return real_ms - self.stalled_ms(real_ms)
 
     def tick(self, real_ms: float) -> float:
