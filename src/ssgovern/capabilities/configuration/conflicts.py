@@ -27,7 +27,8 @@ def is_unchanged(new: pb.ConfigVersion, present: pb.ConfigVersion) -> bool:
 def counterpart_conflict(name: str, version: int) -> RevisionConflictError:
     """Return the conflict error for a publish whose validation is out of date.
 
-    Either the item's schema has changed since, or, for a schema, the item that it describes.
+    The item's schema changed after the validation. If the published item is itself a schema, the
+    item that it describes changed instead.
     """
     other = "the item that it describes" if name.endswith(SCHEMA) else "its schema"
     return RevisionConflictError(

@@ -43,8 +43,8 @@ _UNENCRYPTED: Mapping[int, str] = MappingProxyType({})
 class Location(NamedTuple):
     """The keys under which an item and its schema are looked up.
 
-    The shard is left out, because locations are cached and the simulator varies how keys map to
-    shards.
+    A location has no shard field: locations are cached, and a cached shard would go stale when the
+    simulator changes how keys map to shards.
     """
 
     topic: ServiceKey
@@ -72,7 +72,7 @@ def topics_of(namespace: str, group: str, name: str) -> tuple[ServiceKey, Servic
 
 @lru_cache(maxsize=16_384)
 def topics_named(encoded: bytes) -> tuple[ServiceKey, ServiceKey]:
-    """Return `topics_of` an item's encoded key."""
+    """Decode an item's key, and return the result of `topics_of` for it."""
     name = model_pb2.ServiceKey.FromString(encoded)
     return topics_of(name.namespace, name.group, name.service)
 

@@ -258,7 +258,8 @@ class Items(Part):
             return early
         item = self._item(key)
         previous = b"" if item is None else item.encoded(item.number_of(PRESENT))
-        # Pin the base version, so that an approval covers exactly the reviewed diff.
+        # Require that the item is still at this version on approval, so that the approval covers
+        # exactly the reviewed diff.
         entry.if_version = 0 if item is None else item.newest
         for each in list(self.proposals.of(key)):
             existing = each.published

@@ -57,7 +57,7 @@ def _propose(call: NativeRequest[pb.PublishConfigRequest], draft: VersionDraft) 
     accepted_as = "propose" if service.is_protected(name) else action
     answer = partial(_answer_publish, call, name, target, accepted_as)
     call.propose(partial(service.publish, request, draft), answer, target, action=action)
-    # The log has the content now, so this copy need not stay in memory until the commit.
+    # The log entry has its own copy of the content, so free the request before the commit.
     del call.request
 
 
@@ -247,7 +247,11 @@ def _list(call: NativeRequest[pb.ListConfigRequest]) -> None:
 
 
 def _claimed_prefix(request: pb.ListConfigRequest) -> model_pb2.ServiceKey | None:
-    """Return the prefix if the listing is of claimed items. An implied right may allow it."""
+    """Return the prefix of a listing if it selects items of another capability, such as rules.
+
+    The caller's rights to a service may imply the right to list such items
+    (`Capability.implied_rights`). Returns None for any other listing.
+    """
     if claim_on(request.prefix) is None:
         return None
     return key_to_wire(ServiceKey(request.namespace, request.group, request.prefix))

@@ -2,8 +2,8 @@
 
 A version is allocated among short-lived request buffers. Once freed, those buffers leave holes too
 small for the next version; with 1 KB versions the holes take a quarter of the heap. Packing copies
-several versions into one block and frees the originals. In an item's list of versions, the slot of
-each packed version then refers to that block.
+several versions into one block and frees the originals. An item's list of versions then holds that
+same block at the index of each packed version.
 """
 
 from __future__ import annotations

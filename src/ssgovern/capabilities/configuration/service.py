@@ -222,7 +222,9 @@ class ConfigService:
             version.compiled = source.compiled
             return None
         siblings: tuple[bytes, ...] = ()
-        # A rollback must succeed regardless of what was published to sibling items since.
+        # Siblings are the other items with the claimed prefix, such as a service's other rule
+        # documents. A restore is not checked against them: it must succeed even if they have
+        # changed since the restored version.
         if not (request.force or version.restores):
             pattern = Pattern(key.namespace, key.group, claim.prefix)
             keys = self._registry.directories.like(key.group).matching(pattern)
@@ -627,7 +629,7 @@ def configure(
 
 
 def _is_secret(item: Item | None, request: pb.PublishConfigRequest) -> bool:
-    """Whether the new version is secret. Unless the request says, the item keeps its setting."""
+    """Whether the new version is secret. By default the item keeps its current setting."""
     if request.HasField("secret"):
         return request.secret
     return item is not None and item.is_secret

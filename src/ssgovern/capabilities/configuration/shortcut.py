@@ -1,7 +1,8 @@
 """The fast path for publishing plain text on the native port.
 
-Invariant: responses, audit entries and log entries equal those of the general path in `native`.
-That path handles all other publishes, and any that is rejected before it reaches the log.
+Invariant: responses, audit entries and log entries equal those of the general path in `native`. The
+general path handles all other publishes, and also any plain publish that is rejected before it
+reaches the log.
 """
 
 from __future__ import annotations
@@ -66,7 +67,8 @@ class _PlainReply:
         if not outcome.instance_revision:
             host = connection.host
             changes = partial(host.services[CONFIG].changes_of, name, outcome)
-            # The client is not a node, so `audit.note` would only pass this on.
+            # Skip the wrapper `audit.note`. It only filters out requests from nodes, and this path
+            # serves none.
             host.audit.note(
                 connection.principal,
                 connection.peer,

@@ -90,7 +90,8 @@ def changes(
     ]
     gone = sorted(present.keys() - wanted.keys()) if prune else []
     if not any(map(claim_on, wanted)):
-        # Rules are usually kept in a folder of their own, and applied with their own command.
+        # No desired item is a traffic rule, so do not prune the existing rules. Rules are usually
+        # kept in a separate folder and applied with a separate command.
         gone = [name for name in gone if claim_on(name) is None]
     for name in sorted((*changed, *gone), key=lambda each: not each.endswith(SCHEMA)):
         force = name.removesuffix(SCHEMA) in changed and name.endswith(SCHEMA)

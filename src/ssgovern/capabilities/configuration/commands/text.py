@@ -45,7 +45,7 @@ def checked_text(file: str, raw: bytes, type_: str, encoding: str = "") -> str:
 
 
 def show_form(file: str, form: str) -> None:
-    """Say how a file was saved, unless it is plain UTF-8."""
+    """Print the encoding and line endings that a file was converted from, if it was converted."""
     if form:
         click.echo(f"{visible(file)}: converted from {form}", err=True)
 

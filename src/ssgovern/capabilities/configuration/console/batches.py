@@ -64,7 +64,8 @@ class PreviewedChange(NamedTuple):
 class Batches:
     """Handles `/review/config/NAME` and `/do/config/NAME` for one source of items.
 
-    The form fields `ns` and `group` name the destination. Without `group`, items keep theirs.
+    The form fields `ns` and `group` name the destination. Without `group`, each item keeps its
+    group.
     """
 
     def __init__(

@@ -1,8 +1,8 @@
 """Export, import and copy of items in the console.
 
 The `zips` module knows the archive layouts, and `batches` previews and publishes. Invariants:
-archives are unpacked outside the event loop; the items held in memory are limited; secret items
-never leave their group this way.
+archives are unpacked outside the event loop; the items held in memory are limited; secret items are
+never exported or copied.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Converts a configuration file, however an editor saved it, to UTF-8 with LF line endings. Pure.
 
-An encoding is recognised only if the bytes are typical of it and of no other common one. Callers
-show the result's `form`, so that no conversion is silent.
+An encoding is guessed only if the bytes are typical of that encoding and of no other common one.
+Callers show the result's `form`, so that no conversion is silent.
 """
 
 from __future__ import annotations
@@ -51,7 +51,8 @@ def read_saved(raw: bytes, encoding: str = "") -> SavedFile:
         ) from None
     form = [] if codec == "utf-8" and not mark else [f"{name} with BOM" if mark else name]
     if codec != "utf-8":
-        # The declaration must describe the stored bytes, which programs write to files as they are.
+        # Make an XML declaration name UTF-8, the encoding that is stored. Programs write the stored
+        # bytes to files unchanged, so the old encoding name would be wrong there.
         text = re.sub(_XML_ENCODING, r"\1UTF-8", text)
     if "\r" in text:
         form.append("CRLF" if "\r\n" in text else "CR")
@@ -68,7 +69,7 @@ def codec_of(encoding: str) -> str:
             field="encoding",
         ) from None
     codec = codecs.lookup(encoding).name
-    # Files labelled GB 2312 or GBK often use characters of the later, larger standard.
+    # Files labelled GB 2312 or GBK often use characters of GB 18030, which extends both.
     return "gb18030" if codec in ("gb2312", "gbk") else codec
 
 

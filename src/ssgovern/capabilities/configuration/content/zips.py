@@ -171,8 +171,10 @@ class Archive:
     def content(self, item: Packed) -> PackedContent:
         """Return an item's content.
 
-        An exported item keeps its bytes if a node would accept them. Any other file is converted
-        like a single file, unless it is binary.
+        Apollo's key-value lists are converted to content. In other archives, an item that the
+        metadata lists keeps its bytes if it is UTF-8 or has the type `text`. Any other file is
+        converted with `read_saved`. If that fails, an item of type `text` keeps its bytes, because
+        it may be binary.
         """
         raw = self._read(item.entry)
         if self._is_apollo:

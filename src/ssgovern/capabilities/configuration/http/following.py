@@ -1,9 +1,9 @@
 """Follows items over HTTP, by long poll or event stream.
 
-Following a prefix works as it does for services. For a single item, the node's own client
-subscribes and rereads the item from the primary on each change. HTTP clients never take part in
-trials. Invariant: a client that sends the last version number it saw always gets the newest
-version; versions published in quick succession may be coalesced.
+Following a prefix works as it does for services. For a single item, the gateway subscribes, and
+rereads the item from the primary on each change. HTTP clients never take part in trials. Invariant:
+a client that sends the last version number it saw always gets the newest version, but may skip
+versions that were published in quick succession.
 """
 
 from __future__ import annotations

@@ -33,7 +33,7 @@ _logger = logging.getLogger("ssgovern.config")
 
 _SCAN_INTERVAL_S = 1.0
 _SETTLE_AFTER_S = 2.0
-"""How long a node leaves a prepared item to its publisher before trying to settle it.
+"""How long a node waits before it tries to settle a prepared item in place of the publisher.
 
 A live publisher normally settles the item within this time.
 """

@@ -2,8 +2,8 @@
 
 Each version of a release lists all member items, with the log position at which each was prepared.
 A member is missing if the client's copy of that item is older than that position, or is still
-marked as prepared for the release. Otherwise the copy, even a deletion, comes from the release or
-from a later change.
+marked as prepared for the release. In any other case the copy already reflects the release or a
+later change, even if it shows the item as deleted.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ def usable(
 ) -> dict[str, ItemState]:
     """Return the pending states that a program can switch to without seeing a partial release.
 
-    A release counts as complete without the items that the program does not follow (`is_followed`).
+    A release does not wait for member items for which `is_followed` returns False.
     """
     candidates = dict(pending)
 

@@ -394,7 +394,7 @@ class Configuration(Approving, ReleaseCalls):
         if_version: int | None,
         force: bool,
     ) -> ConfigVersion:
-        """Publish a version in its wire form, in which a node can name the original author."""
+        """Publish a protobuf version. A node uses its `author` field to name the original user."""
         return await self._publish(name, group, version, if_version, None, force=force)
 
     async def _publish(
@@ -521,7 +521,7 @@ class ConfigCalls(RegistryBase):
         scopes: dict[ServiceKey, str] = {}
         for scope, of, name in items:
             topic = client.topic(client.key(name, of))
-            # An item that is named twice takes the later place, because later items win.
+            # If an item is named twice, keep only its last position: later items take precedence.
             scopes.pop(topic, None)
             scopes[topic] = scope
         layers = ConfigLayers(source_of, scopes, model)

@@ -1,9 +1,9 @@
 """Follows configuration items and decides which version of each a program uses.
 
 Does not parse content. Invariants: content that was not pushed (too long, or secret) is fetched
-before its version is used; secret content is never cached on disk; only its audience uses a trial
-version; the versions of a release are used together (see `atomicity`); `on_versions` is not called
-before `open` returns.
+before its version is used; secret content is never cached on disk; a program uses a trial version
+only if it is in the trial's audience; the versions of a release are used together (see
+`atomicity`); `on_versions` is not called before `open` returns.
 """
 
 from __future__ import annotations
@@ -78,7 +78,8 @@ class ItemFollower:
     ) -> None:
         """Create a follower.
 
-        If `on_versions` may reject a version, pass `usage_of` to report the one actually in use.
+        If `on_versions` may reject a version, also pass `usage_of`, so that the nodes learn which
+        version the program really uses.
         """
         self.versions: dict[str, ConfigVersion] = {}
         """The versions in use, by item name."""
@@ -152,7 +153,7 @@ class ItemFollower:
         return [view for watch in self._opened for view in watch.views.values()]
 
     def revision_of(self, name: str) -> int:
-        """Return the revision of an item's shard up to which `versions` reflects the item."""
+        """Return the shard revision up to which `versions` includes all changes to an item."""
         view, used = self._view_of(name), self._used.get(name)
         if view is not None and name not in self._pending and name not in self._unfetched:
             return view.position.revision

@@ -123,8 +123,8 @@ class ReleasePublisher:
             else:
                 members.append(found)
         if failed:
-            # Raise a permanent error if there is one. A conflict with another release is transient
-            # and would make the caller retry in vain.
+            # Prefer any other error to a conflict with another release. `publish` retries after
+            # such a conflict, which is pointless if another item has failed permanently.
             raise min(failed, key=lambda error: "release" in error.fields)
         return members
 

@@ -11,7 +11,7 @@ from ssgovern.sim.plans import ClientPlan
 
 
 def _plans(seed: int) -> tuple[ClientPlan, ...]:
-    """Plan the publishers with a separate RNG, so that the seed's other choices stay the same."""
+    """Plan the publishers. A separate RNG leaves the simulation's other random draws unchanged."""
     rng = random.Random(f"{seed}/publishers of a cluster")
     return tuple(
         ClientPlan(

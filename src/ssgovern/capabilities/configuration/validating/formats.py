@@ -1,7 +1,8 @@
 """Lets another capability define the format of some items (`Capability.item_format`).
 
-The capability checks every version of its items, however it is published, and compiles it into a
-form that is stored and pushed with it. Its items are never secret.
+That capability validates every version of those items, however the version is published. It also
+compiles the content, and the compiled form is stored and pushed with the version. Such items are
+never secret.
 """
 
 from __future__ import annotations
@@ -45,7 +46,8 @@ class FormatClaim(NamedTuple):
 def claim_on(name: str) -> FormatClaim | None:
     """Return the capability's claim on an item, or None for an ordinary item.
 
-    Not cached, because a request's name arrives here before its size is checked.
+    The result is not cached: `name` may come from a request whose size is not checked yet, so a
+    cache could hold very long keys.
     """
     if name[:1] == "@" and not name.endswith(SCHEMA):
         for each in capabilities().values():
