@@ -202,7 +202,10 @@ class AgentRoutes:
     async def _edit(
         self, call: ConsulCall, entry: ConsulEntry, edit: Callable[[Definition], None]
     ) -> None:
-        """Register a service again with other checks, without undoing a concurrent change."""
+        """Apply `edit` to a service's checks and register the service again.
+
+        If the service changes concurrently, the edit is repeated on the new registration.
+        """
         for _ in range(limits.CONSUL_ATTEMPTS_MAX):
             extras = ConsulExtras.decode(entry.instance.foreign.document)
             assert extras is not None, "the entry was made from this document"
@@ -261,7 +264,11 @@ class AgentRoutes:
     # --- reads -----------------------------------------------------------------------------
 
     async def _listed(self, call: ConsulCall) -> list[ConsulEntry]:
-        """List only Consul's services, because some tools deregister any that they do not know."""
+        """Return the readable services that Consul clients registered with the caller's agent.
+
+        Instances of other protocols are left out, because some tools deregister every service of
+        the agent that they do not know.
+        """
         self._context.access.check_somewhere(call.caller.principal, "read")
         await self._directory.current()
         entries = self._directory.on_node(self._node(call))
@@ -348,7 +355,10 @@ class AgentRoutes:
 
 
 def _check_complete(wanted: Definition) -> None:
-    """Raise if a check would lose its headers or body, which this node's copy does not have."""
+    """Raise if registering again would drop a check's headers or body.
+
+    This node's copy of an instance omits both, so an edit based on that copy cannot keep them.
+    """
     for check in wanted.instance.checks:
         if check.id in wanted.extras.private_checks and not (check.headers or check.body):
             raise InvalidArgumentError(

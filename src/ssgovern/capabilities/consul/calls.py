@@ -37,12 +37,15 @@ def json_response(value: object, status: int = 200) -> Response:
 
 
 def rejected(status: int, text: str) -> RejectedError:
-    """Return an error in Consul's own words and status."""
+    """Return an error that the client receives with exactly this HTTP status and text."""
     return RejectedError(text_response(text, status))
 
 
 def indexed(response: Response, index: int, *, is_current: bool = True) -> Response:
-    """Add the headers of a read. `is_current` is false while the copy is cut off."""
+    """Return a response with Consul's index and leader headers.
+
+    Pass `is_current=False` while this node's copy of the data receives no updates.
+    """
     headers = {
         _INDEX: str(index),
         "x-consul-knownleader": "true" if is_current else "false",
@@ -52,7 +55,7 @@ def indexed(response: Response, index: int, *, is_current: bool = True) -> Respo
 
 
 def cached(rendered: dict[object, Any], variant: object, render: Callable[[], bytes]) -> bytes:
-    """Return an encoded response, rendering it only for the first request of its kind."""
+    """Return the response body cached for `variant`, calling `render` only if there is none."""
     found: bytes | None = rendered.get(variant)
     if found is None:
         found = render()
@@ -96,14 +99,17 @@ class ConsulCall(NamedTuple):
         return compile_filter(whole, sample)
 
     def node_filter(self) -> Callable[[Mapping[str, Any]], bool] | None:
-        """Return the test of a node for the parameters `node-meta`, if there are any."""
+        """Return a predicate for nodes from the `node-meta` parameters, or None without any."""
         wanted = [each.partition(":")[::2] for each in self.every("node-meta")]
         if not wanted:
             return None
         return lambda node: all(node["Meta"].get(name) == value for name, value in wanted)
 
     def variant(self) -> tuple[object, ...]:
-        """Return a value that is equal for requests with equal responses, given equal rights."""
+        """Return a cache key made of the path and the parameters that affect the response body.
+
+        The key does not cover the caller's rights.
+        """
         pairs = (each for each in self.request.pairs if each[0] not in _NOT_OF_THE_QUERY)
         return (self.request.raw_path, *pairs)
 
@@ -141,7 +147,7 @@ class BlockingQuery:
         """Whether the response must be sent now, even if nothing changed."""
 
     def shorten(self, wait_ms: int) -> None:
-        """Wait at most this much longer."""
+        """Limit the remaining wait to `wait_ms`."""
         self._until_s = min(self._until_s, self._loop.time() + wait_ms / 1000.0)
 
     async def wait(self, change: Callable[[], Awaitable[object]]) -> None:
@@ -174,7 +180,7 @@ class EqualQueries:
     async def wait(
         self, kind: object, query: BlockingQuery, change: Callable[[], Awaitable[object]]
     ) -> None:
-        """Wait as `BlockingQuery.wait`. One response must suit all queries of the same `kind`."""
+        """Call `query.wait`. Queries with the same `kind` must all accept the same response."""
         equals = self._waiting.setdefault(kind, {})
         equals[query] = None
         try:
@@ -185,7 +191,7 @@ class EqualQueries:
                 del self._waiting[kind]
 
     def answer(self, kind: object, query: BlockingQuery, response: Response) -> Response:
-        """Send a changed response to the queries that equal this one, and return it."""
+        """Send a changed response to all queries that wait under `kind`, and return it."""
         if equals := self._waiting.pop(kind, None):
             index = int(response.headers[_INDEX])
             requests = (each.permitted() for each in (query, *equals) if each.index < index)
@@ -194,10 +200,11 @@ class EqualQueries:
 
 
 class SpanningIndex:
-    """The index of a list that spans shards: a `ChangeClock` number and a digest of the response.
+    """The Consul index of a list that spans shards, and so has no single revision.
 
-    A lagging node may return an old list with a recent clock number. The digest lets the next node
-    see that the client's list is out of date.
+    The index combines a `ChangeClock` number with a digest of the response. The clock number alone
+    is not enough, because a lagging node may return an old list with a recent number. The digest
+    lets the next node see that the client's list is out of date.
     """
 
     __slots__ = ("_clock", "digest", "since")
@@ -207,7 +214,7 @@ class SpanningIndex:
         number, self.digest = divmod(known, _DIGESTS)
         self._clock = clock
         self.since = number if clock.observe(number) else 0
-        """The clock number of the client's list; 0 if its index cannot be one of ours."""
+        """The clock number in the client's index; 0 if this cluster cannot have issued it."""
 
     def is_known(self, body: bytes) -> bool:
         """Whether the client probably has this response."""

@@ -15,7 +15,7 @@ _CATALOG, _SERVICE, _CHECK = SAMPLE.of_catalog(), SAMPLE.of_node(), SAMPLE.check
 
 
 class CatalogRoutes:
-    """Each handler validates the query, then passes on the function that renders the response."""
+    """Each handler validates the query, then gives `ServiceReads` a function to render it."""
 
     def __init__(self, reads: ServiceReads) -> None:
         self._reads = reads

@@ -28,7 +28,7 @@ STATES = {
     CRITICAL: model_pb2.CHECK_STATE_CRITICAL,
 }
 WEIGHT_UNIT = 100.0
-"""Our weight for Consul's weight 1."""
+"""The ss-govern weight that equals weight 1 in Consul."""
 
 SERVICE_FIELDS = field_names(
     "Kind ID Name Tags Address TaggedAddresses Meta Port SocketPath Check Checks Weights Token "
@@ -68,13 +68,19 @@ class CheckNotes(NamedTuple):
     name: str = ""
     notes: str = ""
     status: str = ""
-    """Set only for a check of the catalog. No node runs such a check; the client sets it."""
+    """Set only for a check registered through `catalog/register`.
+
+    No node runs such a check; the client sets its status.
+    """
     output: str = ""
 
 
 @dataclass(slots=True)
 class ConsulExtras:
-    """The foreign document. Fields that are empty follow from the instance."""
+    """The Consul fields that our instances lack, stored as the instance's foreign document.
+
+    An empty field means that the value is the default or can be derived from the instance.
+    """
 
     id: str = ""
     node: str = ""
@@ -92,7 +98,10 @@ class ConsulExtras:
     tagged_addresses: dict[str, dict[str, object]] = field(default_factory=dict)
     checks: dict[str, CheckNotes] = field(default_factory=dict)
     private_checks: list[str] = field(default_factory=list)
-    """Ids of the checks with headers or a body, which reads omit and so cannot be copied."""
+    """Ids of the checks that have headers or a body.
+
+    Reads omit both, so these checks cannot be copied into a new registration.
+    """
 
     def encode(self) -> bytes:
         """Encode the fields that are set."""
@@ -141,7 +150,7 @@ def _tagged_addresses(sent: BodyFields) -> dict[str, dict[str, object]]:
 
 
 def weight_of(passing: int) -> float:
-    """Return our weight for Consul's."""
+    """Convert Consul's `Weights.Passing` to an ss-govern weight."""
     return min(passing * WEIGHT_UNIT, limits.WEIGHT_MAX)
 
 
@@ -169,7 +178,7 @@ class Definition(NamedTuple):
             self.instance.remove_after_ms = min(self.instance.remove_after_ms or after_ms, after_ms)
 
     def add_written_check(self, sent: BodyFields) -> None:
-        """Add a check of the catalog, or replace the one with its id."""
+        """Add or replace a check whose status the client sets through `catalog/register`."""
         name = sent.get("name", str)
         check_id = sent.get("checkid", str) or name
         if not check_id:
@@ -192,7 +201,10 @@ class Definition(NamedTuple):
             self.extras.private_checks.remove(check_id)
 
     def keep_checks(self, old: model_pb2.Instance, old_extras: ConsulExtras) -> None:
-        """Keep an earlier registration's checks, unless they are replaced or private."""
+        """Copy the checks of the earlier registration that this one does not replace.
+
+        Checks with headers or a body are not copied; see `ConsulExtras.private_checks`.
+        """
         own = {each.id for each in self.instance.checks} | self.extras.checks.keys()
         own.update(old_extras.private_checks)
         kept = [each for each in old.checks if each.id not in own]
@@ -252,7 +264,8 @@ def read_service(sent: BodyFields, name: str, node: AgentNode) -> Definition:
         node_address=node.address,
         tags=[] if split_tags(joined) == tags else tags,
         meta_tags=meta.pop(TAGS, ""),
-        # The shared agent has no address that a caller could use instead.
+        # For a service without an address, callers use its node's address. The shared agent has no
+        # usable one, so its services always show their host.
         lacks_address=not address and node.name != names.SHARED_NODE,
         lacks_port=not port,
         passing=0 if passing == 1 else passing,
@@ -336,7 +349,10 @@ def _invalid_check(reason: str) -> InvalidArgumentError:
 
 
 def seen_from_agent(target: str, agent_address: str) -> str:
-    """Replace `localhost` in a check's target by the agent's address: Consul checks from there."""
+    """Replace `localhost` in a check's target by the agent's address.
+
+    Consul runs checks on the agent's machine, so `localhost` means that machine, not this node.
+    """
     local = _LOCAL_TARGET.match(target)
     if local is None:
         return target

@@ -1,7 +1,7 @@
 """This node's copy of all services, indexed by Consul node and service ID.
 
-Requests to an agent name only an ID, and any node must be able to find its service. The copy starts
-with the first request that needs it and stays until the port closes.
+A request to an agent names only a service ID, so every node must be able to find the service by
+that ID. The copy starts with the first request that needs it and stays until the port closes.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ T = TypeVar("T")
 
 
 class NodeDirectory:
-    """The instances of the default group. Read it only after `current`."""
+    """The instances of the default group. Await `current` before using the lookup methods."""
 
     def __init__(self, catalogue: Catalogue, namespace: str, datacenter: str) -> None:
         self._catalogue = catalogue
@@ -30,9 +30,12 @@ class NodeDirectory:
         self._datacenter = datacenter
         self._followed: Followed | None = None
         self._entries: dict[tuple[str, str], ConsulEntry] = {}
-        """By service and instance id."""
+        """All entries, by (service, instance id)."""
         self._nodes: dict[str, dict[str, dict[tuple[str, str], ConsulEntry]]] = {}
-        """By node, Consul's ID, and the key of `_entries`: other protocols may reuse an ID."""
+        """The same entries by node, then by Consul service ID, then by their key in `_entries`.
+
+        The last level is needed because other protocols may use one ID in several services.
+        """
         self._expected: OrderedDict[tuple[str, str], None] = OrderedDict()
         """The nodes and IDs of new registrations that the copy does not show yet."""
         self.registered_at = 0
@@ -53,7 +56,11 @@ class NodeDirectory:
         return followed
 
     async def before_registering(self, node: str, service_id: str) -> ConsulEntry | None:
-        """Return the entry that a registration replaces. Only a known ID waits for the copy."""
+        """Return the entry that a registration replaces, or None if the ID is new.
+
+        Once the copy has started, this waits for recent writes to reach it only if the ID is
+        already in the copy or in `_expected`.
+        """
         name = node, service_id
         if self._followed is None or name in self._expected or self.registered(*name):
             await self.current()
@@ -103,7 +110,8 @@ class NodeDirectory:
             is_run = any(each.id == check_id for each in entry.instance.checks)
             return entry.is_of_consul and (is_run or check_id in entry.extras.checks)
 
-        # Most checks are named after their service, which saves searching a shared agent.
+        # Most check IDs are `service:SERVICE_ID`. Try that service first, to avoid scanning the
+        # many services of a shared agent.
         likely = self.registered(node, check_id.removeprefix("service:"))
         if likely is not None and has_it(likely):
             return likely

@@ -48,7 +48,7 @@ _NO_PROXY = {"Mode": "", "MeshGateway": {}, "Expose": {}}
 
 
 def index_of(revision: int) -> int:
-    """Return the Consul index of a shard revision. Index 1 is left for "never changed"."""
+    """Return the Consul index of a shard revision. Index 1 (revision 0) means "never changed"."""
     return revision + 1
 
 
@@ -121,7 +121,8 @@ class ConsulEntry:
         foreign = instance.foreign
         extras = ConsulExtras.decode(foreign.document) if foreign.protocol == PROTOCOL else None
         if extras is not None and names.instance_id_of(extras.id, extras.node) != instance.id:
-            # A forged document must not take the place of another service's instance.
+            # Ignore a document that does not match the instance id. Otherwise a forged document
+            # could make this instance pose as another Consul service.
             extras = None
         self.is_of_consul = extras is not None
         self.extras = extras or ConsulExtras(

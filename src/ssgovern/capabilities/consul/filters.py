@@ -1,7 +1,8 @@
 """Compiles the expressions of the parameter `filter`. Pure.
 
-Invariants: an expression is either applied in full or rejected, even if there is nothing to filter;
-the time it takes is linear in its length, so regular expressions (`matches`) are rejected.
+Invariants: an expression is either applied in full or rejected; an invalid one is rejected even if
+there are no documents to filter; evaluation takes time linear in the expression's length, which is
+why regular expressions (`matches`) are rejected.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from ssgovern.errors import InvalidArgumentError
 Predicate: TypeAlias = Callable[[Mapping[str, object]], bool]
 
 ANY_KEY = "*"
-"""In a sample, the only key of an object whose keys are the client's, such as `Meta`."""
+"""A placeholder key in a sample. It marks an object whose keys clients choose, such as `Meta`."""
 
 _TOKEN = re.compile(r'\s*("(?:[^"\\]|\\.)*"|`[^`]*`|==|!=|[()\[\]]|[^\s"`()\[\]=!]+)')
 _NOT_WORDS = frozenset(("(", ")", "[", "]", "==", "!=", ""))

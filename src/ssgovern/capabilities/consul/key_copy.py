@@ -110,14 +110,15 @@ class KeyCopy:
                 self._wake((key[:length], True))
 
     def on_ended(self) -> None:
-        """Wake all queries, which subscribe again."""
+        """Wake all waiting queries, so that they reopen the ended subscription."""
         for name in self._waiters:
             self._wake(name)
 
     def _wake(self, name: tuple[str, bool]) -> None:
         waiters = list(self._waiters.get(name, ()))
         if len(waiters) > limits.CONSUL_WOKEN_AT_ONCE_MAX:
-            # Wake one query first, which usually answers the rest through `EqualQueries`.
+            # Wake one query now and the rest after a delay. The first usually answers the rest
+            # through `EqualQueries`, which saves their reads.
             delay_s = limits.CONSUL_HEAD_START_MS / 1000.0
             asyncio.get_running_loop().call_later(delay_s, _resume, waiters[1:])
             del waiters[1:]

@@ -57,7 +57,11 @@ class KeyRoutes:
         self._store = store
         self._equals = EqualQueries()
         self._joinable: dict[_KeyQuery, asyncio.Future[_KeyListing | SsGovernError]] = {}
-        """Reads that have not started yet, so a request that joins one misses no earlier write."""
+        """The shared reads that have not started yet.
+
+        A request may join only such a read: one that has started could miss a write that preceded
+        the request.
+        """
 
     def routes(self) -> list[ConsulRoute]:
         """Return the routes."""
@@ -102,7 +106,8 @@ class KeyRoutes:
             listing = await self._read(wanted)
             [found] = listing.keys
             if wanted.is_stale and found.state.modify_index < query.index:
-                # The copy lags behind the client, or the client's index is not one of ours.
+                # The copy lags behind the client, or the index is from another cluster. Read from
+                # the primary instead.
                 wanted = wanted._replace(is_stale=False)
                 continue
             if query.is_over or found.state.modify_index != query.index:
@@ -157,7 +162,7 @@ class KeyRoutes:
         is_found = bool(found) or not (wanted.values or wanted.key)
         response = Response(200, body, JSON) if is_found else Response(404)
         response = indexed(response, number, is_current=copy.is_current or not wanted.is_stale)
-        # Each reader of a secret needs its own audit entry.
+        # Do not share a response that contains a secret: each reader needs its own audit entry.
         if known is None or any(each.is_secret for each in found):
             return response
         return self._shared(kind, query, response)

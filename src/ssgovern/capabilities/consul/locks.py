@@ -1,10 +1,10 @@
 """The rules for writing a Consul key: flags, check-and-set and locks. Pure.
 
-A key is a configuration item, and its lock is in that item's labels. Every decision is made for one
-version and written on condition that the item still has it.
+A key is a configuration item, and its lock is in that item's labels. Every decision is based on one
+version of the item, and its result is written only if that version is still the newest.
 
-Invariants: a key has at most one holder; only a session that has ended loses its lock without
-releasing it; the lock delay survives later writes and the deletion of the key.
+Invariants: a key has at most one holder; a session keeps its lock until it releases the lock or
+ends; the lock delay survives later writes and the deletion of the key.
 """
 
 from __future__ import annotations
@@ -87,7 +87,7 @@ class KeyWrite(NamedTuple):
 
 
 def decide_write(state: KeyState, write: KeyWrite, now_ms: int) -> KeyChange | bool:
-    """Return the version to write, or the answer if there is nothing to write."""
+    """Return the version to write, or the client's true/false response if no write is needed."""
     if write.value is None and not state.exists:
         return True
     if write.cas is not None and write.cas != (state.modify_index if state.exists else 0):

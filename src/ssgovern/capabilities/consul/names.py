@@ -1,8 +1,8 @@
 """Maps Consul's keys, service IDs and nodes to our names. Pure.
 
 A Consul service ID is unique only within its agent, so our instance id is `ID@OWNER`. The owner is
-the address of a virtual agent, or the name of a node that was registered in the catalog. The shared
-agent is the empty owner, and its IDs get no suffix.
+the address of a virtual agent, or the name of a node that was registered in the catalog. Services
+of the shared agent have no owner, so their instance id is just `ID`.
 """
 
 from __future__ import annotations

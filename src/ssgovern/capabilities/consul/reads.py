@@ -82,7 +82,8 @@ class ServiceReads:
             if known is None and index == query.index:
                 known = body
             if copy.is_empty:
-                # Nodes differ in the revision of an empty service.
+                # Nodes may report different revisions for an empty service, so never return an
+                # index below the client's.
                 index = max(index, query.index)
             if query.index and index > query.index and body != known:
                 response = self._response(followed, body, index)
@@ -90,7 +91,8 @@ class ServiceReads:
             if query.is_over:
                 return self._response(followed, body, index)
             if index < query.index:
-                # Either this copy lags, or the index is of another cluster and must be replaced.
+                # The client's index is ahead. Wait briefly in case this copy lags. If it does not
+                # catch up, the index is from another cluster, so send ours.
                 query.shorten(limits.CONSUL_LAG_MS)
             await self._equals.wait(kind, query, followed.changed)
             if followed.watch.error is not None:
@@ -107,7 +109,7 @@ class ServiceReads:
         """Answer a query of all services, or of those on one node.
 
         With `on_registration`, adding or removing an instance ends the query even if the response
-        is unchanged, because gateways reload their routes on that signal.
+        is unchanged, because API gateways reload their routes whenever this query returns.
         """
         access, principal, directory = self._context.access, call.caller.principal, self._directory
         query = BlockingQuery(
@@ -125,7 +127,8 @@ class ServiceReads:
             reach = access.reach(principal, "read")
             variant = call.variant(), None if reach is None else tuple(reach.patterns)
             body = cached(directory.rendered, variant, render_all)
-            # Rights may change during the wait, so only one principal's queries stay equal.
+            # Group only queries of the same principal: two principals with equal rights now may
+            # have different ones after the wait.
             kind, is_first = (call.variant(), index.digest, principal), known is None
             if is_first and index.is_known(body):
                 known = body

@@ -1,7 +1,8 @@
 """Consul sessions, stored as instances with a lease in the group `consul-sessions`.
 
-Expiry and failover are therefore those of any lease. Invariants: an id is random and registered
-once, so a session that has ended never returns; only its primary can confirm that it has ended.
+Sessions therefore expire and fail over like any other lease. Invariants: an id is random and
+registered once, so a session that has ended never returns; only the primary of a session's shard
+can confirm that the session has ended.
 """
 
 from __future__ import annotations
@@ -45,7 +46,8 @@ _LOCK_DELAY_MS_DEFAULT, _LOCK_DELAY_MS_MAX = 15_000, 60_000
 
 
 def _lifetime(ttl: str) -> Lifetime:
-    # Consul waits twice the TTL, and clients such as Patroni halve theirs to allow for that.
+    # Expire a session after twice its TTL, as Consul does. Clients such as Patroni rely on that and
+    # request half the TTL that they want.
     silent_ms = 2 * (parse_duration_ms(ttl) or 0)
     return Lifetime(min(silent_ms, limits.LEASE_TTL_MS_MAX), silent_ms)
 
@@ -58,7 +60,10 @@ def holder_of(session: model_pb2.Instance) -> LockHolder:
 
 
 class ConsulSessions:
-    """Creates, finds and ends sessions with the node's rights. Callers check the client's."""
+    """Creates, finds and ends sessions with the node's rights.
+
+    Calling code must check the client's rights first.
+    """
 
     def __init__(self, context: ProtocolContext, namespace: str) -> None:
         self._context = context
@@ -91,7 +96,7 @@ class ConsulSessions:
         return await self._registrar.find(self._key(session_id), session_id)
 
     async def has_ended(self, session_id: str) -> bool:
-        """Whether a session has certainly ended. False may be out of date if the copy lags."""
+        """Whether a session has ended. True is certain; False may come from a lagging copy."""
         followed = await self.copy()
         if followed.watch.is_current and followed.copy_of(self._key(session_id)).find(session_id):
             return False
@@ -111,7 +116,8 @@ class ConsulSessions:
         if found is None or not found.metadata.get("ttl"):
             return found
         lifetime = _lifetime(found.metadata["ttl"])
-        # A very long TTL exceeds the longest lease, so an expired lease must be replaced.
+        # A session with a very long TTL can outlive its lease, whose length is capped. In that
+        # case, give the session a new lease.
         revive_ms = lifetime.unhealthy_after_ms if found.persistent else 0
         name = LeaseName(self._key(session_id), session_id)
         if await self._context.keeper.renew(self._self, name, revive_ms=revive_ms):
@@ -126,7 +132,7 @@ class ConsulSessions:
 
 
 class SessionRoutes:
-    """The routes of `session`. Sessions exist for locks, so they need the rights for keys."""
+    """The routes of `session`. They require the rights to keys, since sessions lock keys."""
 
     def __init__(
         self, context: ProtocolContext, settings: ConsulSettings, sessions: ConsulSessions

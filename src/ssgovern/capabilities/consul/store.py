@@ -1,11 +1,11 @@
 """Reads and writes Consul's keys as items of the configuration centre.
 
-Requests use the node's rights, so callers must check the client's. Writes do not go through the
-SDK, because they must name the client as their author and must not be retried.
+Requests use the node's rights, so calling code must check the client's rights first. Writes do not
+go through the SDK, because they must name the client as their author and must not be retried.
 
 Invariants: reads come from the primaries and never show the lock of a session that is known to have
-ended; every write is conditional on the version it was decided for; a write whose outcome is
-unknown raises, and is never reported as refused.
+ended; a write succeeds only if the item is still at the version that was read for it; a write whose
+outcome is unknown raises, and is never reported as refused.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ _logger = logging.getLogger("ssgovern.consul")
 _CONFIG = "config"
 _NOBODY = Caller(None, "")
 _SEMAPHORE = "/.lock"
-"""The end of the key in which Consul's semaphores list their holders."""
+"""The suffix of the key in which a Consul semaphore lists its holders."""
 
 
 class StoredKey(NamedTuple):
@@ -78,7 +78,7 @@ class KeyStore:
         topics = Pattern(*topic_of(_CONFIG, ServiceKey(self._namespace, self._group, "")))
         self.copy = KeyCopy(self._gateway, context.catalogue.clock, topics)
         self._writing: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
-        """Queues this node's writers of a key, which would otherwise keep overtaking each other."""
+        """One lock per key. Without it, this node's writes to a key would keep conflicting."""
 
     def item_of(self, key: str) -> ServiceKey:
         """Return a key's item. Raises InvalidArgumentError if no item can have its name."""
@@ -91,7 +91,8 @@ class KeyStore:
         for _ in range(limits.CONSUL_ATTEMPTS_MAX):
             found = await self._fetch(key)
             session = found.state.session
-            # Ask the primary: the copy may lack a destroy that another node has acknowledged.
+            # Ask the session's primary. Another node may have destroyed the session, and this
+            # node's copy may not show that yet.
             if not self._may_free(key, session) or await self._sessions.find(session) is not None:
                 return found
             change = locks.decide_session_end(found.state, self._context.backend.runtime.wall_ms())
@@ -122,7 +123,8 @@ class KeyStore:
             deletion = int(error.fields.get("newest", 0))
             if not deletion:
                 return StoredKey(key, KeyState())
-            # Read the deletion for the key's index and lock delay; start over if it was trimmed.
+            # The key was deleted. Fetch the deletion's version, which has the key's index and lock
+            # delay. If that version has been trimmed, start over.
             return await self._fetch(key, 0 if number else deletion)
         [version] = response.versions
         if version.key_id:
@@ -134,8 +136,9 @@ class KeyStore:
         found = await self._collect(prefix, values=values)
         if not (values and any(each.key.endswith(_SEMAPHORE) for each in found)):
             return found
-        # Shards are read at different moments. A semaphore would evict a holder whose own key is
-        # missing from the list, so it needs a list that was true at one moment.
+        # Shards are read at different moments, so one list may be inconsistent, and a semaphore
+        # client would evict a holder whose key is missing from it. Repeat the read until two
+        # consecutive lists are equal.
         for _ in range(limits.CONSUL_ATTEMPTS_MAX):
             before, found = found, await self._collect(prefix, values=values)
             if found == before:
@@ -190,7 +193,7 @@ class KeyStore:
         if acquirer:
             if self._is_protected(key):
                 raise PermissionDeniedError(f"{key} cannot be locked: its changes need approval")
-            # `free_abandoned` finds held locks in the copy.
+            # Start the copy, because `free_abandoned` looks for held locks there.
             await self.copy.load()
         queue = self._writing.setdefault(key, asyncio.Lock())
         async with queue:
@@ -237,8 +240,8 @@ class KeyStore:
         except RevisionConflictError:
             return False
         if response.version.version and response.unchanged:
-            # The configuration centre skips the condition if another writer just wrote the same
-            # content.
+            # Another writer has just published the same content. The configuration centre then
+            # reports success without checking `if_version`, but this write has lost the race.
             return False
         action = "delete" if version.deleted else "publish"
         self._context.audit.note(
