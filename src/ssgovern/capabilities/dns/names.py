@@ -19,7 +19,10 @@ class ServiceName(NamedTuple):
     """Empty for the port's configured namespace."""
     group: str
     service: str
-    """May have a `zone.` or `tag.` prefix; the resolver decides by looking at existing services."""
+    """The service name, possibly preceded by a zone or tag, as in `east.orders`.
+
+    The resolver treats the first label as a zone or tag only if no service has the whole name.
+    """
     is_also_parent: bool = False
     """Whether this name may have subdomains. If so, it must never get NXDOMAIN."""
 
@@ -29,7 +32,10 @@ class OtherName(NamedTuple):
 
     domain: str
     exists: bool
-    """True also for parent names, because resolvers query label by label and stop at NXDOMAIN."""
+    """True also for a name that only has subdomains.
+
+    Resolvers may query a name label by label, and stop at the first NXDOMAIN.
+    """
     address: IPv4Address | IPv6Address | None = None
 
 

@@ -38,7 +38,7 @@ class RecordSet:
         """
         answers, additional = self._answers, self._additional
         first = bisect_right(self._sums, draw * self._sums[-1]) if answers else 0
-        # Instances on one host share their address record.
+        # Instances on one host have the same address record, so drop the duplicates.
         distinct = dict.fromkeys(additional[first:] + additional[:first])
         distinct.pop(b"", None)
         return answers[first:] + answers[:first], distinct
@@ -75,7 +75,7 @@ def records_of(
         else:
             continue
         into[pair] = into.get(pair, 0.0) + instance.weight
-    # A name has either addresses or one alias.
+    # DNS allows a name to have either address records or a single CNAME, never both.
     return RecordSet(weights) if has_address or not aliases else _OneAlias(aliases)
 
 

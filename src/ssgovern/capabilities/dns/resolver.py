@@ -44,7 +44,7 @@ class _Group:
         self.is_used = True
         self.spellings: dict[str, dict[ServiceKey, None]] = {}
         self.packed: dict[str, dict[tuple[int, str, str], RecordSet]] = {}
-        """By service, then by record type, domain and selector."""
+        """The cached records, by service and then by (record type, domain, zone or tag)."""
         for service in followed.services():
             self.on_change(service.key, [], [])
         followed.listeners[self.on_change] = None
