@@ -58,7 +58,7 @@ class EurekaRegistration(NamedTuple):
 
 
 class Extras(NamedTuple):
-    """The fields of an InstanceInfo that our instances lack. They are its foreign document."""
+    """The InstanceInfo fields that our instances lack, stored as the foreign document."""
 
     host_name: str
     status: str
@@ -108,7 +108,7 @@ def read_registration(app: str, info: object) -> EurekaRegistration:
         # py-eureka-client sends "default" for no zone; Nacos would show that as a separate cluster.
         zone="" if zone == "default" else zone,
     )
-    # The constructor would take twice as long to copy the pairs.
+    # Fill the map in a loop: passing it to the protobuf constructor takes twice as long.
     pairs = instance.metadata
     for key, value in metadata.items():
         pairs[key] = value
@@ -116,7 +116,8 @@ def read_registration(app: str, info: object) -> EurekaRegistration:
     vip = extras.texts.get("vipAddress", "")
     overridden = info.get("overriddenStatus") or info.get("overriddenstatus")
     return EurekaRegistration(
-        # Eureka folds case. Spring's own spelling of the name survives only in the VIP address.
+        # Eureka upper-cases application names. Spring clients send the original spelling as the VIP
+        # address, so use that as the service name if it matches.
         vip if vip.upper() == named.upper() else named.lower(),
         instance,
         # Add one renewal interval, so that a client that renews just in time never expires.

@@ -46,7 +46,10 @@ _GZIP_BYTES_MIN = 2048
 _GZIP_LEVEL = 1
 """The lists are so repetitive that the fastest level is enough."""
 _FULL_VERSION, _VIP_VERSION = 1, -1
-"""Eureka's own constants. A full list always has the same version; only a delta's changes."""
+"""The values of `versions__delta` that Eureka sends for a full list and for a VIP query.
+
+They are constants: only the version of a delta changes.
+"""
 
 
 class _Call(NamedTuple):
@@ -135,7 +138,8 @@ class EurekaRoutes:
             return Response(204)
         await self._keeper.register(call.caller, key, instance, Lifetime(0, wanted.lease_ms))
         if wanted.is_overridden and old is None:
-            # The client restores an override that was lost with its lease.
+            # The client reports an OUT_OF_SERVICE override that was lost when its earlier
+            # registration expired. Restore it if the client has the right to.
             change = native_pb2.InstanceChange(out_of_service=True)
             if self._context.access.allows(call.caller.principal, "write", key):
                 await self._keeper.update(call.caller, key, instance.id, change)
@@ -217,7 +221,10 @@ class EurekaRoutes:
         return listed
 
     def _reach(self, call: _Call, action: str) -> Reach | None:
-        """Return the permitted services (None: all). Raises if none is in the namespace."""
+        """Return the services for which the caller has the right `action`, or None for all.
+
+        Raises if the caller has that right for no service of the request's namespace.
+        """
         access, principal = self._context.access, call.caller.principal
         reach = access.reach(principal, action)
         # Reject early, or arbitrary namespace names could exhaust the node's subscriptions.

@@ -25,7 +25,8 @@ class NamespaceView:
         """Version and cached response, keyed by (is full list, format, client accepts gzip)."""
         for service in followed.services():
             for instance in service.messages():
-                # A client that moves here from another node may lack the newest registrations.
+                # Put recent registrations into the delta: a client that switches to this node from
+                # another one may not have them yet.
                 is_recent = instance.registered_at_ms > self.used_ms - DELTA_WINDOW_MS
                 time_ms = self.used_ms if is_recent else None
                 self.applications.put(service.key.service, instance, time_ms)
@@ -72,7 +73,7 @@ class Views:
         return view
 
     def awaits_write(self, key: ServiceKey) -> bool:
-        """Whether a quick view may lack a write to a service."""
+        """Whether the view from `quick` may lack a recent write to this service."""
         return self._catalogue.peek(key) is None
 
     async def run(self) -> None:
