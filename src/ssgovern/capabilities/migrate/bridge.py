@@ -67,7 +67,8 @@ class Bridge:
     async def step(self, *, must_read: bool = False, is_first: bool = False) -> None:
         """Compare both registries once and apply the difference.
 
-        `must_read` raises every read error; `is_first` raises read errors other than outages.
+        A read error is normally only reported. With `must_read` it is raised. With `is_first` it is
+        raised unless it is an outage.
         """
         lists = await self._read_both(must_read=must_read, is_first=is_first)
         now_s = asyncio.get_running_loop().time()
@@ -90,7 +91,7 @@ class Bridge:
         try:
             lost = await target.renew(list(mirror.copies.values()))
         except FAILURES as error:
-            # The next read reports an outage.
+            # Do not report an outage here, because the next read of this registry reports it.
             if not is_outage(error):
                 text = f"cannot keep the copies in {target.title} alive: {_explained(error)}"
                 self._progress.problem(("renew", target.title), text)
@@ -104,7 +105,8 @@ class Bridge:
         while True:
             has_copies = bool(direction.mirror.copies)
             await self.renew(direction)
-            # Poll quickly at first: copies found after a restart may be about to expire.
+            # While no copies are known, check again soon. After a restart, the first read may find
+            # copies that are about to expire.
             await asyncio.sleep(every_s if has_copies else min(every_s, 0.2))
 
     async def _read_both(

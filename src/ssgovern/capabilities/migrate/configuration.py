@@ -17,7 +17,7 @@ from ssgovern.errors import (
 
 _TEXT = "text"
 _ADOPTED = "ssg-adopted"
-"""A label that forces a new version on adoption, although the content is unchanged."""
+"""A label that is set for `ItemStep.ADOPT`. Without it, equal content would create no version."""
 
 
 class ItemCopier:
@@ -40,7 +40,7 @@ class ItemCopier:
         self._progress = progress
         self._is_dry = is_dry
         self._settled: dict[tuple[str, str], tuple[str, int]] = {}
-        """By item, the old registry's checksum and our version number when it was last handled."""
+        """The items already handled, with the old registry's checksum and our version then."""
 
     async def step(self) -> None:
         """Compare both sides once, and publish the items that may be copied."""

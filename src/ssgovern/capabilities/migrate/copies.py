@@ -1,7 +1,8 @@
 """Originals, and the copies that a bridge makes of them in another registry. Pure.
 
-Invariant: a copy's id differs from its original's. An instance that moves to the other registry
-therefore neither replaces nor joins its own copy, and inherits no operator override from it.
+Invariant: a copy's id differs from its original's. When an instance moves to the other registry,
+its new registration is therefore separate from the copy there. It does not replace the copy, become
+a second owner of it, or inherit its operator overrides.
 """
 
 from __future__ import annotations
@@ -18,14 +19,18 @@ ORIGIN = "ssg-origin"
 """The metadata key that marks a copy. All keys in `MARKS` are valid in every registry."""
 ORIGINAL_ID = "ssg-id"
 DIGEST = "ssg-digest"
-"""Holds the original's hash. Registries store copies lossily, so fields cannot be compared."""
+"""The metadata key of the original's hash.
+
+The bridge detects changes by this hash. It cannot compare fields, because a registry may drop or
+alter the fields of a copy.
+"""
 MARKS = (ORIGIN, ORIGINAL_ID, DIGEST)
 
 _ID_CHARS_MAX = 120
 _UNSAFE_IN_ID = re.compile(r"[^A-Za-z0-9.]")
 _COPY_ID = re.compile(r"copy-.*-[0-9]+-[0-9a-f]{12}")
 _UNKNOWN_ORIGIN = "?"
-"""The origin of a copy that is recognized only by its id, because an operator removed its marks."""
+"""The origin of a copy whose `MARKS` an operator removed, so that only its id shows it is one."""
 
 
 class ServiceAddress(NamedTuple):

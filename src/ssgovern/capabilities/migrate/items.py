@@ -42,7 +42,10 @@ class ItemStep(Enum):
 
 
 def comment_for(origin: str) -> str:
-    """Return the comment that marks a version as a copy. Later versions inherit no comment."""
+    """Return the comment that marks a version as a copy.
+
+    The mark is a comment because later versions do not inherit comments.
+    """
     return f"copied from {origin}"
 
 

@@ -16,7 +16,10 @@ from typing import NamedTuple, TypeAlias
 from ssgovern.capabilities.migrate.copies import ServiceAddress, SideInstance, copy_of, own_copy
 
 MASS_LOSS_MIN = 5
-"""If this many originals, and more than half, vanish at once, the source may have lost its data."""
+"""The fewest originals that must vanish at once for the bridge to suspect data loss.
+
+They must also be more than half of the copied instances. Their copies are then kept for `hold_s`.
+"""
 
 
 class PutCopy(NamedTuple):
@@ -138,7 +141,8 @@ class Mirror:
             return {each.key for each in target if each.origin != self.origin}
         occupied = set()
         for each in target:
-            # Ignore the dead registration of an instance that moved away: Consul never removes it.
+            # An unhealthy registration does not block the copy of a healthy instance. It is left
+            # over from an instance that moved away, and Consul never removes it.
             living = originals.get(each.key) or self.copies.get(each.key)
             is_leftover = not each.instance.healthy and living and living.instance.healthy
             if not each.origin and not is_leftover:

@@ -35,7 +35,7 @@ from ssgovern.runtime.tasks import TaskGroup
 
 _RENEWAL_S_MAX = 15.0
 _ITEM_INTERVALS = 3
-"""Intervals between configuration reads, which are costly because they fetch all content."""
+"""Configuration is read once per this many intervals, because each read fetches all content."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -168,7 +168,7 @@ async def _run_until_cancelled(
             await asyncio.sleep(options.interval)
             await _repeat(bridge.step, options.interval)
     except ExceptionGroup as group:
-        # The first step raises a failure for a wrong URL or wrong credentials.
+        # Unwrap the error that the first step raises for a wrong URL or wrong credentials.
         if len(group.exceptions) == 1 and isinstance(group.exceptions[0], FAILURES):
             raise group.exceptions[0] from None
         raise

@@ -1,7 +1,8 @@
 """A Consul agent as one side of a bridge. Names and fields map as on our own Consul port.
 
-Copies are services of that agent. One TTL check is their lease; a second check, which is always
-critical, exists while the original must receive no traffic.
+Copies are registered as services of that agent. Each copy has a TTL check that acts as its lease.
+While the original must receive no traffic, the copy also has a second check that is always
+critical.
 """
 
 from __future__ import annotations
@@ -88,7 +89,8 @@ class ConsulSide:
             path = f"/v1/agent/service/maintenance/{_id(copy)}"
             self._http.checked(await self._send("PUT", path, query))
         if previous is not None:
-            # A check that is registered again keeps its status, which may have expired.
+            # Consul keeps a check's status when it is registered again. The TTL check may have
+            # expired, so pass it now.
             await self._pass(copy)
         return True
 

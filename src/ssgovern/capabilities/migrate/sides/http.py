@@ -129,7 +129,8 @@ class OldRegistryHttp:
         if 200 <= answer.status < 300:
             return answer
         text = answer.body[: 64 * _EXCERPT_CHARS].decode(errors="replace")
-        # Drop the whole text: masking would reveal a secret that is a common word.
+        # If the text contains a secret, omit all of it. Masking only the secret would let a reader
+        # guess it from the context if it is a common word.
         is_shown = not text.lstrip().startswith("<") and not self._has_secret(text)
         excerpt = " ".join(text.split())[:_EXCERPT_CHARS] if is_shown else ""
         message = f"{self._title} answered {answer.status} to {answer.request}"

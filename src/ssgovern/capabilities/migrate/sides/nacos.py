@@ -110,8 +110,9 @@ class NacosSide:
         form = self._names(place) | nacos_fields(copy, self._ttl_ms)
         self._http.checked(await self._send("POST", _INSTANCE, form=form))
         if previous is not None and previous.digest == copy.digest and previous.instance.healthy:
-            # Undoing the operator's change needs an update, which Nacos would keep after the copy
-            # is gone and apply to an original that moves back to this address.
+            # The original is unchanged, so an operator must have changed the copy. Only a Nacos
+            # update could undo that. But Nacos keeps an update after the copy is gone, and would
+            # apply it to an original that later registers at this address.
             raise OldRegistryError("an operator has changed this copy in Nacos; undo that there")
         return True
 

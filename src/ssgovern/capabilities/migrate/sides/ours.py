@@ -2,7 +2,8 @@
 
 Copies are held by leases instead of the client's session, which would end with the bridge. A
 lease's secret is derived from the origin and the service, so a restarted or second bridge owns the
-same copies. The secret proves nothing: nodes check the bridge's right to the service.
+same copies. A guessable secret is safe here, because nodes also check the caller's right to the
+service.
 """
 
 from __future__ import annotations
@@ -41,7 +42,10 @@ class OurSide:
         self._group = group
         self._ttl_ms = round(ttl_s * 1000)
         self._unchanged: dict[ServiceSummary, list[SideInstance]] = {}
-        """Cached lists by summary. The summary has the revision, so a change misses the cache."""
+        """Each service's instances, cached under the service's summary.
+
+        A summary includes the revision, so a service that has changed is not found here.
+        """
 
     async def read(self, wanted: NameFilter) -> list[SideInstance]:
         """List the services, and read the ones that changed."""
@@ -67,7 +71,8 @@ class OurSide:
         key, lease = self._key(copy), self._lease(copy)
         target = InstanceRef(key, instance.id, lease)
         if not wanted.enabled and (previous is None or previous.instance.enabled):
-            # It must exist to be taken out of service; STOPPING keeps traffic away until then.
+            # An instance must be registered before it can be taken out of service. Register it as
+            # STOPPING, so that it receives no traffic in between.
             metadata = {**instance.metadata, DIGEST: ""}
             await self._register(copy, replace(instance, status=Status.STOPPING, metadata=metadata))
             await self._registrar.update(target, native_pb2.InstanceChange(out_of_service=True))
