@@ -42,7 +42,7 @@ def identity_of(
 
 
 class _ItemView(ServiceView):
-    """A separate class, so that items get their own gateway client and subscription limit."""
+    """Items have a separate view class to get their own gateway client and subscription limit."""
 
     __slots__ = ()
 
@@ -60,7 +60,10 @@ class ItemCopy:
         """Ensures that a long item is fetched only once to compute its MD5."""
         self.used_s = 0.0
         self.written = 0, 0.0
-        """The revision of a change through this node, and until when reads wait for it."""
+        """The revision of the last write through this node, and a deadline in loop seconds.
+
+        Until the deadline, reads wait for this copy to reach that revision.
+        """
         self.derived: DerivedItem | None = None
         """The item that another capability computes under this name."""
         self._topic = topic_of(CONFIG, key)

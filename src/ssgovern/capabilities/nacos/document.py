@@ -31,7 +31,7 @@ _NO_PORT = 1
 
 
 class NacosExtras(NamedTuple):
-    """The part of a registration that our fields lack."""
+    """The parts of a Nacos registration that our instances have no field for."""
 
     holder: str = ""
     """The gRPC connection that registered the instance."""

@@ -28,7 +28,7 @@ from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 CONFIG = "config"
-"""The name of the centre's capability."""
+"""The name of the configuration capability."""
 READ, READ_SECRET, PUBLISH = "config-read", "config-read-secret", "config-publish"
 APP_LABEL, TAGS_LABEL, KEY_LABEL = "appName", "config_tags", "encryptedDataKey"
 """The labels that keep Nacos's attributes of an item."""
@@ -40,7 +40,8 @@ _TEXT = "text"
 
 def md5_of(content: bytes) -> str:
     """Return the digest by which Nacos clients compare contents."""
-    # Clients hash the decoded text, and would reread forever if our digest differed.
+    # Clients decode the content before hashing it, so do the same. If the digests differed, a
+    # client would reread the item forever.
     as_text = content if content.isascii() else content.decode(errors="replace").encode()
     return hashlib.md5(as_text, usedforsecurity=False).hexdigest()
 
@@ -91,7 +92,7 @@ class NacosItems:
         self._access = context.access
 
     async def configuration(self, namespace: str) -> Configuration:
-        """Return the centre's SDK with a node's rights. The caller must check access."""
+        """Return the configuration API with a node's rights. Calling code must check access."""
         return (await self._context.backend.gateway.registry(namespace)).configuration
 
     # --- reading ---------------------------------------------------------------------------
@@ -132,7 +133,8 @@ class NacosItems:
         if wanted.if_md5:
             request.if_version = before.version
             if latest.present:
-                # A beta release compares with the newest version; others ignore a trial version.
+                # For a beta release, compare `casMd5` with the newest version, even one on trial.
+                # Otherwise compare it with the present version.
                 number = before.version if wanted.addresses else latest.present
                 await self._compare(caller, key, number, wanted.if_md5)
         version = request.version
@@ -153,7 +155,7 @@ class NacosItems:
                 raise
             if wanted.type != _TEXT or latest.present:
                 raise _invalid_syntax(key, error, exists=latest.present > 0) from None
-        # The type was only our guess from the name.
+        # The content is invalid for the type that was guessed from the name, so publish it as text.
         version.type = _TEXT
         return await self._change(caller, key, request)
 

@@ -1,7 +1,7 @@
 """Reads and changes services for both ports. `grpc.holdings` handles connection-bound instances.
 
-Invariant: Nacos names an instance by its address, so requests reach the instances of every
-protocol, whatever their ids.
+Invariant: a request finds an instance by its address, as in Nacos. It therefore also finds
+instances that were registered through other protocols, whatever their ids.
 """
 
 from __future__ import annotations
@@ -140,7 +140,8 @@ class Naming:
         if is_ephemeral:
             lifetime = document.beating_of(instance.metadata).lifetime
             if instance.status == model_pb2.STATUS_DOWN:
-                # Heartbeats decide its health, but could never clear a DOWN status.
+                # Ignore `healthy=false`: heartbeats decide an ephemeral instance's health, and they
+                # would never clear a DOWN status.
                 instance.status = model_pb2.STATUS_UP
         await self._keeper.register(caller, key, instance, lifetime)
 

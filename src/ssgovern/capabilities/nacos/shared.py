@@ -12,7 +12,7 @@ from ssgovern.capabilities.nacos.naming import Naming
 
 
 class NacosParts(NamedTuple):
-    """One node's Nacos server without its ports."""
+    """The objects that one node's HTTP and gRPC handlers both use."""
 
     context: ProtocolContext
     names: NacosNames

@@ -1,8 +1,9 @@
 """The instances that gRPC connections have registered.
 
-Each has a lease that belongs to its connection and is renewed by this node. If the node dies, the
-lease lasts long enough for the client to register at another node. The instance's document names
-the connection that holds it, so the client's next connection can end the old lease at once.
+Each instance has a lease that belongs to its connection and is renewed by this node. If the node
+dies, the lease lasts long enough for the client to register at another node. The instance's foreign
+document names the connection that holds it. When the client registers again on a new connection,
+the node can therefore end the old lease at once.
 
 Invariants: the writes of one connection to one service happen in order; an open connection's
 instance is restored within one renewal interval if it is removed; a stopping node removes nothing.
@@ -50,14 +51,14 @@ class _Published:
 
     caller: Caller
     instances: dict[str, bytes] = field(default_factory=dict)
-    """Encoded, by id."""
+    """The encoded instances, by instance id."""
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
 
 @dataclass(slots=True)
 class _Holder:
     services: dict[ServiceKey, _Published] = field(default_factory=dict)
-    """Includes services that were deregistered."""
+    """The instances by service. A service's entry may remain after its last instance is gone."""
     count: int = 0
     """The number of instances across all services."""
 
@@ -102,7 +103,8 @@ class NacosHoldings:
             gone = [each for each in published.instances if each not in instances]
             new = list(instances.values())
             if len(new) > 1:
-                # Dubbo repeats its whole batch for each instance that it adds.
+                # Dubbo resends its whole batch for each instance that it adds, so skip the
+                # unchanged instances.
                 new = [each for each in new if published.instances.get(each.id) != _encoded(each)]
             try:
                 await _for_all(new, partial(self._add, session, holder, key))
@@ -142,7 +144,7 @@ class NacosHoldings:
     ) -> None:
         """End another connection's lease on an instance.
 
-        If that connection is open, it re-registers.
+        If that connection is still open, its next renewal restores the lease.
         """
         other = document.extras_of(instance).holder
         if other and other != session.id:
@@ -165,7 +167,10 @@ class NacosHoldings:
             self._leaving[session] = self._loop.time() + grace_s
 
     def _on_failed(self, session: NacosSession) -> None:
-        """Close the connection if this node is not ready, or the client would never fail over."""
+        """After a failed write, close the connection if this node is not ready.
+
+        A client switches to another node only when its connection closes.
+        """
         if self._backend.not_ready():
             session.close()
 
@@ -260,7 +265,8 @@ def _instances_of(wanted: Sequence[Fields], holder: str) -> dict[str, model_pb2.
         if repeats is not None:
             repeats[instance.id] += 1
             if repeats[instance.id] > 1:
-                # Dubbo serves several protocols on one port, each as an instance.
+                # Dubbo registers one instance per protocol, even on the same port, so add a suffix
+                # to keep their ids distinct.
                 instance.id += f"#{repeats[instance.id]}"
         instances[instance.id] = instance
     return instances

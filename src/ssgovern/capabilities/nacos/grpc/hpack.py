@@ -32,7 +32,7 @@ _STATIC: list[Header] = [
     (name, value.replace(b"+", b" "))
     for name, _, value in (each.partition(b"=") for each in _STATIC_TEXT.split())
 ]
-"""Appendix A."""
+"""The static table (RFC 7541, Appendix A)."""
 
 _SYMBOLS_BY_BITS = {
     5: b"012aceiost",
@@ -57,7 +57,10 @@ _SYMBOLS_BY_BITS = {
     28: bytes.fromhex("020304050607080b0c0e0f1011121314151718191a1b1c1d1e1f7fdcf9"),
     30: bytes.fromhex("0a0d16"),
 }
-"""Appendix B. The Huffman code is canonical, so the code lengths fully define it."""
+"""The symbols of the Huffman code by code length (RFC 7541, Appendix B).
+
+The code is canonical, so the lengths fully define it.
+"""
 
 
 def _symbols_by_code() -> dict[str, int]:

@@ -1,11 +1,13 @@
 """The server side of one gRPC connection: HTTP/2 frames (RFC 9113) and gRPC's message framing.
 
-Pure: bytes go in, messages come out, and output collects until the driver takes it. It knows
-nothing of Nacos. It replaces grpcio's server, which costs more per call than a whole registration
-and cannot close one connection; a Nacos session is its TCP connection.
+Pure: bytes go in, messages come out, and output collects until the driver takes it. This module
+knows nothing of Nacos. It exists because grpcio's server has two drawbacks: its overhead per call
+exceeds the cost of a whole registration, and it cannot close a single connection, which is how a
+Nacos session ends.
 
 Invariants: sizes are checked before anything is stored; output respects the client's flow control
-windows; a call counts against the limit until the server ends it, even if the client has reset it.
+windows; a call counts against `limits.NACOS_CALLS_MAX` until the server ends it, even if the client
+has reset it.
 """
 
 from __future__ import annotations
@@ -28,7 +30,7 @@ _MAX_STREAMS, _INITIAL_WINDOW, _MAX_HEADER_LIST = 3, 4, 6
 _REFUSED_STREAM = 7
 
 _HEAD = struct.Struct(">IBI")
-"""Length and type, flags, stream."""
+"""A frame header: the length and the type in one 32-bit word, the flags, and the stream id."""
 _PREFIX = struct.Struct(">BI")
 """Whether a message is compressed, and its length."""
 _FRAME_BYTES_MAX = 16_384
@@ -80,7 +82,7 @@ class GrpcCall:
         self.unreturned = 0
         """Received bytes not yet credited back to the client with a WINDOW_UPDATE."""
         self.output: deque[bytes | memoryview] | None = None
-        """Messages that wait for the client's window."""
+        """Outgoing messages that wait until the client's flow control window has room."""
         self.status: CallStatus | None = None
         """Set once the server has ended the call."""
         self.has_input = True
@@ -100,7 +102,7 @@ class Http2Server:
 
     def __init__(self) -> None:
         self.buffered_bytes = 0
-        """Incomplete messages, and output that waits for a window."""
+        """The total size of incomplete incoming messages and of output held by flow control."""
         self._input = b""
         self._has_preface = False
         self._decoder = HeaderDecoder()

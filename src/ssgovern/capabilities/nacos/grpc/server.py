@@ -56,7 +56,7 @@ class GrpcPort:
         self.requests = GrpcRequests(parts, self.holdings, self.subscriptions)
         self.loop = asyncio.get_running_loop()
         self.buffered_bytes = 0
-        """The sum over all connections."""
+        """The total bytes buffered for all connections."""
         self._connections: dict[GrpcConnection, None] = {}
         self._shares: Shares[str] = Shares(self.context.connections_max)
         self._calls: TaskGroup | None = None
@@ -124,7 +124,10 @@ class GrpcPort:
             self.holdings.on_closed(connection.session)
 
     def _check_rights(self, _changed: object) -> None:
-        """Close connections that lost a right; clients reconnect and redo the allowed requests."""
+        """Close each connection that has lost the right to a subscription or an instance.
+
+        Its client reconnects and repeats its requests, of which only the permitted ones succeed.
+        """
         for connection in list(self._connections):
             if connection.session is not None:
                 try:
@@ -183,7 +186,7 @@ class GrpcConnection(asyncio.Protocol):
             self._port.on_closed(self)
 
     def close(self, reason: str = "") -> None:
-        """Close the connection so that its client reconnects. A reason is logged."""
+        """Close the connection so that its client reconnects. Log `reason` if there is one."""
         transport = self._transport
         if transport is None:
             return
@@ -272,7 +275,7 @@ class GrpcConnection(asyncio.Protocol):
         body = payload.body
         if len(repr(body.values)) + len(payload.client_ip) > limits.INSTANCE_BYTES_MAX:
             raise RemoteProtocolError("the setup request is too long")
-        # Java clients prefix the labels that the application sets.
+        # Java clients add the prefix `app_` to the labels that the application sets.
         labels = {name.removeprefix("app_"): each for name, each in body.pairs("labels").items()}
         identity = identity_of(self.address, payload.client_ip, labels.get("AppName", ""), labels)
         version = body.text("clientVersion")

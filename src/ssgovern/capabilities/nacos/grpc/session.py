@@ -1,8 +1,8 @@
 """A client that has set up its gRPC connection, and the pushes that it has not acknowledged. Pure.
 
-Invariants: at most one push per topic is in flight, and only the newest one waits behind it, so
-a slow client gets the latest state and costs bounded memory; a push is repeated until it is
-acknowledged.
+Invariants: at most one push per topic is unacknowledged, and only the topic's newest push is queued
+behind it. A slow client therefore gets the latest state and uses bounded memory. A push is repeated
+until it is acknowledged.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ class NacosSession:
         self.send(push.message)
 
     def on_acknowledged(self, request_id: str, now_s: float) -> None:
-        """Handle an acknowledgement. Only its id counts: Python clients mix up the types."""
+        """Handle an acknowledgement, matched by id alone: Python clients send wrong type names."""
         done = self._by_id.get(request_id)
         if done is not None:
             self.forget(done.topic)

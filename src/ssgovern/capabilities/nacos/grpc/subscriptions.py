@@ -92,7 +92,8 @@ class NacosSubscriptions:
                 listener = partial(self._on_change, selection)
                 selected = self._selected[selection] = _Selected(followed, listener)
                 followed.listeners[listener] = None
-            # Push the list too: a client that resubscribes after reconnecting ignores the response.
+            # Also send the list as a push, because a client that resubscribes after reconnecting
+            # ignores the response.
             selected.sessions[session] = selected.newcomers[session] = None
             self._make_due(selection)
         return selection.service_info(followed.copy_of(key), catalogue.clock.now())
@@ -194,7 +195,10 @@ class NacosSubscriptions:
             self._context.access.check(listened.caller.principal, READ, *item.key)
 
     def close_unfed(self) -> None:
-        """Close connections whose upstream subscription failed, so that clients resubscribe."""
+        """Close the connections that follow a service whose subscription on this node has failed.
+
+        Their clients then reconnect and subscribe again.
+        """
         failed = [each for each in self._selected.values() if each.followed.watch.error is not None]
         for session in [session for each in failed for session in each.sessions]:
             session.close()

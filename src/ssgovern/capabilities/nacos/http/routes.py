@@ -34,7 +34,10 @@ from ssgovern.errors import InvalidArgumentError, SsGovernError
 
 _TICKET_S = 18_000
 _OPEN_TICKET_S = 60
-"""Ticket lifetime while access control is off: short, so clients log in soon after it is on."""
+"""The lifetime of a log-in ticket while access control is off.
+
+It is short, so that clients log in again soon after access control is turned on.
+"""
 
 _NAMING: tuple[tuple[str, str, NacosHandler], ...] = (
     ("POST", "instance", services.register),
@@ -103,7 +106,10 @@ def _body_bytes_max(method: str, path: str) -> int:
 
 
 def _fields_of(request: Request) -> Fields:
-    """Merge the query and the form. Any media type but multipart is accepted, as clients vary."""
+    """Merge the query parameters and the form body.
+
+    Clients label forms inconsistently, so any media type except multipart is read as a form.
+    """
     if not request.body:
         return Fields(request.query)
     if request.headers.get("content-type", "").startswith("multipart/"):

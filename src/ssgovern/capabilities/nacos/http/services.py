@@ -51,7 +51,8 @@ async def beat(call: NacosCall) -> Response:
     answer = {
         "clientBeatInterval": beating.interval_ms,
         "code": _BEAT_OK if is_known else _BEAT_UNKNOWN,
-        # A light beat has no metadata, so custom heartbeat settings would be lost.
+        # A light beat omits the instance's metadata, which holds any custom heartbeat settings.
+        # Allow light beats only with the default settings.
         "lightBeatEnabled": beating == document.Beating(),
     }
     return call._replace(version=1).json(answer)
@@ -160,7 +161,10 @@ async def service(call: NacosCall) -> Response:
 
 
 async def declare_service(call: NacosCall) -> Response:
-    """Reject service settings and store nothing: a service exists only while it has instances."""
+    """Accept the creation or update of a service without storing anything.
+
+    A service exists only while it has instances, so a request with service settings is rejected.
+    """
     fields = call.fields
     call.parts.context.access.check(call.caller.principal, "register", *call.service().key)
     selects = fields.inner("selector").text("type") not in ("", "none")
