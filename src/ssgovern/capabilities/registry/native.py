@@ -1,8 +1,8 @@
 """The registry's handlers for the native protocol.
 
-Each request has its own message type, and registration responses use a specialized encoder: this is
-the hot path, and older clients depend on these types. Other capabilities share one message type
-(`api.native.capabilities`).
+Each registry request has its own message type, and registration responses use a specialized
+encoder. There are two reasons: registration is the hot path, and older clients depend on these
+types. Other capabilities share one message type (`api.native.capabilities`).
 """
 
 from __future__ import annotations
