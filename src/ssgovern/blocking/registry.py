@@ -1,4 +1,4 @@
-"""The client for callers without an event loop: `ssgovern.Registry`, waiting for each result.
+"""The blocking form of `ssgovern.Registry`, for callers without an event loop.
 
 Open clients are closed at exit, so that their ephemeral instances are removed immediately.
 """

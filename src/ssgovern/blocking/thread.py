@@ -19,7 +19,7 @@ T = TypeVar("T")
 
 CLOSE_TIMEOUT_S = 10.0
 _SHUTDOWN_ITERATIONS_MAX = 1000
-"""Loop iterations that cancelled tasks get to finish."""
+"""The most loop iterations that shutdown runs to let cancelled tasks finish."""
 
 
 class LoopThread:
@@ -56,7 +56,7 @@ class LoopThread:
         If `timeout` passes first, cancel the coroutine and raise TimeoutError.
         """
         try:
-            # Check before locking: a forked child may inherit the lock held, and would deadlock.
+            # Check before locking: a forked child would deadlock if the lock was held at the fork.
             self.check_caller()
         except BaseException:
             coroutine.close()

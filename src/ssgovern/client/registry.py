@@ -353,8 +353,8 @@ class Registry(ClusterCalls, ConfigCalls, DiscoveryCalls, ActivityCalls):
     ) -> list[Registration | SsGovernError]:
         """Register pairs of service and instance in few requests.
 
-        Returns one outcome for each, in their order: one that is refused does not affect the
-        others. An empty `id` or `host` is filled in as in `register`.
+        Returns one outcome for each pair, in the same order. A rejected instance does not affect
+        the others. An empty `id` or `host` is filled in as in `register`.
         """
         wanted = [
             (self._key(service, group), instance)
@@ -480,8 +480,9 @@ class Registry(ClusterCalls, ConfigCalls, DiscoveryCalls, ActivityCalls):
         """Change the given fields of an instance and return the updated instance.
 
         `metadata` replaces all pairs; `metadata_remove` and `metadata_set` change some. `enabled`
-        lets an operator take the instance out of traffic. That setting survives re-registration, as
-        do a weight and metadata set by a non-owner; `reset` discards that weight and metadata.
+        lets an operator take the instance out of traffic. That setting survives re-registration. So
+        do a weight and metadata set by a client other than the owner, until `reset` discards them.
+
         `any_owner` and `if_revision` are as in `deregister`. For another client's instance, a
         caller without read permission gets only `id`, `revision` and `lease_ms`.
         """

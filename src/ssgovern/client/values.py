@@ -171,7 +171,7 @@ class ClusterStatus:
     node_id_next: int = 0
     """The lowest id above all current and retired node ids, or 0 if it was not reported."""
     moves_max: int = 0
-    """Maximum concurrent moves. This and the next two are 0 on a standalone node."""
+    """Maximum concurrent moves. This field and the next two are 0 on a single node."""
     fence_after_ms: int = 0
     """A node that is silent for this long is replaced."""
     lost_after_ms: int = 0

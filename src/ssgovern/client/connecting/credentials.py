@@ -50,7 +50,7 @@ class Credential:
 
     @property
     def token(self) -> str:
-        """The token of the latest hello; empty if tokens answer challenges."""
+        """The token of the latest hello; empty if the source is a `ChallengeResponder`."""
         return self._last
 
     async def show(self, channel: Channel, expected_node: int, deadline: float) -> str:

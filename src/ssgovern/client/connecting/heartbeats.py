@@ -1,11 +1,12 @@
 """Decides which heartbeats one connection sends, and when its node counts as silent.
 
 Pure. `next_beat` is called once per heartbeat interval. Most beats are one-way, because writing a
-response costs a node more than reading the beat. A connection that only follows is *quiet*: with
-the node's permission it sends one request per follower interval and nothing in between.
+response costs a node more than reading the beat. A connection that carries only subscriptions may
+be *quiet*: with the node's permission it sends one request per `quiet_ms` and nothing in between.
 
-Between requests, the acknowledgements of the node's kernel stand in for responses: `last_packet_s`
-is the time since its last packet, which TCP keepalive keeps short while the path works.
+Between requests, TCP acknowledgements show that the node is still reachable. `last_packet_s` is the
+time since the last packet from the node's machine; TCP keepalive keeps that time short while the
+network works.
 
 Invariants: a silent node is detected early enough to reconnect before the session expires, if the
 time to live allows it; a connection is quiet only while the node's latest response permits it, and
@@ -59,8 +60,8 @@ class HeartbeatSchedule:
         fitting = hello.session_ttl_ms // interval_ms - SILENT_BEATS_MAX - 1
         most = _BEATS_PER_REQUEST_MAX if hello.one_way_heartbeats else 1
         self._beats_per_request = max(1, min(fitting, most))
-        # A node that waits for a quiet subscriber allows it the time to live minus one interval.
-        # The probe, its acknowledgement and one request must fit into that time.
+        # A node waits for a quiet subscriber for at most the time to live minus one interval. The
+        # keepalive probe, its acknowledgement and one request must fit into that time.
         room_s = hello.session_ttl_ms / 1000.0 - 2 * self.interval_s - _ACKNOWLEDGEMENT_S
         self.keepalive_s = max(0, min(math.ceil(2 * self.interval_s), math.floor(room_s)))
         """The idle time before a keepalive probe. With 0, the connection must never be quiet."""
@@ -93,7 +94,10 @@ class HeartbeatSchedule:
         return Beat.REQUEST
 
     def pause_s(self, beat: Beat, last_packet_s: float) -> float:
-        """Return the time from this beat to the next; a quiet connection rechecks when overdue."""
+        """Return the time to the next beat.
+
+        On a quiet connection, the pause ends early when a keepalive acknowledgement is due.
+        """
         if beat is not Beat.NOTHING:
             return self.interval_s
         overdue_s = max(self._until_overdue_s(last_packet_s), _INTERVAL_MS_MIN / 1000.0)
@@ -112,8 +116,8 @@ class HeartbeatSchedule:
         """Handle an unanswered request; `received` is whether the node sent anything else."""
         self.silent = 0 if received else self.silent + 1
         if self.silent and self._until_overdue_s(last_packet_s) <= 0.0:
-            # Skip the second request: it helps only a stalled node, whose kernel would still
-            # acknowledge.
+            # Keepalive is unanswered too, so skip the second request. That request gives a stalled
+            # node more time, but a stalled node's kernel would have acknowledged.
             self.silent = SILENT_BEATS_MAX
         self.probe()
 

@@ -4,9 +4,9 @@ Handles dialling, hellos, heartbeats and backoff. The owner decides which connec
 prepares them for use. All connections share one session.
 
 Invariants: while no connection is open, all known addresses, including the caller's, are tried in
-turn; there is always a pause between two rounds; at most one task dials a node; after a hello goes
-unanswered, the next hello's `resumed` flag is not trusted, because the first hello may have created
-the session, with no registrations.
+turn; there is always a pause between two rounds; at most one task dials a node. After a hello goes
+unanswered, the next hello's `resumed` flag is not trusted: the first hello may have created a new,
+empty session.
 """
 
 from __future__ import annotations
@@ -442,8 +442,8 @@ class NodeLinks:
             channel, meant_for or self._owner.node_at(address), deadline
         )
         lost = self._unanswered.get(address)
-        # Track this hello until it is answered: if its response is lost, the next hello may report
-        # an empty session as resumed.
+        # Track this hello until it is answered. It may create a new, empty session; if its response
+        # is lost, the node reports that session as resumed to the next hello.
         if lost is not None and lost[0] != meant_for:
             meant_for = NodeId(0)
         self._unanswered[address] = meant_for, channel
@@ -563,7 +563,8 @@ class NodeLinks:
                     f"{channel.peer} has been silent for {beats.silent} heartbeats"
                 ) from None
             if beats.silent:
-                # This client's own network may have failed, which quiet connections would not show.
+                # This client's own network may have failed. Quiet connections would not notice that
+                # yet, so probe all nodes.
                 for each in self.by_node.values():
                     each.probe()
         else:

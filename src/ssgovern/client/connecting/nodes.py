@@ -1,8 +1,9 @@
 """The session's view of the cluster: the shard map and the connections to nodes.
 
 Decides which nodes are needed, picks the home node (which supplies the map and serves requests that
-have no key), and reacts to map changes and lost nodes. The home node is one at which the client has
-instances, if there is any: that connection needs frequent heartbeats anyway, and the others do not.
+have no key), and reacts to map changes and lost nodes. A node at which the client has instances is
+preferred as the home node: its connection needs frequent heartbeats anyway, so the other
+connections can stay quiet.
 
 Invariants: the session is connected as long as any node responds; the map is fetched at most a few
 times per second; a node of another cluster is rejected, unless it is at one of the caller's
@@ -50,7 +51,10 @@ MAP_TIMEOUT_S = 1.0
 MAP_PAUSE_S = 0.2
 MAP_STUCK_FETCHES = 3
 MAP_STUCK_WITHIN_S = 2.0
-"""The map is stuck if this many fetches in a row, each this soon after the last, change nothing."""
+"""The map counts as stuck after `MAP_STUCK_FETCHES` fetches in a row change nothing.
+
+A longer pause than this between two fetches restarts the count.
+"""
 MAP_SOURCES_MAX = 3
 """While the map is stuck, further nodes are dialled until this many are connected."""
 CONNECT_WARNING_S = 0.5
@@ -160,8 +164,8 @@ class Nodes:
                 if fruitless >= MAP_STUCK_FETCHES:
                     self._consult_another()
                 if self.home is not None and not self.home.follows and not self.map.is_single:
-                    # Continue until the home node has been asked, because that makes it push later
-                    # maps.
+                    # The home node pushes map changes only after a request with `follow`, so keep
+                    # fetching until it has received one.
                     self.want_map()
             await asyncio.sleep(MAP_PAUSE_S)
 
@@ -256,8 +260,8 @@ class Nodes:
             shard = shard_of(*key)
             link = self.links.by_node.get(self.map.primary_of(shard))
             if link and not link.feeder.is_wanted and self._holdings_of().has_shard(shard):
-                # This node is now needed anyway, so it may be able to take over another node's
-                # feeds.
+                # The instance keeps us connected to this node, so moving feeds here may save a
+                # connection to another node.
                 self._watches.rebalance_later()
             row = self.map.rows.get(shard)
             if row is not None and position.epoch < row.epoch and self._claims.on_led([shard]):
@@ -482,9 +486,7 @@ class Nodes:
             )
 
     def _maybe_move_home(self, link: NodeLink) -> None:
-        """Make a responding node the home node if it has our instances and the current one has
-        none.
-        """
+        """Make this node the home node if it has our instances and the current home has none."""
         home, holds_at = self.home, self._claims.holds_at
         if home is None or home is link or link.channel is None or not holds_at(link):
             return

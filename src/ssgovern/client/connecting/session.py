@@ -188,7 +188,7 @@ class ClientSession:
     async def read_stale(
         self, type_: int, request: Message, answer: type[M], deadline: float, key: ServiceKey
     ) -> M:
-        """Read from any copy of the key's shard; try another if it does not respond soon."""
+        """Read from any copy of the key's shard; try another if the copy does not respond soon."""
         loop = asyncio.get_running_loop()
         tries = self.tries(deadline)
         skip = NOBODY

@@ -1,12 +1,13 @@
 """Chooses the nodes that this client reads from: few of them, and different ones for each client.
 
 Pure. Every live, in-sync copy of a shard can serve it, so the choice is a set cover, solved
-greedily. It starts from the primaries of the client's own instances, which are connected anyway.
-Each client also ranks the nodes by rendezvous hashing of session and node. The rank may outweigh a
-small difference in coverage, or all clients with the same subscriptions would choose the same
-nodes. A lost node is avoided for a while.
+greedily. The cover starts with the primaries of the client's own instances, which are connected
+anyway. Each client also ranks the nodes by rendezvous hashing of session and node. A higher rank
+can outweigh a small difference in coverage; otherwise all clients with the same subscriptions would
+choose the same nodes. A lost node is avoided for a while.
 
-Invariant: `improve` only proposes fewer nodes, or as many of a higher rank, so it never oscillates.
+Invariant: `improve` proposes a change only to fewer nodes, or to the same number of nodes with
+higher ranks, so the choice never oscillates.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from ssgovern.client.connecting.shard_map import NOBODY, ClientMap
 from ssgovern.model import NodeId, ShardId
 
 _RANK_WEIGHT = 2.0
-"""The weight of the rank: the highest rank beats the lowest by this many covered shards."""
+"""The score that the highest rank adds to a node; each shard that the node covers adds 1."""
 
 
 class Spread:

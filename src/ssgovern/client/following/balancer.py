@@ -134,8 +134,9 @@ class Balancer:
         chosen = self._far.weighted_random(failed_s.keys())
         if chosen is not None or not self._far.instances:
             return chosen
-        # All instances have failed. Choose among several that failed earliest, because one alone
-        # could not carry the load. The longer ago the last failure, the more instances qualify.
+        # All instances have failed. Choose among those that failed earliest, not just the first,
+        # which could not carry the load alone. The group widens as time passes since the latest
+        # failure.
         at_s = [failed_s[instance.id] for instance in self._far.instances]
         until_s = min(at_s) + max(SAME_MOMENT_S, now_s - max(at_s))
         return self._far.weighted_random({i for i, at in failed_s.items() if at >= until_s})

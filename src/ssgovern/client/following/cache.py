@@ -4,9 +4,11 @@ There is one file per service (written to a temporary name, fsynced, renamed) an
 per prefix that was once cached completely.
 
 Invariants: a damaged file is ignored and never raises to the caller; every cached list came from a
-node; writes are coalesced to at most one per service and `WRITE_INTERVAL_S`. Several clients may
-share a directory: one writes, the others only read. Topics that have companions are replaced as
-one batch, so a crash leaves the instances and the rules of a service at one revision.
+node; each service is written at most once per `WRITE_INTERVAL_S`. Several clients may share a
+directory: one writes, the others only read.
+
+Topics that must be used together, such as the instances and the rules of a service, are called
+companions. Their files are replaced in one atomic batch, so a crash leaves them at one revision.
 """
 
 from __future__ import annotations
@@ -78,12 +80,12 @@ class Cache:
         self._dirty: dict[ServiceKey, tuple[ServiceView, bytes] | None] = {}
         """Views to write, each with its cluster id. None means that the file is to be deleted."""
         self._holds: Counter[ServiceKey] = Counter()
-        """By service, the readers that wait for its instances and its rules to agree."""
+        """Per service, the number of readers waiting for its instances and rules to agree."""
         self._is_batch_open = False
         self._whole: dict[str, bool] = {}
         """Markers of completely cached prefixes, by file name. False until they are written."""
         self._of_services: dict[str, None] = {}
-        """The markers that are about instances."""
+        """The names in `_whole` that mark prefixes of services, not of other topics."""
         self._lacks_any = False
         """Whether a list was skipped because the cache is full."""
         self._wakeup = asyncio.Event()
@@ -210,7 +212,8 @@ class Cache:
         keys = list(self._dirty)
         try:
             await self._flush_singly(keys)
-            # A list on disk is usable only with the marker of its rules.
+            # Write the markers of rules before the batch: a cached list is usable only if its rules
+            # are marked as complete.
             await self._flush_markers([each for each in whole if each not in self._of_services])
             await self._flush_batch()
             await self._flush_markers([each for each in whole if each in self._of_services])
@@ -253,7 +256,7 @@ class Cache:
         }
         if not batch:
             return
-        # Rules first, for the clients that read this directory meanwhile.
+        # Write rules before instances, because other clients may read the directory meanwhile.
         copies = [self._copy_of(*batch[key]) for key in sorted(batch, key=_is_list)]
         for key in batch:
             del self._dirty[key]
@@ -322,7 +325,7 @@ class Cache:
             await self._disk.remove(name)
 
     async def _write(self, kept: CachedList, suffix: str, staged_bytes: int = 0) -> int | None:
-        """Write a list beside its file. Return its size, or None if the cache is full."""
+        """Write a list to a temporary file. Return its size, or None if the cache is full."""
         name = _name_of(kept.key)
         body = []
         for part in _encoded_parts(kept):

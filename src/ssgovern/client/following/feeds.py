@@ -263,8 +263,9 @@ class Feeder:
         """Determine which services of a pattern the node has yet to send.
 
         The node pushes services one by one with no end marker, so list them and wait for those not
-        yet received. The node will not push a service that is empty there, unless the subscribe
-        request named it. If another node has sent us such a service since, fetch it explicitly.
+        yet received. The node does not push a service that is empty in its copy, unless the
+        subscribe request named that service. If another node has sent us such a service since the
+        request, fetch the service from this node with a GET.
         """
         listed = dict.fromkeys(await self._list(channel, pattern, self._mask(feed)))
         while feed.received is not None:

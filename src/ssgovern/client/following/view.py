@@ -6,10 +6,11 @@ switches clusters; a delta is applied only if it follows the current position, a
 delta is a gap that requires a snapshot.
 
 Several nodes, some lagging, may push the same service. They share one log, so positions compare as
-(epoch, revision): a newer epoch wins even with a lower revision, because the entries above it were
-truncated. A snapshot, delta or `Current` older than the view changes nothing and does not make the
-feed current (`Feed.behind`). Each node's deltas follow its first message without gaps, so they
-apply once the view has reached that position from any source.
+(epoch, revision): a newer epoch wins even with a lower revision, because the old epoch's later
+entries were truncated. A snapshot, delta or `Current` older than the view changes nothing and does
+not make the feed current (`Feed.behind`). Each node sends deltas without gaps after its first
+message. They can therefore be applied once the view has reached the position of that message,
+whichever node brought the view there.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ GAP = Gap.GAP
 
 
 class CompanionRevisions(NamedTuple):
-    """The state of other topics that a list must be used with; see `Companions` in native.proto."""
+    """The revisions of other topics that a list depends on; see `Companions` in native.proto."""
 
     revision: int
     """The revision of the list."""
@@ -121,9 +122,10 @@ class ServiceView:
         return read_documents(self.key, encoded)
 
     def on_companions(self, position: LogPosition, changed_at: Iterable[tuple[str, int]]) -> None:
-        """Record the companions of a message that has just been handled, unless it was ignored."""
+        """Record the companion revisions of the push just handled, unless the push was ignored."""
         if position == self.position:
-            # A node may name changes made after the list. The list does not depend on those.
+            # A companion may have changed after the list's revision. The list does not depend on
+            # such a change, so cap each revision.
             needed = {name: min(revision, position.revision) for name, revision in changed_at}
             self.companions = CompanionRevisions(position.revision, needed)
 
@@ -259,7 +261,7 @@ class PositionView(ServiceView):
         upserted: Iterable[Instance],
         removed_ids: Iterable[str],
     ) -> Change | Gap | None:
-        """Advance the position. A delta implies instances: an empty list arrives as a snapshot."""
+        """Advance the position and mark the list as not empty: empty lists come as snapshots."""
         outcome = super().on_delta(since, position, (), ())
         if isinstance(outcome, Change):
             self._is_empty = False

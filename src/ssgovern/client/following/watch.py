@@ -121,7 +121,8 @@ class Watch:
     def is_loaded(self) -> bool:
         """Whether there is a list to show, current or not.
 
-        For a pattern, services that other watches happened to load do not count as a complete list.
+        A pattern counts as loaded only once all its services were loaded, not when other watches
+        happen to have loaded some of them.
         """
         if isinstance(self.target, Pattern):
             return self.was_whole
@@ -245,7 +246,8 @@ class Feed:
     ) -> None:
         """Record that the node sent a service at position `at`.
 
-        `known` is the view's position; `acknowledged` is that of this client's last write.
+        `known` is the view's position, and `acknowledged` is the position of this client's last
+        write to the service.
         """
         if at < acknowledged:
             self.expect(key)

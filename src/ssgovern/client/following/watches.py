@@ -54,7 +54,7 @@ The time is chosen to be longer than any replica's lag.
 """
 REBALANCE_FIRST_S = 5.0
 REBALANCE_LAST_S = 30.0
-"""The longest random delay before moving feeds that are being served, to avoid a stampede."""
+"""The longest delay before working feeds are moved; random, so clients do not move at once."""
 
 
 class FeederHost(Protocol):
@@ -93,7 +93,7 @@ class _Entry:
         self.cluster_id = cluster_id
         self.watches: list[Watch] = []
         self.kept = False
-        """Whether the list, or an older one, is on disk or about to be."""
+        """Whether some version of the list is cached on disk, or scheduled to be written."""
 
 
 class Watches:
@@ -238,7 +238,8 @@ class Watches:
         if self.cache is None:
             return
         if isinstance(watch.target, ShardPattern):
-            # Most of these prefixes match nothing, which the cache can confirm without a node.
+            # Most such patterns match no topic, so the loop below would never check the marker.
+            # With the marker, the empty result is usable without a node.
             watch.was_whole = self.cache.has_all(watch.target)
         if isinstance(watch.target, Pattern):
             for kept in self.cache.load_matching(watch.target):
@@ -532,7 +533,7 @@ class Watches:
             for feed in overtaken:
                 feeder.ask(feed)
             return
-        # Slices, because a loop over a protobuf container ends by raising an IndexError internally.
+        # Slice the protobuf containers for speed: a direct loop ends with an internal IndexError.
         upserted = entry.view.read(push.upserted[:], push.service_revision)
         outcome = entry.view.on_delta(push.since, position, upserted, push.removed[:])
         if push.HasField("companions"):

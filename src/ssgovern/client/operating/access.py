@@ -74,7 +74,7 @@ class AccessAdministration:
     async def for_backup(self) -> native_pb2.AccessResponse:
         """Like `show`, but include the hashes of passwords and tokens.
 
-        Nodes of an older version leave them out: then `for_backup` is not set in the answer.
+        An older node omits the hashes, and leaves `for_backup` unset in its response.
         """
         question = native_pb2.AccessQuestion(for_backup=True)
         return await self._ask(native_pb2.AccessRequest(question=question), repeatable=True)

@@ -55,7 +55,7 @@ MARGIN_S = 0.3
 """Nodes are asked to respond this long before the caller's deadline."""
 PAUSE_S = 0.1
 REJECTED_S = 1.5
-"""Minimum wait before returning a rejection, which the subscriber's next heartbeat may withdraw."""
+"""Minimum wait before reporting a rejection: a subscriber may withdraw it with its next beat."""
 
 
 def queried_nodes(session: ClientSession) -> list[NodeId]:

@@ -256,7 +256,7 @@ class EventFilter:
 
 
 class SeenEvents:
-    """Detects duplicates by remembering each shard's newest position and that position's events."""
+    """Detects duplicates by remembering, per shard, the newest position and the events at it."""
 
     __slots__ = ("_places",)
 

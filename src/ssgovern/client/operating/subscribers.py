@@ -59,7 +59,7 @@ class Delivery:
     key: ServiceKey
     position: LogPosition
     complete: bool
-    """True if on every node all live subscribers that report positions have applied the change."""
+    """True if every live subscriber has applied the change, except those too old to report."""
     subscribers: int
     lacking: tuple[Subscriber, ...]
     """A sample of the subscribers that have not applied the change."""

@@ -25,7 +25,7 @@ from ssgovern.model import (
 from ssgovern.wire.pb import model_pb2, native_pb2
 
 REMOVALS_MAX = 3
-"""An instance that keeps changing stays registered after this many attempts to remove it."""
+"""The most attempts to remove an instance that keeps changing; it then stays registered."""
 
 
 class DrainSteps(NamedTuple):

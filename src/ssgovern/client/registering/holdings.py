@@ -13,7 +13,7 @@ from ssgovern.wire.codec import instance_to_wire, key_to_wire
 from ssgovern.wire.pb import native_pb2
 
 _BATCH_BYTES_MAX = limits.FRAME_CHUNK_BYTES
-"""The size limit of a batch. It is small because heartbeats queue behind them on a slow link."""
+"""The size limit of a batch. It is small, because on a slow link a batch delays heartbeats."""
 _ITEM_OVERHEAD_BYTES = 8
 """Tag and length of one item of a repeated field."""
 

@@ -1,8 +1,8 @@
 """Moves instances with an auto-detected host when the machine's address changes.
 
-The host is the local address of the connection to a node. When that changes (DHCP, a VPN, a laptop
-that woke up elsewhere), each instance is registered at the new address and then removed from the
-old one. A host that the caller specified never changes.
+The host is the local address of the connection to a node. When that address changes (DHCP, a VPN, a
+laptop that woke up elsewhere), each instance is registered at the new address and then removed from
+the old one. A host that the caller specified never changes.
 """
 
 from __future__ import annotations

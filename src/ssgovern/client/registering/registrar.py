@@ -139,7 +139,8 @@ class Registrar:
         """
         if self._admit_checks is not None and instance.checks:
             await self._admit_checks(instance, origin)
-        # Fill the request in place: a message given to a constructor is encoded and parsed again.
+        # Fill the request in place, for speed: protobuf copies a message that is passed to a
+        # constructor by encoding and parsing it.
         request = native_pb2.RegisterRequest(tell_before=True)
         request.lease.CopyFrom(native_pb2.Lease() if lease is None else lease.to_wire())
         registration = request.registrations.add(condition=condition)
