@@ -90,8 +90,8 @@ async def _run_once(node: Node, config: ServerConfig) -> str:
     nodes = node.access.nodes
     assert nodes is not None, "`open_access` gives them to every node"
     keys = nodes.keys()
-    # Popen does not copy the node's memory, unlike the event loop's own way to start a process.
-    # In a session of its own, Ctrl-C reaches the child only through the node.
+    # Popen does not copy the node's memory, unlike the event loop's own way to start a process. The
+    # new session keeps Ctrl-C from reaching the child; the node stops the child instead.
     child = subprocess.Popen(
         [sys.executable, "-P", "-c", _PROGRAM, *sys.path],
         stdin=subprocess.PIPE,

@@ -40,7 +40,7 @@ _UNIT_MS = {"ns": 1e-6, "us": 1e-3, "µs": 1e-3, "ms": 1.0, "s": 1e3, "m": 6e4, 
 _PART = r"([0-9]+(?:\.[0-9]+)?) ?(ns|us|µs|ms|s|m|h)"
 _HOUR_MS, _DAY_MS = 3_600_000, 86_400_000
 _MICROSECONDS_MIN = 10**13
-"""Separates the units: this time is in 1970 as microseconds, and in 2286 as milliseconds."""
+"""Smaller times are read as milliseconds. This one is in 2286 as ms, and in 1970 as µs."""
 _TRACES_MAX = 100
 _SPANS_MAX = 10_000
 """Once a search has read this many spans, further traces have only their matching span."""

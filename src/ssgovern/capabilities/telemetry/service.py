@@ -121,7 +121,8 @@ class TelemetryService:
 
     def _sign(self, text: str) -> list[str]:
         assert self.access.nodes is not None, "`open_access` gives them to every node"
-        # Without access control any client is admitted, so proofs signed then must not stay valid.
+        # Without access control any client can obtain a signature. Sign those with another purpose,
+        # so that they become invalid when access control is turned on.
         purpose = "telemetry" if self.access.enforced else "open telemetry"
         return self.access.nodes.sign(f"ss-govern {purpose} {text}".encode())
 
@@ -159,7 +160,7 @@ class TelemetryService:
             else NO_COLLECTOR
         )
         available = [each for each in collectors if each.is_available]
-        # Starting at a different one each time spreads the merging and gets past a hung collector.
+        # Start at a random collector, to spread the load and not always wait for one that hangs.
         first = self.runtime.rng.randrange(len(available) or 1)
         for each in available[first:] + available[:first]:
             try:

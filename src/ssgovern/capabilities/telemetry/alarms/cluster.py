@@ -30,7 +30,7 @@ _AUTHOR = "alarms"
 
 
 class RealAlarmCluster:
-    """`registry` is an open client of the collectors' namespace."""
+    """Implements `AlarmCluster`. `registry` is an open client in the collectors' namespace."""
 
     def __init__(self, registry: Registry, ask: AskCollectors, wall_ms: Callable[[], int]) -> None:
         self._registry = registry
@@ -48,7 +48,7 @@ class RealAlarmCluster:
         return await read_item(self._registry, LEDGER)
 
     async def write_ledger(self, content: bytes, if_version: int) -> int:
-        """Replace that version of the ledger; return the new one."""
+        """Replace the ledger if it still has version `if_version`; return the new version."""
         return await write_item(self._registry, LEDGER, content, if_version)
 
     async def is_running(self, collector: str) -> bool:
@@ -126,10 +126,10 @@ class RealAlarmCluster:
     async def _was_thrown_by_alarm(
         self, store: RuleStore, name: DocumentName, hold: SwitchHold
     ) -> bool:
-        """Find the version that last turned the switch on.
+        """Return whether an alarm, rather than an operator, last turned the switch on.
 
-        Use the document's history rather than the ledger. It is written atomically with the switch,
-        and also shows when an operator turned the switch off and on between two rounds.
+        Use the document's history rather than the ledger. The history is written atomically with
+        the switch, and also shows if an operator turned the switch off and on between two rounds.
         """
         items, comment = self._in(hold.namespace).configuration, ""
         for listed in await items.history(name.item, group=store.group_of(name)):

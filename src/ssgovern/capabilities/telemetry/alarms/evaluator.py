@@ -55,7 +55,7 @@ class AlarmCluster(Protocol):
         """Return the ledger's version and content; the version is 0 if there is none."""
 
     async def write_ledger(self, content: bytes, if_version: int) -> int:
-        """Replace that version of the ledger; return the new one."""
+        """Replace the ledger if it still has version `if_version`; return the new version."""
 
     async def is_running(self, collector: str) -> bool:
         """Whether another collector is registered and available."""
@@ -101,15 +101,15 @@ class AlarmEvaluator:
         self._written_urgently: object = None
         self._written_ms = self._refreshed_ms = 0
         self._is_contiguous = False
-        """Whether the working copy has followed every interval since it was read."""
+        """Whether this collector has evaluated an interval since it took over the ledger."""
         self._results: tuple[str, dict[str, SendResult]] = "", {}
-        """The `writer` of the last claim, and the result for each receiver."""
+        """The `writer` id of the last write that claimed messages, and each receiver's result."""
         self._known = ReceiverList({}, [])
         self._data_problems: Sequence[str] = ()
         self._refresh_problems: Sequence[str] = ()
 
     async def run(self) -> None:
-        """Run rounds until cancelled. A failure costs one round, not the collector."""
+        """Run rounds until cancelled. A failure ends only that round, not the collector."""
         last_failure = ""
         while True:
             try:
@@ -196,7 +196,8 @@ class AlarmEvaluator:
     # --- acting ----------------------------------------------------------------------------
 
     async def _claim(self, ledger: AlarmLedger, batches: Collection[str]) -> None:
-        # If the write reports failure but takes effect, this collector knows that it sent nothing.
+        # Record the messages as unsent first. The write may fail here and still take effect; the
+        # next round then retries them instead of treating their outcome as unknown.
         unsent = SendResult("retry", "the nodes did not confirm the attempt")
         if batches:
             self._results = self._next_writer(), dict.fromkeys(batches, unsent)
@@ -293,7 +294,7 @@ def _urgent_part(ledger: AlarmLedger) -> object:
 
 
 def _lasting_part(ledger: AlarmLedger) -> bytes:
-    """Return the state that must be saved when it changes. A calm cluster then writes nothing."""
+    """Return the state whose changes need a checkpoint; it is constant while all is calm."""
     alarms = [
         (each.key, each.progress.phase, each.progress.streak_s, each.value)
         for each in ledger.stored().alarms

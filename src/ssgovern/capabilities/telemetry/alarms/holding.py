@@ -1,8 +1,9 @@
 """Decides when switches are turned on and off. Pure.
 
-A switch is turned on once each time its alarm starts to fire, so an operator can overrule it. It is
-turned off `off-after` after the alarm is resolved or has lost its data: a switch that stops all
-calls also stops the readings, and would otherwise stay on for ever.
+A switch is turned on only when its alarm starts to fire, so an operator can turn it off again. The
+switch is turned off once the alarm has been resolved or without data for `off-after`. Missing data
+counts because a switch that stops all calls also stops the readings, and would otherwise stay on
+for ever.
 """
 
 from __future__ import annotations

@@ -18,6 +18,9 @@ async def read_item(registry: Registry, key: ServiceKey) -> tuple[int, bytes]:
 
 
 async def write_item(registry: Registry, key: ServiceKey, content: bytes, if_version: int) -> int:
-    """Replace a version of an item; return the new one. Raises RevisionConflictError."""
+    """Replace an item if it still has version `if_version`; return the new version.
+
+    Raises RevisionConflictError otherwise.
+    """
     items = registry.configuration
     return (await items.publish(key.service, content, type="text", if_version=if_version)).version

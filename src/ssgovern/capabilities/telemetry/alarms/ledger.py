@@ -55,13 +55,13 @@ class AlarmProgress(AlarmRecord):
 
     phase: AlarmPhase = "ok"
     is_open: bool = False
-    """Whether it has fired and is not resolved. It stays open without data."""
+    """Whether the alarm has fired and is not resolved. Missing data does not close it."""
     streak_s: int = 0
     """How long the readings have continuously disagreed with `is_open`."""
     quiet_s: int = 0
     """How long there has been no reading."""
     unseen_s: int = 0
-    """How long there has been no sign of its subject."""
+    """How long nothing has been reported for the alarm's service, instance or machine."""
     has_lost_data: bool = False
     """Whether `no-data` was announced since it fired."""
 
@@ -71,9 +71,9 @@ class TrackedAlarm(AlarmFacts):
 
     progress: AlarmProgress = Field(default_factory=AlarmProgress)
     since_ms: int = 0
-    """When it entered its phase."""
+    """When the alarm entered its current phase."""
     episode: int = 0
-    """The id of its `firing` event while it is open."""
+    """While the alarm is open, the id of the `firing` event that opened it; otherwise 0."""
 
 
 class AlarmMessage(AlarmRecord):
@@ -128,7 +128,7 @@ class AlarmLedger(AlarmRecord):
 
     evaluator: str = ""
     writer: str = ""
-    """Unique to each write, because nodes skip the version check if the content is unchanged."""
+    """An id that differs in each write: nodes skip the version check if the content is equal."""
     through_ms: int = 0
     """The end of the last interval that was evaluated."""
     last_id: int = 0

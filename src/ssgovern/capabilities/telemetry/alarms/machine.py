@@ -2,9 +2,10 @@
 
     ok -> pending -> firing <-> clearing -> ok          any phase <-> no-data
 
-Invariants: an alarm fires only after every reading for `for` has met the condition, and is resolved
-only after none has for `clear-after`; an interval without a reading counts for neither side; the
-changes of an alarm are `firing`, at most one `no-data`, then `resolved`, and so on in turn.
+Invariants: an alarm fires only after all readings have met the condition for the time `for`, and is
+resolved only after none has met it for the time `clear-after`; an interval without a reading
+neither meets nor fails the condition; an alarm's changes repeat in this order: `firing`, at most
+one `no-data`, `resolved`.
 """
 
 from __future__ import annotations

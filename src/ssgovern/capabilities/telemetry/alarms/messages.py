@@ -58,7 +58,7 @@ def request_for(
     elif receiver.type == "feishu":
         document = {"msg_type": "text", "content": {"text": _chat_text(receiver, events)}}
         if secret:
-            # Feishu uses the time and the secret as the key, and signs nothing.
+            # Feishu's signature is the HMAC of an empty message, keyed by the time and the secret.
             document |= {"timestamp": now_s, "sign": _signed(f"{now_s}\n{secret}", "")}
     else:
         document = {"msgtype": "text", "text": {"content": _chat_text(receiver, events)}}
@@ -142,7 +142,7 @@ def mail_for(receiver: AlarmReceiver, events: Sequence[AlarmEvent], now_ms: int)
     """Return the e-mail that delivers events."""
     mail, first = EmailMessage(SMTP), events[0]
     more = f", and {len(events) - 1} more" if len(events) > 1 else ""
-    # The library would decode `=?...?=` in a name into any characters.
+    # Break up `=?`: `email` would decode `=?...?=` in a name, which could yield any character.
     mail["Subject"] = _line(f"{_MARK} {title_text(first)}{more}").replace("=?", "= ?")
     mail["From"], mail["To"], mail["Date"] = receiver.sender, ", ".join(receiver.to), _time(now_ms)
     mail["Message-ID"] = f"<{first.id}.{first.time_ms}@{receiver.sender.rpartition('@')[2]}>"

@@ -44,7 +44,8 @@ def documents_page(
             return response
         start = key._replace(service=f"{key.service}\0")
         if key.service[:1] != "@":
-            # Rules are under `@`, so the other items of a group are skipped in two steps.
+            # Only rules matter, and their names start with `@`. Jump over the group's other items:
+            # first those that sort before `@`, then those after it.
             after = "@" if key.service < "@" else max(start.service, _AFTER_ALL)
             start = key._replace(service=after)
             keys = iter(directory.after(start))

@@ -40,7 +40,8 @@ def _messages(ledger: AlarmLedger) -> Iterator[tuple[AlarmEvent, AlarmMessage]]:
 def apply_silences(ledger: AlarmLedger, silences: Sequence[AlarmSilence], now_ms: int) -> None:
     """Hold back silenced messages, and release them for alarms that outlast their silence.
 
-    An episode's end is held back from a receiver if and only if its start was.
+    A receiver gets the message that ends an episode only if the episode's `firing` message to that
+    receiver was not held back.
     """
     open_episodes = {each.episode for each in ledger.alarms}
     held: set[tuple[int, str]] = set()

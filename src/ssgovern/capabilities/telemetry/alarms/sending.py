@@ -51,7 +51,7 @@ class AlarmSender:
         self._threads.shutdown(wait=False, cancel_futures=True)
 
     def receivers(self) -> ReceiverList:
-        """Read the file again. If it is unusable, its last receivers stay in use."""
+        """Read the file again. If it is unusable, keep the receivers of the last good read."""
         if not self._file:
             return self._known
         try:
@@ -70,7 +70,7 @@ class AlarmSender:
         attempt = _send_mail if receiver.type == "email" else _post
         try:
             # Wait longer than the socket's time-out, so that a failure to connect is reported as
-            # one.
+            # `retry`, not as `unknown`.
             async with asyncio.timeout(2.5 * self._timeout_s):
                 return await asyncio.get_running_loop().run_in_executor(
                     self._threads, attempt, receiver, events, self._wall_ms(), self._timeout_s
@@ -112,7 +112,7 @@ def _post(
     receiver: AlarmReceiver, events: Sequence[AlarmEvent], now_ms: int, timeout_s: float
 ) -> SendResult:
     url, headers, body = messages.request_for(receiver, events, now_ms)
-    # Unlike the default opener, this one follows no redirects and raises for no status.
+    # Unlike the default opener, this one neither follows redirects nor raises on an error status.
     opener = urllib.request.OpenerDirector()
     opener.add_handler(urllib.request.HTTPHandler())
     if not is_loopback(urlsplit(url).hostname or ""):
@@ -162,7 +162,7 @@ def _send_mail(
 
 def _mail_server(receiver: AlarmReceiver, timeout_s: float) -> smtplib.SMTP:
     url = urlsplit(receiver.url)
-    # Without a name, the library would look up this machine in the DNS.
+    # Pass the local host name; otherwise smtplib would look it up in the DNS.
     where = url.hostname or "", url.port or _MAIL_PORTS[url.scheme], socket.gethostname()
     if url.scheme == "smtps":
         return smtplib.SMTP_SSL(*where, timeout=timeout_s, context=_tls(receiver))

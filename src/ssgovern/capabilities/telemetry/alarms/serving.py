@@ -103,7 +103,10 @@ class AlarmOperations:
         return bodies.AlarmHistory(events=events[: query.limit], more=len(events) > query.limit)
 
     def _filter(self, query: bodies.AlarmsQuery) -> Callable[[str, str], bool]:
-        """Return a visibility test by namespace and service. Any reader of a namespace sees `*`."""
+        """Return a function that tests whether the caller sees a namespace and service.
+
+        The service `*` is visible to every caller that may read any service of the namespace.
+        """
         check_name("namespace", query.namespace)
         sees_some = self._reach is None or bool(visible_in(self._reach, query.namespace))
 

@@ -1,7 +1,7 @@
 """Applies the alarm rules to one interval: finds their subjects and advances their alarms. Pure.
 
 An alarm is identified by its rule's name, so it survives edits of the rule. A service's own rule
-replaces the rule for `*` that has the same name, even if it is off.
+replaces the rule for `*` that has the same name, even if the service's rule is turned off.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from ssgovern.capabilities.telemetry.alarms.readings import AlarmReading, Interv
 from ssgovern.capabilities.telemetry.alarms.wording import amount_text
 
 _LOAD_WANTED, _OF_THRESHOLD = 0.6, 0.8
-"""The target load of scale-out advice. For a low threshold, it is a fraction of the threshold."""
+"""Scale-out advice aims at the lower of this load and this fraction of the alarm's threshold."""
 _HINT_CHARS_MAX = 500
 
 RuleKey = tuple[str, str, str]

@@ -90,9 +90,9 @@ def _named_elsewhere(
 ) -> dict[Pair, list[CallTally]]:
     """Find the calls that appear twice: once from an unknown caller, and once from a named one.
 
-    Returns them by the unknown caller's edge. A callee's spans never name the caller, and a caller
-    with only OpenTelemetry does not name itself to the SDK. The caller's own measurements name both
-    ends.
+    Returns the named caller's tallies, keyed by the edge from the unknown caller. Such duplicates
+    arise because a callee's spans never name the caller, and a caller that uses only OpenTelemetry
+    does not send its name to the callee's SDK. The caller's own measurements name both ends.
     """
     named: dict[Pair, list[CallTally]] = {}
     for pair, tallies in pairs.items():
@@ -105,7 +105,7 @@ def _named_elsewhere(
 
 
 def _less(edge: answers.CallEdge, named: Sequence[CallTally]) -> answers.CallEdge:
-    """Subtract calls from an edge. Its percentiles stay those of all its calls."""
+    """Subtract calls from an edge. The percentiles still include the subtracted calls."""
     if not named:
         return edge
     calls = edge.calls - calls_in(named)
@@ -162,8 +162,9 @@ def _chosen_by_step(
 ) -> list[CallTally]:
     """Use one view for a callee's whole range, and fall back to another only for missing steps.
 
-    Choosing freely in each step would count calls twice, because two views put a call near the end
-    of a step into different steps. A callee that is down has no view of its own in those steps.
+    Choosing a view for each step separately could count a call twice, because two views may put a
+    call near the end of a step into different steps. The fallback covers the steps in which the
+    callee was down and reported nothing; it uses only tallies with errors.
     """
     whole = {
         callee: one_view(some, order)[0].view

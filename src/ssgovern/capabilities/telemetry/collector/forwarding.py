@@ -176,7 +176,7 @@ class OtlpForwarder:
         self._receiver.close()
 
     def _next(self) -> list[ForwardedRequest]:
-        """Wait for the oldest request, and return it with later ones of its kind."""
+        """Wait for a request; return the oldest, plus later ones of its signal and namespace."""
         with self._changed:
             self._changed.wait_for(lambda: self._queue or self._is_closed)
             joined: list[ForwardedRequest] = []

@@ -101,7 +101,8 @@ class OtlpGrpcPort:
 
 
 async def _message_of(context: grpc.aio.ServicerContext[bytes, bytes]) -> bytes:
-    # Time out: the call holds a queue slot, and the sender's machine may vanish without closing it.
+    # Use a time-out: the call holds a queue slot, and the sender's machine may vanish without
+    # closing the connection.
     try:
         async with asyncio.timeout(limits.HTTP_REQUEST_MS / 1000.0):
             body: object = await context.read()

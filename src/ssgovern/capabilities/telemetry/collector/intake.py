@@ -41,7 +41,7 @@ class Intake:
     def room(self, signal: Signal) -> Iterator[Callable[[int], None]]:
         """Hold a place for one request; yield a function that reserves bytes for its body.
 
-        Both raise OverloadedError.
+        Entering the block and calling the function both raise OverloadedError if the queue is full.
         """
         share = 1.0 if signal == "report" else 0.75
         reserved_bytes = 0
@@ -66,7 +66,7 @@ class Intake:
             self.queued_bytes -= reserved_bytes
 
     async def store(self, delivery: TelemetryDelivery) -> Stored:
-        """Store a request that holds a `room`. Raises if it could not be stored."""
+        """Store a request; call this inside its `room` block. Raises if it was not stored."""
         future: asyncio.Future[Stored | SsGovernError] = asyncio.get_running_loop().create_future()
         entry = delivery, future
         self._queue.append(entry)
@@ -74,7 +74,7 @@ class Intake:
         try:
             outcome = await future
         except asyncio.CancelledError:
-            # Its reserved bytes are released, so its body must leave the queue too.
+            # Cancellation releases the request's reserved bytes, so its body must leave the queue.
             with suppress(ValueError):
                 self._queue.remove(entry)
             raise

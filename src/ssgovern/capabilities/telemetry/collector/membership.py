@@ -74,7 +74,10 @@ class CollectorMembership:
         return found.is_access_controlled
 
     async def register(self, metadata: Mapping[str, str], *, ephemeral: bool) -> None:
-        """Register the admitted collector. A persistent one is listed as missing while down."""
+        """Register the admitted collector.
+
+        Unless `ephemeral`, it stays registered while it is down, so answers list it as missing.
+        """
         self._metadata, self._is_ephemeral = metadata, ephemeral
         proof = self._admitted().proof
         await self.registry.register(

@@ -115,7 +115,7 @@ def _widen(part: AnswerPart, plan: ReadPlan) -> None:
 def _add_trace(
     part: AnswerPart, store: records.RecordStore, scope: QueryScope, trace_id: str
 ) -> None:
-    # A sender whose clock is slightly ahead must not lose the end of a fresh trace.
+    # Extend the range into the future, to find the newest spans of a sender whose clock is ahead.
     scope = scope._replace(until_ms=scope.until_ms + limits.TELEMETRY_FUTURE_S * 1000)
     found = store.trace(scope, trace_id, limits.TELEMETRY_TRACE_SPANS_MAX + 1)
     kept = found[

@@ -62,9 +62,9 @@ class CollectorPlan:
     settings: TelemetrySettings
     tls: TlsConfig
     insecure: bool = False
-    """Whether other machines may reach it without access control."""
+    """Whether other machines may reach the collector without access control."""
     node_id: int = 0
-    """The node whose child it is, or 0. A child takes any free port if its own is in use."""
+    """The id of the parent node, or 0. A child uses any free port if the configured one is busy."""
     ephemeral: bool = False
 
 
@@ -94,7 +94,8 @@ class Collector:
             async with AsyncExitStack() as stores:
                 directory = await self._open_stores(stores)
                 async with TaskGroup() as tasks, AsyncExitStack() as ports:
-                    # Shielded from the cancellation, so that the ports can finish their requests.
+                    # Keep the writer outside the task group, so that it survives cancellation until
+                    # the ports have finished their requests.
                     writing = asyncio.get_running_loop().create_task(self.intake.run())
                     ports.callback(writing.cancel)
                     tasks.create_task(_failure_of(writing), name="writer")

@@ -29,7 +29,7 @@ from ssgovern.capabilities.telemetry.store.database import QueryScope, regex_of
 
 _LOWEST, _HIGHEST = -10, 6
 BOUNDS_S = tuple(2.0**power for power in range(_LOWEST, _HIGHEST + 1))
-"""Powers of two are edges of cells, so the buckets are exact."""
+"""Prometheus's bucket bounds. Each is a boundary between cells, so the bucket counts are exact."""
 _CELLS = {
     cell: (
         min(max(cell // CELLS_PER_DOUBLING + 1 - _LOWEST, 0), len(BOUNDS_S)),
@@ -83,7 +83,8 @@ class RunningTotals:
 
     def _begin(self, key: _SeriesName) -> _Series:
         if (count := len(self._series)) >= (most := limits.TELEMETRY_TOTALS_MAX):
-            # Senders choose the namespaces too, so even these series need a bound.
+            # Each namespace gets an `(other)` series. Senders choose the namespaces, so at twice
+            # the limit new namespaces become `(other)` too.
             key = key[0] if count < 2 * most else OTHER, OTHER, "", "", "", key[-1]
         return self._series.setdefault(key, _Series())
 

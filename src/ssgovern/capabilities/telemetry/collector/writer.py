@@ -1,8 +1,8 @@
 """Stores requests in groups: spans and logs first, then the counts with the receipts.
 
-Invariants: a request succeeds only once its counts are durable; a repeat changes nothing; spans and
-logs that cannot be stored are counted as lost instead of failing the request, so that counts go on.
-All methods block and run in one thread.
+Invariants: a request succeeds only once its counts are durable; a repeated request changes nothing;
+spans and logs that cannot be stored are counted as lost instead of failing the request, so that its
+counts are still stored. All methods block and run in one thread.
 """
 
 from __future__ import annotations

@@ -78,7 +78,7 @@ class PageAddress:
         return dict(self.parameters).get(name, "")
 
     def choice(self, name: str, allowed: Sequence[str]) -> str:
-        """Return a parameter if it is allowed, in any letter case, or else the first allowed."""
+        """Return a parameter in lower case if it is in `allowed`; otherwise `allowed[0]`."""
         given = self.text(name).lower()
         return given if given in allowed else allowed[0]
 

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from ssgovern.capabilities.telemetry.console.addresses import TimeWindow
 
 LINES_MAX = 6
-"""The number of colours."""
+"""The most lines in one chart; there is one colour for each."""
 _TICKS_MAX = 5
 _TICKS_S = (60, 300, 900, 1_800, 7_200, 21_600, 43_200, 172_800, 604_800)
 

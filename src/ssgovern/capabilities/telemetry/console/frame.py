@@ -60,13 +60,13 @@ class PageVisit:
         self.shown: TimeWindow | None = None
         """The range that was asked for last."""
         self.covered: TimeWindow | None = None
-        """The range of the first answer for `shown`. It is wider if only coarse data is kept."""
+        """The range that the first answer covers: `shown`, or wider if only coarse data is kept."""
 
     def window(self, range_: str = "", *, settled: bool = False) -> TimeWindow:
         """Return the chosen range.
 
-        With `settled` it ends at the last interval that all services have reported, because a rate
-        would otherwise seem to fall at its end.
+        With `settled`, the range ends at the last interval that all services have reported. An
+        incomplete interval would make rates seem to fall at the end of the range.
         """
         latest_ms = (self.now_ms // _INTERVAL_MS - 1) * _INTERVAL_MS if settled else self.now_ms + 1
         length_ms = RANGES_S[range_ or self.address.range] * 1000
@@ -77,7 +77,7 @@ class PageVisit:
 
     def scope(self, window: TimeWindow) -> dict[str, Any]:
         """Return the fields that limit a query to the page's namespace and a range."""
-        # Thirteen digits are read as milliseconds, however small the number.
+        # Pad to 13 digits, or the query would read a small number as seconds, not milliseconds.
         since, until = (f"{max(each, 0):013d}" for each in window)
         return {"namespace": self.address.namespace, "since": since, "until": until}
 

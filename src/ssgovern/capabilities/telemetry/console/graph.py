@@ -16,7 +16,7 @@ FAILING_SHARE = 0.02
 SLOW_MS = 250
 """The p99 at or above which calls count as slow."""
 _EXPLAINING_SHARE = 0.5
-"""A callee explains its caller's p99 if its own is at least this share of it."""
+"""A callee explains its caller's latency if its p99 is at least this share of the caller's."""
 _KEPT_RANK = 1.3
 """For a stable picture, an edge stays visible until its rank exceeds the limit by this factor."""
 
@@ -27,7 +27,7 @@ class JudgedService(NamedTuple):
     calls: ServiceCalls
     condition: Condition
     waits_for: str
-    """The callee that explains most of its p99; empty if the time is its own."""
+    """The callee that explains most of this service's p99; empty if no callee does."""
 
 
 def is_failing(figures: CallFigures) -> bool:
@@ -103,7 +103,8 @@ def chosen(
     `shown` are the pairs of the previous picture.
     """
     busiest = sorted(hops, key=lambda p: (hops[p], -edges[p].calls if p in edges else 0, p))
-    # An arrow from unknown callers comes with its service, so it needs no rank of its own.
+    # If a service calls others, the arrow from its unknown callers needs no rank: that arrow is
+    # added below whenever the service is shown.
     callers = {caller for caller, _ in hops}
     busiest = [pair for pair in busiest if pair[0] or pair[1] not in callers]
     troubled = [p for p in busiest if p in edges and condition_of(edges[p]) != "ok"][: top // 3]

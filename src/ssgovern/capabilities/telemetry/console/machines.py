@@ -18,7 +18,7 @@ from ssgovern.capabilities.telemetry.console.measures import Measure, MeasureSou
 from ssgovern.capabilities.telemetry.queries import MachinesQuery, RuntimesQuery, SampleSeriesQuery
 
 TABLE_RANGES = ("15m", "1h")
-"""Longer ranges are answered by means over minutes, which are not the latest values."""
+"""The tables show latest values; a longer range would return means over minutes instead."""
 _STALE_MS = 150_000
 """OpenTelemetry sends samples once a minute by default."""
 _SENDERS_MAX = 500

@@ -37,7 +37,7 @@ class Measure(NamedTuple):
     high: float = float("inf")
 
     def source(self, readings: Readings) -> MeasureSource | None:
-        """Return the source that a sender has."""
+        """Return the first source for which the readings have samples, or None."""
         return next((e for e in self.sources if e.lines(readings.get(e.name, ()))), None)
 
     def value(self, readings: Readings) -> float | None:

@@ -25,7 +25,11 @@ _ARROW = 7
 
 
 class DrawnEdge(NamedTuple):
-    """An edge of the picture. Without `calls` it is dotted, or outside the chosen layer."""
+    """An edge of the picture.
+
+    `calls` is None if the edge is only a subscription, or has no calls in the chosen lane or
+    version.
+    """
 
     pair: Pair
     calls: CallEdge | None

@@ -78,7 +78,7 @@ async def fill(visit: PageVisit) -> None:
     if by:
         query = {**calls, "route": at.text("route"), "by": by, "top": LINES_MAX}
         split = await visit.ask(CallSeriesQuery(**query))
-    # The axis reaches the present, so that a change of a moment ago is already marked.
+    # Extend the axis to the present, so that the marks of very recent changes are visible.
     shown = window if at.number("until") else window._replace(until_ms=visit.now_ms)
     found, fault = await _marks(visit, key, window, shown)
     axis = TimeAxis(shown, split.step_ms, found)

@@ -30,7 +30,7 @@ _DEPTHS = ("1", "2", "3")
 _WIDER = ("15m", "24h")
 _EDGES_MAX = 2_000
 _LAID_OUT_HERE_MAX = 100
-"""More edges are laid out in the helper process, because that would stall the event loop."""
+"""With more edges, the layout would stall the event loop, so it runs in the helper process."""
 _PICTURES_MAX = 16
 _LAYERS_MAX = 8
 _FINDINGS = 3
@@ -45,7 +45,7 @@ _ORDERS: dict[str, Callable[[JudgedService], float]] = {
 
 
 class TopologyScene(NamedTuple):
-    """The values of the picture's template. Edges and services are those of the chosen layer."""
+    """The values of the picture's template, limited to the chosen lane and version."""
 
     picture: TopologyPicture
     services: Mapping[str, JudgedService]

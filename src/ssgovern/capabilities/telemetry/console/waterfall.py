@@ -13,7 +13,7 @@ from typing import NamedTuple
 from ssgovern.capabilities.telemetry.answers import TraceSpan
 
 _GAP_US_MIN, _GAP_FACTOR = 1_000_000, 20
-"""A gap is closed if it exceeds both a second and this many times the spans on its sides."""
+"""A gap is removed if it exceeds 1 s, and 20 times the duration of the spans around it."""
 
 
 class WaterfallRow(NamedTuple):
@@ -70,7 +70,10 @@ def waterfall(spans: Sequence[TraceSpan]) -> list[WaterfallRow]:
 
 
 def _parents(spans: Sequence[TraceSpan]) -> list[int | None]:
-    """Return the index of each span's parent. A server that shares a client's id is its child."""
+    """Return the index of each span's parent.
+
+    A server span that has the same id as a client span is that client span's child.
+    """
     clients = {each.span_id: index for index, each in enumerate(spans) if each.kind == "client"}
     by_id = clients | {e.span_id: index for index, e in enumerate(spans) if e.kind != "client"}
     return [

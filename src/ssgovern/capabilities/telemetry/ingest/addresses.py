@@ -1,8 +1,8 @@
 """Learns which service is behind an address.
 
 OpenTelemetry's client spans usually name only an address. The server span of the same call names
-the service, and has the client span as its parent. Either may arrive first. Envoy names an upstream
-cluster instead, which is like an address that is valid for one caller only.
+the service, and has the client span as its parent. Either may arrive first. Envoy's spans name an
+upstream cluster instead; that name is treated as an address that is valid for one caller only.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ class AddressBook:
         self._clients: RecentTable[int, AddressPlace] = RecentTable(most)
         self._servers: RecentTable[int, tuple[str, str]] = RecentTable(most)
         self.spawning: RecentTable[AddressPlace, int] = RecentTable(most)
-        """When an Envoy last sent a client span of its own for a cluster."""
+        """Per upstream cluster, when an Envoy last sent a client span for a call to it."""
         self.learned: dict[AddressPlace, str] = {}
         """Newly learned services by address, kept until the store has renamed the earlier calls."""
 

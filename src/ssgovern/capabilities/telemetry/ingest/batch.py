@@ -181,7 +181,8 @@ class TelemetryBatch:
         key = ServiceKey(emitter.namespace, DEFAULT_GROUP, emitter.service)
         if self.writable is None or self.writable.matches(key):
             return True
-        # Count the loss without service names, because this sender has no right to write them.
+        # Count the loss under an empty namespace and service, because the sender has no right to
+        # store anything under the names that it gave.
         self.losses[LossName("", "", what, "denied")] += count
         self.denied = f"{emitter.namespace}/{emitter.service}"
         return False

@@ -47,15 +47,18 @@ _ProxiedCall = tuple[int, str, CallKey, tuple[int, int]]
 
 _INTERVAL_US = INTERVAL_S * 1_000_000
 _ALL_JOINED_MAX, _UNJOINED_BITS = 100, 0b111
-"""In a larger request, only the first span of each kind of call and one in eight of the others go
-to the address book. They are chosen by the client span's id, so both ends choose the same calls."""
+"""Limits the spans that the address book examines in a request of more than 100 spans.
+
+It then examines only the first span of each kind of call and one in eight of the others. They are
+chosen by the client span's id, so the caller's and the callee's requests yield the same calls.
+"""
 _SPAWNING_MS = 60_000
 _CALLER, _CALLEE = int(CallView.CALLER_SPANS), int(CallView.CALLEE_SPANS)
 
 
 def read_spans(body: bytes, namespace: str, batch: TelemetryBatch, book: AddressBook) -> None:
     """Add the spans of a request to a batch. Raises InvalidArgumentError, LimitExceededError."""
-    # Parsing it whole first ensures that every stored span can be parsed later.
+    # Parse the whole request first, to ensure that every stored span can be parsed later.
     whole = decode(ExportTraceServiceRequest, body)
     batch.check_groups(len(whole.resource_spans))
     batch.check_groups(sum(len(each.scope_spans) for each in whole.resource_spans))
@@ -70,7 +73,7 @@ def read_spans(body: bytes, namespace: str, batch: TelemetryBatch, book: Address
             continue
         emitter, lane = emitter_of(resource.resource, namespace, batch.check_attributes)
         if batch.admits(emitter, "spans", count):
-            # An attribute takes at least two bytes, so usual requests need no counting.
+            # An attribute takes at least two bytes, so a smaller body cannot exceed the limit.
             if len(body) > 2 * limits.TELEMETRY_ATTRIBUTES_MAX:
                 _check_attributes(resource, batch)
             # A slice is several times as fast as protobuf's iterator.
@@ -151,7 +154,10 @@ def _add_spans(
 
 
 def _count_proxied(calls: Iterable[_ProxiedCall], batch: TelemetryBatch, book: AddressBook) -> None:
-    """Count the calls that Envoy passed on. By default it has only a server span for them."""
+    """Count the calls that Envoy forwarded, from its server spans.
+
+    By default Envoy sends no client spans. Clusters for which it recently sent one are skipped.
+    """
     for span_id, cluster, (namespace, _, proxy, route, method, status, lane, _, _), slot in calls:
         place = namespace, cluster, proxy
         if batch.now_ms - (book.spawning.get(place) or 0) >= _SPAWNING_MS:

@@ -60,8 +60,8 @@ class Courier:
                 if each.id not in outbox.in_doubt or self._send(outbox, sender, each)
             ]
             if ready:
-                # Abandon old reports only while some collector works; otherwise dropping them gains
-                # nothing.
+                # Abandon old unacknowledged reports only while some collector works. While none
+                # works, dropping them gains nothing.
                 outbox.abandon_older(now_s - (0 if is_last else limits.REPORT_DOUBT_S))
             while ready and outbox.has_unsent:
                 if not self._send(outbox, sender, ready[0]):

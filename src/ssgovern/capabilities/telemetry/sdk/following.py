@@ -130,7 +130,7 @@ class SettingsFeed:
             await failed.wait()
 
     def on_versions(self, versions: Mapping[str, ConfigVersion | None]) -> None:
-        """Apply new versions. An unusable one leaves the item's last settings in force."""
+        """Apply new versions. If a version is invalid, its item's last settings stay in force."""
         for name, version in versions.items():
             if version is None:
                 self._read[name] = {}

@@ -15,8 +15,8 @@ class BoundedInbox(Generic[T]):
     def __init__(self, items_max: int) -> None:
         self._items: deque[T] = deque()
         self._items_max = items_max
-        # `next` is atomic, unlike `+=`. Reading the count also advances it; `_drawn` corrects for
-        # that.
+        # Drops are counted with `next`, which is atomic, unlike `+=`. `take` must call `next` too,
+        # to read the counter, and corrects for that in `_drawn`.
         self._drops = count()
         self._drawn = 0
 

@@ -42,7 +42,7 @@ class LogTap:
         self._inside = threading.local()
         self._is_wrapping = False
         self._root_levels: tuple[int, int] | None = None
-        """While the root logger is lowered: the application's level, and the lowered one."""
+        """The root logger's original and lowered level; None unless the tap has lowered it."""
 
     def configure(self, level: int, share: float) -> None:
         """Copy records from this level on. Below WARNING, lower the root logger's level too."""
@@ -67,7 +67,7 @@ class LogTap:
         self.configure(LOGS_OFF, 1.0)
 
     def _wrap(self) -> None:
-        # Never undone, because another library may have wrapped it since.
+        # The wrapper is never removed, because another library may wrap the method after us.
         wrapped, self._is_wrapping = logging.Logger.callHandlers, True
 
         @functools.wraps(wrapped)

@@ -63,7 +63,7 @@ class MachineClaim:
         return self._held is not None
 
     def release(self) -> None:
-        """Let another process report. In a forked child, it leaves the parent's claim intact."""
+        """Let another process report. In a forked child, this leaves the parent's claim intact."""
         held, self._held = self._held, None
         if held is not None:
             held[1].close()

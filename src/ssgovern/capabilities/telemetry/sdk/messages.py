@@ -61,8 +61,8 @@ def kind_of(series: CallSeries) -> CallKind:
     """Return the kind under which a series is reported."""
     is_incoming, status_class = series.side == CALLEE_SIDE, series.status_class
     if status_class == REFUSED:
-        # A callee that sheds load answers 429. A caller's refusal gets no answer from the callee,
-        # so an edge behind an open breaker does not look healthy.
+        # A callee that sheds load answers 429. A call that the caller itself refuses counts as
+        # unanswered, so that an edge behind an open breaker does not look healthy.
         status_class = _TURNED_AWAY if is_incoming else NO_ANSWER
     elif status_class == SWITCHED:
         # Do not count this as an error, or an error alarm that turns a switch on could never clear.

@@ -144,7 +144,7 @@ class ReportOutbox:
     # --- sending ---------------------------------------------------------------------------
 
     def report_for(self, collector: str, now_s: float) -> pb.TelemetryReport:
-        """Return the report to send to a collector. It is in doubt until it is settled."""
+        """Return the report for a collector; the same one until `acknowledge` or `abandon`."""
         if collector not in self._in_doubt:
             if len(self._in_doubt) >= limits.REPORTS_IN_DOUBT_MAX:
                 self.abandon(next(iter(self._in_doubt)))

@@ -58,7 +58,8 @@ def post(
 ) -> None:
     """Return once the report is stored.
 
-    Raises UnavailableError if that is unknown, and PermissionDeniedError if it never will be.
+    Raises UnavailableError if the report may or may not be stored, and PermissionDeniedError if the
+    collector rejects it permanently.
     """
     headers = {"host": "collector", "content-type": PROTOBUF, "content-encoding": "gzip"}
     if endpoint.token:

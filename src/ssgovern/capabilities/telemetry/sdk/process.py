@@ -24,7 +24,7 @@ class ProcessSampler:
 
     def __init__(self) -> None:
         self._loops: dict[asyncio.AbstractEventLoop, float | None] = {}
-        """The application's loops, each with the time of the probe that it has not yet run."""
+        """The application's loops, each with the time its pending probe was sent, or None."""
         self._lag_s: float | None = None
         self._since_s = self._cpu_s = self._pause_began_s = 0.0
         self._pauses_s = self._pause_s_max = 0.0
@@ -47,7 +47,7 @@ class ProcessSampler:
             self._loops.setdefault(loop, None)
 
     def probe(self) -> None:
-        """Time how long each loop takes to run a callback. It leaves no timer in the loop."""
+        """Measure how long each loop takes to run a callback, without leaving a timer in it."""
         now_s = time.monotonic()
         for loop, sent_s in self._loops.copy().items():
             if loop.is_closed():

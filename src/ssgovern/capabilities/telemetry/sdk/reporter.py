@@ -1,8 +1,9 @@
 """The thread that reports for all governors of this process.
 
 It starts when a governor opens its client, and ends after the last such client is closed.
-Invariants: the application's threads wait for it only in `flush_reports`; it uses no lock on a
-call's path but the governor's own; a forked child reports none of its parent's items.
+Invariants: the application's threads wait for this thread only in `flush_reports`; reporting adds
+no lock to a call's path beyond the governor's own; a forked child reports none of its parent's
+items.
 """
 
 from __future__ import annotations
@@ -34,9 +35,9 @@ _logger = logging.getLogger("ssgovern.reporter")
 FLUSH_S = 2.0
 _TICK_S = 0.2
 _FIRST_S = 1.0
-"""The wait for the first report, and for the one after the first call."""
+"""The delay before the first report, and between a service's first call and its report."""
 _SPREAD = 0.1
-"""Processes end their intervals together, so they spread sending over this part of the next."""
+"""All processes end an interval at once, so each delays sending by up to this share of one."""
 _EARLY_S = 1.0
 """The shortest time between reports that are sent because an outbox fills."""
 
@@ -112,7 +113,8 @@ class ProcessReporter:
             _logger.warning("this process does not report: %s", error)
             return
         self._thread = thread
-        # Registered anew, so that it runs before the client is closed.
+        # Register again: `atexit` runs the latest handler first, and the flush must run before the
+        # client is closed.
         atexit.unregister(flush_reports)
         atexit.register(flush_reports)
         children = sys.modules.get("multiprocessing.util")
@@ -192,8 +194,8 @@ class ProcessReporter:
         for source in sources:
             source.collect(now_s, wall_s, readings)
         interval_s = min((each.settings.interval for each in sources), default=_FIRST_S)
-        # End intervals with the collector's steps. Add a tiny remainder to the next interval,
-        # because a rate over it would be noise.
+        # Align intervals to the wall clock, like the collector's steps. If very little of this
+        # interval is left, merge it into the next, because a rate over so short a time is noise.
         left_s = interval_s - wall_s % interval_s
         self._collect_at_s = now_s + left_s + (interval_s if left_s < interval_s / 100.0 else 0.0)
         spread_s = self._rng.random() * _SPREAD * interval_s

@@ -37,7 +37,10 @@ from ssgovern.client.registry import Registry
 from ssgovern.model import instance_id
 
 FIRST_TRACES = 5
-"""The number of traces sampled at startup. Later, one is sampled after an interval with none."""
+"""The number of traces that are always sampled at startup.
+
+Later, after an interval without a sampled trace, the next trace is always sampled.
+"""
 
 
 class ReportedGovernor(Protocol):
@@ -167,7 +170,8 @@ class ReportSource:
     def collect(self, now_s: float, wall_s: float, process: Iterable[Measurement] | None) -> None:
         """End an interval. Samples are taken only if the `process` samples are given."""
         period_s, self._collected_s = max(now_s - self._collected_s, 1e-3), now_s
-        # Use the interval's midpoint, because it ends just after the collector's step does.
+        # Use the interval's midpoint as its time: its end falls just into the collector's next
+        # step.
         time_ms = round((wall_s - min(period_s, self.settings.interval) / 2.0) * 1000.0)
         drained = self.governor.counts.drain()
         self.has_had_calls |= bool(drained)
@@ -233,7 +237,7 @@ class ReportSource:
         return {
             "namespace": self.namespace,
             "service": service,
-            # Workers share their registered instance.
+            # Append the PID, because the workers of a server share one registered instance.
             "instance": f"{instance}#{os.getpid()}",
             "version": encodable(self.governor.identity(service).labels.get("version", "")),
             "machine": self._machine_name,

@@ -60,7 +60,7 @@ def _release_array(array: Any) -> None:
 
 _RELEASE_SCHEMA = ctypes.cast(CFUNCTYPE(None, POINTER(ArrowSchema))(_release_schema), c_void_p)
 _RELEASE_ARRAY = ctypes.cast(CFUNCTYPE(None, POINTER(ArrowArray))(_release_array), c_void_p)
-"""A cast keeps its function alive."""
+"""The result of `ctypes.cast` holds a reference to the callback, so the callback stays alive."""
 _capsule = ctypes.PYFUNCTYPE(ctypes.py_object, c_void_p, c_char_p, c_void_p)(
     ("PyCapsule_New", ctypes.pythonapi)
 )

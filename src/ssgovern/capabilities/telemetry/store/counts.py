@@ -1,8 +1,9 @@
 """Writes histograms of calls, samples, losses and receipts to one DuckDB file.
 
-Rows arrive in the tables `*_10s` with the serial number of their commit. Coarser tables are filled
-from there up to a serial number, the level's mark, so a row that arrives late is neither missed nor
-counted twice. Invariant: a request's receipt is in the same transaction as its counts.
+New rows go into the tables `*_10s`, with the serial number of their commit. They are later summed
+into the coarser levels. Each level records the last serial number that it includes (its *mark*), so
+a row that arrives late is neither missed nor counted twice. Invariant: a request's receipt is in
+the same transaction as its counts.
 """
 
 from __future__ import annotations
@@ -33,7 +34,10 @@ FILE = "counts.duckdb"
 FIRST_CALL = "first call"
 """The mark that holds the time of the earliest call."""
 NAME_USED_S = 2 * DAY_S + HOUR_S
-"""The most that a row's time can differ from its name's `since_s`: a day of use plus a day late."""
+"""The most that a row's time can differ from the `since_s` of its name.
+
+A name's number is used for a day, and a row may arrive a day late.
+"""
 
 _SCHEMA = """
 create table if not exists call_names (
@@ -63,7 +67,7 @@ _DIGEST_KEPT_S = 600
 _REPORTER_KEPT_S = 7 * DAY_S
 _WAL_BYTES = 16 << 20
 _FIRST_NUMBER = 1 << 32
-"""DuckDB appends a number to a `bigint` column four times as fast if it needs more than 32 bits."""
+"""Serials and ids start here: DuckDB appends a `bigint` four times as fast above 32 bits."""
 
 
 class CallColumns(NamedTuple):
@@ -79,8 +83,8 @@ class CallColumns(NamedTuple):
 def marks_of(connection: Connection) -> dict[str, int]:
     """Return the marks by name.
 
-    `rolled LEVEL` is the last serial number that a level includes. Its rows before the time
-    `kept LEVEL` have been deleted.
+    `rolled LEVEL` is the last serial number that a level includes. `kept LEVEL` is the time before
+    which that level's rows have been deleted.
     """
     return dict(connection.execute("select name, value from marks").fetchall())
 

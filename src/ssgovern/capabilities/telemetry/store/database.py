@@ -88,7 +88,7 @@ class Database:
 
     @contextmanager
     def without_readers(self) -> Iterator[None]:
-        """Wait for running reads, and delay new ones until the block ends. For the writer.
+        """Wait for running reads, and delay new ones until the block ends. Writer thread only.
 
         DuckDB refuses a checkpoint while a read still sees rows that have since been deleted.
         """

@@ -1,7 +1,8 @@
 """The default `RecordStore`: a sequence of DuckDB files, of which only the newest is written.
 
 Retention deletes whole files, so it frees space at once and works on a full disk. A file holds the
-records that arrived in one period. Their own times may differ, and are tracked for each file.
+records that arrived in one period. The records' timestamps may lie outside that period, so their
+range is tracked for each file.
 """
 
 from __future__ import annotations
@@ -53,7 +54,7 @@ _FILES_BY_TIME, _FILES_BY_SIZE = 48, 8
 _EMITTERS_MAX = 100_000
 _WAL_BYTES = 32 << 20
 _GROUP_ROWS = 16_384
-"""A checkpoint compresses the last row group again, so a small one saves time and memory."""
+"""Rows per row group. Each checkpoint recompresses the last group, so small groups cost less."""
 
 
 @dataclass(slots=True)
@@ -280,7 +281,7 @@ class DuckRecords:
         limit: int,
         trace_id: str = "",
     ) -> Iterator[tuple[Emitter, Row]]:
-        """Yield the first rows of all files, with emitters.
+        """Yield the first `limit` rows across all files, each with its emitter.
 
         `order` is SQL plus a Python sort key.
         """
@@ -296,7 +297,8 @@ class DuckRecords:
         hint = "materialized" if query is None else "not materialized"
         rows: list[Row] = []
         emitters: dict[int, Emitter] = {}
-        # Read before the transaction begins, so that it sees all rows of the finished files.
+        # Take the list of files before the transaction begins, so that the transaction sees all
+        # rows of every file that the list shows as finished.
         files = self._files
         with self.database.reading() as reader:
             for file in reversed(files):

@@ -57,10 +57,13 @@ _LINE_BYTES_MAX = 250_000
 _READ_BYTES_MAX = 2 * limits.TELEMETRY_TRACE_SPANS_MAX * limits.TELEMETRY_RECORD_BYTES_MAX
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _LATEST_MS = 9 * 10**12
-"""Its times are nanoseconds in 63 bits."""
+"""The latest time in a query: VictoriaLogs stores times as nanoseconds in 63 bits."""
 
 _quoted: Callable[[str], str] = encode_basestring
-"""Quote text for LogsQL, which reads Go strings. JSON is one unless it escapes surrogates."""
+"""Quote text for LogsQL, which reads Go strings.
+
+A JSON string is a valid Go string unless it contains escaped surrogates.
+"""
 
 
 def store_id(remote: RemoteSystem, own_host: str) -> str:
@@ -145,7 +148,8 @@ class VictoriaRecords:
         spans = self._select(scope, filters, f"sort by (_time) limit {limit}", _span_of)
         if not spans:
             return spans
-        # An emitter is written on arrival, which may be long after or shortly before its spans.
+        # An emitter's entry has its time of arrival, which may be long after or shortly before the
+        # times of its spans. Widen the range to find it.
         early_s = _EMITTER_REPEAT_S + limits.TELEMETRY_FUTURE_S
         scope = scope._replace(
             since_ms=spans[0].row[0] // 1000 - (early_s + 1) * 1000,
