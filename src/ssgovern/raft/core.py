@@ -9,7 +9,7 @@ The driver must run this loop:
     batch = core.ready()                 one at a time
     write batch.snapshot, batch.hard_state, batch.entries; sync
     core.persisted(batch)
-    send(batch.messages)                 they acknowledge the synced state
+    send(batch.messages)                 only now: they rely on that sync
     restore batch.snapshot, apply batch.committed, serve batch.reads
 
 Events may arrive between any two steps. The driver must not continue past a failed write, because
@@ -290,7 +290,7 @@ class Raft:
             self._become_follower(self.term, None)
 
     def _has_active_leader(self) -> bool:
-        """Whether to ignore vote requests because the leader was recently active (6.2)."""
+        """Whether to ignore vote requests because a leader was recently active (thesis 6.2)."""
         return self.leader is not None or (
             self.leader_id is not None and self._elapsed() < self.state.settings.election_ticks
         )

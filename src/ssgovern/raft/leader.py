@@ -3,8 +3,9 @@
 A `Leader` exists for one term and sets `finished` to make the core step down. Sending is deferred
 to `flush`, which batches proposals into one append and reads into one heartbeat round.
 
-Invariants: only entries of the current term commit by counting replicas (Figure 8); the leader
-counts only its own durable entries; at most one membership change is uncommitted.
+Invariants: only entries of the current term commit by counting replicas (Raft paper, Figure 8); the
+leader counts its own copy of an entry only once it is durable; at most one membership change is
+uncommitted.
 """
 
 from __future__ import annotations
@@ -107,7 +108,7 @@ class Leader:
     def _has_responded(self, node: NodeId) -> bool:
         """Whether a node has responded in this term.
 
-        `acked_tick` cannot show this, because a new leader initialises it to the current tick.
+        A peer's `acked_tick` cannot show this: it starts at the current tick, before any response.
         """
         peer = self.progress.get(node)
         return node == self._state.id if peer is None else bool(peer.match or peer.round)
@@ -207,7 +208,7 @@ class Leader:
         self._release_reads()
 
     def _commit_within(self, peer: FollowerProgress) -> int:
-        """Cap the commit index at the peer's match index: its later entries may conflict."""
+        """Return the commit index, capped at `peer.match`: beyond it, the two logs may differ."""
         return min(self._state.log.commit, peer.match)
 
     # --- responses -------------------------------------------------------------------------

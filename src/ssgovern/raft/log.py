@@ -82,8 +82,8 @@ class RaftLog:
         """Whether a node is a voter in the last committed config or any later one.
 
         A node may campaign until its removal commits, because it may be the only electable node.
-        Peers that lack the removal entry still need this node's vote, and it rejects them because
-        their logs are behind its own (thesis 4.2.2).
+        Peers that lack the removal entry may need this node's vote to win, but cannot get it,
+        because their logs are behind this node's log (thesis 4.2.2).
         """
         for at, config in reversed(self._configs):
             if config.is_voter(node):
@@ -126,7 +126,7 @@ class RaftLog:
     def last_not_after(self, index: int, term: int) -> int:
         """Return the highest index up to `index` whose entry's term is at most `term`.
 
-        This is the last point at which our log can match a log that contains that position.
+        Beyond that index, our log cannot match a log that has an entry of `term` at `index`.
         """
         index = min(index, self.last_index)
         while (found := self.term_at(index)) is not None and found > term:

@@ -27,7 +27,7 @@ class RaftConfig(NamedTuple):
     outgoing: tuple[NodeId, ...] = ()
     """The old voters during joint consensus. Empty at all other times."""
     learners: tuple[NodeId, ...] = ()
-    """Non-voting members. One that is also in `outgoing` votes until the joint config ends."""
+    """Non-voting members. A learner that is also in `outgoing` votes while the config is joint."""
 
     def __repr__(self) -> str:
         def text(ids: tuple[NodeId, ...]) -> str:

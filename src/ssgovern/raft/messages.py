@@ -44,7 +44,7 @@ class Snapshot(NamedTuple):
 
 
 class PreVote(NamedTuple):
-    """Asks whether the target would vote in `term`, without changing its state (thesis 9.6)."""
+    """Asks whether the target would vote in `term`. The target changes no state (thesis 9.6)."""
 
     cluster: bytes
     source: NodeId

@@ -1,8 +1,8 @@
 """Linearizable reads at the leader (ReadIndex, thesis 6.4).
 
 A read records the commit index and waits until a majority acknowledges a heartbeat round that
-*started after it*, which rules out a newer leader. It is served once the recorded index is applied.
-Concurrent reads share a round.
+started *after the read arrived*. That rules out a newer leader. The read is served once the
+recorded index is applied. Concurrent reads share a round.
 
 Invariant: waiting reads are ordered by round.
 """
