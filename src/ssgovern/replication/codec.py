@@ -263,7 +263,7 @@ def encode_snapshot_pieces(
 def encode_snapshot_end(shard: ShardId, epoch: int, *, transfer: int) -> bytes:
     """Return a piece that aborts a transfer.
 
-    Its number is out of sequence, so the receiver discards the pieces it has.
+    The piece's number is out of sequence, so the receiver discards the earlier pieces.
     """
     return peer_pb2.ShardSnapshot(
         shard=shard, epoch=epoch, transfer=transfer, number=_NO_PIECE

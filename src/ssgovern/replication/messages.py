@@ -1,10 +1,11 @@
 """Events and effects of the replication cores, independent of the wire format.
 
-Events come from peers and the controller. The driver must perform effects in list order. A message
-leaves in a `Send` effect and is an event at its receiver.
+Events come from peers and the controller. The driver must perform effects in list order. One core
+emits a message in a `Send` effect, and the receiving core handles it as an event.
 
 Invariant: every message carries the sender's shard epoch. A replica's responses also carry its node
-epoch (its node session), so responses from before a restart do not count after it.
+epoch (its node session), so that the primary can ignore responses that the replica sent before it
+restarted.
 """
 
 from __future__ import annotations
@@ -96,7 +97,7 @@ class InstallSnapshot:
     """The shard's whole state at a committed position, reassembled by the driver.
 
     `replaces` is normally None. If the replica has committed entries that conflict with the
-    primary's log, it is the replica's commit position. Such a conflict is impossible with
+    primary's log, `replaces` is the replica's commit position. Such a conflict is impossible with
     `ACKS_ALL`.
     """
 
@@ -121,8 +122,10 @@ class Appended:
     epoch: int
     held: int
     version: int = 0
-    """The latest version of the shard's row that the replica has seen. If the shard was moved away
-    and back, the primary uses it to ignore responses about the deleted copy.
+    """The latest version of the shard's row that the replica has seen.
+
+    If the shard was moved off the replica and back, the version lets the primary ignore responses
+    about the earlier, deleted copy.
     """
 
 
@@ -218,7 +221,7 @@ class Commit:
 
 @dataclass(slots=True)
 class StepDown:
-    """Stop acting as primary. The `unknown` proposals may still commit in a later epoch."""
+    """Stop acting as primary. The proposals in `unknown` may still commit in a later epoch."""
 
     shard: ShardId
     epoch: int

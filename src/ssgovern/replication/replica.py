@@ -7,7 +7,8 @@ Effects are performed in order, so a reply is sent only after the preceding `Per
 The driver may sync several batches together before it calls `on_persisted`.
 
 Invariants: `committed <= tail`; the epoch never decreases; committed entries are never truncated.
-Only a snapshot with `replaces` overwrites them, which cannot happen with `ACKS_ALL`.
+Only a snapshot that has `replaces` set overwrites committed entries, and no such snapshot is sent
+with `ACKS_ALL`.
 """
 
 from __future__ import annotations
@@ -104,7 +105,7 @@ class ReplicaLog:
 
     @property
     def promised(self) -> int:
-        """The highest epoch promised; durable once all pending writes complete."""
+        """The highest epoch promised. The promise is durable once all pending writes complete."""
         return self._promised
 
     @property
@@ -199,8 +200,9 @@ class ReplicaLog:
                 return effects
         self._story.append(f"snapshot at {position} replaces {self.log!r}")
         if self._pending:
-            # The epoch promise may be in a pending write that can still fail. Installing the
-            # snapshot discards the state needed for a rollback, so write the promise again.
+            # The promise to reject older epochs may be in a pending write that can still fail.
+            # Installing the snapshot clears `_pending`, after which that failure could not be
+            # rolled back. So write the promise again.
             self._promised = self._pending[0].promised
             effects = self._adopt(self.epoch)
         self.log.reset(position)
@@ -219,7 +221,7 @@ class ReplicaLog:
     def on_append_failed(self) -> None:
         """Roll back every pending `Persist` after a failed write.
 
-        The driver discards those writes and all later effects. If that includes an `Install`, the
+        The driver discards those writes and all later effects. If an `Install` is among them, the
         driver must rebuild this object from disk. A truncation that happened only in memory is
         harmless: the entries were uncommitted, and later appends overwrite them.
         """

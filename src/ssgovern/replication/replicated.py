@@ -6,8 +6,9 @@ with the events and is used only for reads, the lease and lag detection, never f
 
 Invariants:
 - `committed <= on_disk <= tail`; the waiting proposals are exactly those in `(committed, tail]`.
-- An entry commits when every member of the maximal in-sync set holds it. That is the assigned set
-  plus every set proposed since, because the controller may already have accepted one.
+- An entry commits when every member of the maximal in-sync set holds it. That set is the union of
+  the assigned set and all sets proposed since, because the controller may have accepted any of
+  them.
 - Nothing commits while the assigned set is smaller than `min_in_sync`, so members that the
   controller marked eligible still hold every committed entry.
 - Reads wait until the first entry of this epoch commits. Until then, an earlier primary may have
@@ -56,7 +57,11 @@ STORY_LINES = 32
 _CATCH_UP_RETENTION_FACTOR = 16
 """Factor by which log retention may grow for a lagging replica."""
 _COMMIT_REPEAT_TICKS = 2
-"""Spans at least one whole tick interval, so that a busy shard never needs a repeat."""
+"""Ticks until a commit position that was sent in a run without entries is sent again.
+
+Two ticks span at least one whole tick interval. A busy shard sends new entries within that time,
+and so never needs the repeat.
+"""
 _STREAM = ReplicaMode.STREAM
 
 
@@ -76,7 +81,7 @@ class ReplicationSettings(NamedTuple):
     append_bytes_max: int = 256 << 10
     uncommitted_max: int = 65_536
     lag_ms_max: int = 4_000
-    """A member that lags for longer is removed from the in-sync set."""
+    """A member that lags for longer than this is removed from the in-sync set."""
     snapshot_ticks_max: int = 20
     catch_up_ticks_max: int = 120
     """The log stops keeping extra entries for a replica that is silent for more ticks than this."""
@@ -291,7 +296,7 @@ class ReplicatedPrimary:
         """Do the work of `replicate` for the replicas that are in step, without effect objects.
 
         Returns a run, the replicas to send it to, and whether `replicate` is needed for the others.
-        A replica is in step if it has been sent every entry that any replica has.
+        A replica is in step if it has been sent every entry that was sent to any replica.
         """
         after, tail, committed, settings = self._sent, self.tail, self.committed, self._settings
         if self.deposed or after < self.epoch_start or after < self._log.base.revision:
@@ -357,8 +362,8 @@ class ReplicatedPrimary:
         committed = self._advance()
         if committed:
             effects.append(Commit(self.shard, committed))
-        # The commit position is piggybacked on the next append or `replicate` call. Sending it now
-        # would double the number of messages under load.
+        # The next append or `replicate` call carries the new commit position. Sending it now would
+        # double the number of messages under load.
         self._send_to(progress, effects, allow_empty=False)
         if self._pending_change is None and self._joins(progress):
             # Propose adding the replica now, not at the next tick: a shard move may be waiting for
@@ -372,7 +377,7 @@ class ReplicatedPrimary:
     def on_held(
         self, source: NodeId, node_epoch: int, epoch: int, held: int, version: int
     ) -> Sequence[Proposal] | None:
-        """Accept a usual acknowledgement of an in-sync replica; return the proposals it commits.
+        """Handle an in-sync replica's acknowledgement on a fast path; return what it commits.
 
         This is `on_appended` without effect objects. If the result is None, nothing has changed,
         and the driver must pass the acknowledgement to `on_appended`.
@@ -392,7 +397,8 @@ class ReplicatedPrimary:
             return None
         in_flight = progress.in_flight
         if len(in_flight) >= self._settings.in_flight_max:
-            # Entries may be waiting for this acknowledgement. Otherwise the next batch sends them.
+            # The in-flight limit may have held entries back, so let `on_appended` send them. Below
+            # the limit, unsent entries go out with the next batch.
             return None
         while in_flight and in_flight[0] <= held:
             in_flight.popleft()
@@ -494,8 +500,8 @@ class ReplicatedPrimary:
         for progress in self._progress.values():
             progress.on_tick(self._settings.snapshot_ticks_max)
             if self._pending_change is None and self._is_outdated(progress):
-                # Probe the replica to learn its new session. It is up to date, so it would
-                # otherwise get no append to respond to.
+                # Probe the replica to learn its new session. Without a probe, a replica that has
+                # all entries would get no append to respond to.
                 progress.reset(progress.node_epoch, self.tail)
             self._send_to(progress, effects)
         desired = self._desired_in_sync(now_ms)
@@ -518,8 +524,8 @@ class ReplicatedPrimary:
             node_epoch = node_epochs.get(node, 0)
             if progress is None:
                 # An in-sync member has kept its copy since it joined, so all its responses count.
-                # Any other replica may still apply an older row that makes it delete its copy, so
-                # its responses count only from this row version on.
+                # Any other replica may lag in the metadata, and may yet delete its copy when it
+                # applies an older row. Its responses count only once it has seen this row version.
                 since = 0 if node in node_epochs else row.version
                 progress = ReplicaProgress(node, node_epoch, self.tail, now_ms, since)
             elif node_epoch > progress.node_epoch:

@@ -1,9 +1,10 @@
 """Runs: the short form of appends and acknowledgements between copies that are in step (ADR 40).
 
-A batch of writes touches many shards with one to three entries each, so the cost per shard decides
-the throughput. A run is a plain tuple in memory and a fixed header on the wire, and needs no
-message or effect objects. Each run means the same as an `AppendEntries`, and each `Held` the same
-as an `Appended`; an unusual one is converted and takes the general path.
+A replica is in step if it has been sent every entry that was sent to any replica. A batch of writes
+touches many shards with one to three entries each, so the cost per shard decides the throughput. A
+run is a plain tuple in memory and a fixed header on the wire, and needs no message or effect
+objects. Each run means the same as an `AppendEntries`, and each `Held` the same as an `Appended`;
+if the fast path cannot handle one, it is converted to that general form.
 
     runs    u16 shard | u16 count | u32 epoch | u64 after | u64 committed
             count times: u32 length | body
@@ -32,8 +33,8 @@ from ssgovern.storage.format import ENTRY, LogEntry
 Run: TypeAlias = tuple[ShardId, int, int, int, Sequence[LogItem]]
 """Shard, epoch, `after`, the primary's commit position, and the entries after revision `after`.
 
-The entries and revision `after` all belong to the epoch. A run without entries only announces the
-commit position, and needs no acknowledgement.
+All these entries, and also the entry at revision `after`, were written in that epoch. A run without
+entries only announces the commit position, and needs no acknowledgement.
 """
 ReceivedRun: TypeAlias = tuple[ShardId, int, int, int, list[LogEntry]]
 """A decoded `Run`. The same entry objects go to the shard's log and to the WAL."""
@@ -74,7 +75,7 @@ def encode_run(run: Run) -> bytes:
 
 
 def _run_limits() -> tuple[int, int, int, int, int, int]:
-    """Return the limits of `decode_runs`, for its twin."""
+    """Return the limits that `decode_runs` checks, for the C version of that function."""
     return SHARDS, _ENTRIES_MAX, _EPOCH_MAX, _REVISION_MAX, _BODY_BYTES_MAX, _ITEMS_MAX
 
 
