@@ -32,7 +32,8 @@ async def pin_names(disk: Disk) -> None:
     """Sync the directory. This is the first step of every recovery.
 
     A process killed between a rename and the directory sync leaves the new name only in the page
-    cache. If recovery then removed the file that it supersedes, a power cut could lose both.
+    cache. If recovery then removed the older file that the renamed one supersedes, a power cut
+    could lose both.
     """
     try:
         await disk.sync_directory()

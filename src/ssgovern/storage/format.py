@@ -9,8 +9,8 @@ are big-endian.
                      u16 shard | u32 epoch | u64 revision | body
 
 Invariants:
-- A record's CRC is seeded with a per-node salt plus the record's LSN, so a record from another node
-  or offset, or one embedded in a body, is invalid.
+- A record's CRC is seeded with a per-node salt plus the record's LSN, so a record is invalid if it
+  comes from another node or offset, or lies in another record's body.
 - `synced LSN` is how much of the log was durable when the record was written. Recovery uses it to
   distinguish lost data from a torn tail.
 """

@@ -169,12 +169,12 @@ class SegmentReader:
         )
 
     def _find_proof(self) -> WalRecord | None:
-        """Search past the damage for a record that proves the damaged bytes were durable.
+        """Search past the damage for a record that proves that the damaged bytes were durable.
 
-        Such a record's synced LSN lies between the damage and its own LSN, so a regular expression
-        finds candidates quickly. Crafted bodies could cause many false matches, so the bytes
-        checksummed are limited. Reaching the limit raises CorruptionError, as the answer is
-        unknown.
+        The synced LSN stored in such a record is above the LSN of the damage, and at most the
+        record's own LSN. A regular expression quickly finds bytes that could encode a number in
+        that range. Crafted bodies could cause many false matches, so the bytes checksummed are
+        limited. Reaching the limit raises CorruptionError, as the answer is unknown.
         """
         first, end = self.offset + 1, self._end_offset
         damage_lsn = self.lsn
@@ -182,8 +182,8 @@ class SegmentReader:
         checksum_bytes_left = _CHECKSUM_BYTES_MAX
         for start in range(first, end, self._chunk_bytes):
             seen = self._disk.read(self._name, start, self._chunk_bytes + _LSN_BYTES - 1)
-            # Skip preallocated zeros: low LSNs start with zeros, so every byte would match. Keep a
-            # few, because an LSN may also end with zeros.
+            # Skip preallocated zeros: low LSNs start with zeros, so the pattern would match at
+            # every byte. Keep a few zeros, because an LSN may also end with zeros.
             seen = seen[: _written_bytes(seen) + _LSN_BYTES - 1]
             for match in may_be_proof.finditer(seen):
                 at = match.start()

@@ -76,9 +76,9 @@ class WalSegment:
     """A WAL segment that has not been released.
 
     For each shard with entries or cut records in this segment, `last` holds the position at which
-    they leave the shard's log. The shard stops needing the segment once it has a snapshot of the
-    same log at or after that position. Any higher revisions in the segment were truncated or
-    replaced.
+    the shard's log ends after those records. Any higher revisions in the segment were truncated or
+    replaced. The shard stops needing the segment once it has a snapshot of the same log at or after
+    that position.
     """
 
     sequence: int
@@ -112,8 +112,10 @@ class LogState:
     proven_lsn: int = 0
     """The highest synced LSN recorded in the log, up to which recovery can prove durability."""
     is_closed: bool = False
-    """Whether the last segment was left by an earlier process. If so, it is durable, and the next
-    append must start a new segment."""
+    """Whether the last segment was left by an earlier process.
+
+    If so, that segment is durable, and the next append must start a new segment.
+    """
 
 
 OnRecord = Callable[[WalRecord], None]
@@ -260,8 +262,8 @@ class WalRecovery:
 
         These are the records not proven durable, or all records if the segment is small.
 
-        Reading them again might return different, unchecked bytes, because pages left by a failed
-        sync can be evicted at any time.
+        Reading them again might return different, unchecked bytes: after a failed sync, the page
+        cache holds bytes that are not on disk, and the kernel can evict them at any time.
         """
         kept = self._kept
         kept.append(piece.encoded)

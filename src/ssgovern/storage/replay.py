@@ -5,8 +5,8 @@ shard's snapshot. A record may append an entry, overwrite the log from its revis
 log, or restart it at an installed snapshot. Entries are opaque.
 
 If log and snapshot conflict, the snapshot wins: the node crashed after installing it, but before
-the log's restart was on disk. With `ACKS_ALL`, committed entries never conflict. Of two snapshots,
-the one at the higher position is used until it is removed.
+the log's restart was on disk. With `ACKS_ALL`, committed entries never conflict. If a shard has two
+snapshots on disk, the one at the higher position is used.
 
 Invariants: the rebuilt log has contiguous revisions and non-decreasing epochs. Epochs may decrease
 between WAL records, because an entry can be overwritten by one from an older epoch.
@@ -41,7 +41,7 @@ class ShardReplay:
         self._begun = False
         self._base = 0
         self._base_epoch: int | None = 0
-        """The epoch of revision `_base`, or None if its segment was removed."""
+        """The epoch of the entry at revision `_base`, or None if its WAL segment was removed."""
         self._epochs: list[int] = []
         """The epoch of each entry after `_base`."""
         self._kept: list[WalRecord] = []
@@ -138,8 +138,8 @@ class ShardReplay:
     def missing_cut(self) -> LogEntry | None:
         """Return the cut record of an installed snapshot if a crash kept it from being written.
 
-        It must precede any other write for the shard, because new entries follow the snapshot, not
-        the old log.
+        The record must precede any other write for the shard, because new entries follow the
+        snapshot, not the old log.
         """
         if not self._begun or self._has_snapshot():
             return None

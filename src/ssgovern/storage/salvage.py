@@ -1,10 +1,10 @@
 """Read as much as possible from a damaged WAL and snapshots, and find the affected shards.
 
-Read-only. Unlike recovery, this continues past damage: at the next record if the damaged one has a
-plausible length, else at the next segment. An unreadable range is a **hole**, in which any shard
-may have lost entries. A shard is intact if it resumes after the hole with the next revision, or if
-its snapshot covers the gap. In a cluster the epoch must match too, because the hole may have
-overwritten earlier entries.
+Read-only. Unlike recovery, salvage continues past damage. It resumes at the next record if the
+damaged one has a plausible length, and otherwise at the next segment. An unreadable range is a
+**hole**, in which any shard may have lost entries. A shard is intact if it resumes after the hole
+with the next revision, or if its snapshot covers the gap. In a cluster the epoch must match too,
+because records in the hole may have overwritten earlier entries.
 
 A shard that lost entries keeps only its log before the hole. The caller decides what to do with it.
 """
@@ -183,7 +183,7 @@ def salvage(
         _note_hole(found, salvagers, Hole("wal", 0, "there is no log any more"))
     lost = {bad.shard: bad for bad in found.bad_snapshots}
     for shard, salvager in enumerate(salvagers):
-        # Call `entries` before reading `doubt`, which it sets if a gap follows the snapshot.
+        # Call `entries()` first, because it sets `doubt` if a gap follows the snapshot.
         entries = salvager.entries()
         left = ShardSalvaged(shard, good.get(shard), entries, salvager.doubt)
         bad = lost.get(shard)

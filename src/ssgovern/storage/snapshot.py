@@ -98,7 +98,7 @@ async def write_snapshot(
     """Durably write a snapshot, remove the shard's older ones, and return its size.
 
     `chunks` is consumed between writes, so a lazy iterable over frozen state does not stall the
-    loop. Entries up to `position` must be durable or no longer needed.
+    loop. The shard's log entries up to `position` must be durable or no longer needed.
 
     Raises DiskFullError (nothing changed), StorageFailedError.
     """

@@ -12,7 +12,8 @@ Invariants:
 - A segment is created only after the previous one is synced. The file and its directory entry are
   durable before its first append.
 
-One task owns a `Wal`. Only `release` may run concurrently with other calls, one at a time.
+One task owns a `Wal`. Only `release` may run concurrently with other calls, but not with another
+`release`.
 """
 
 from __future__ import annotations
@@ -122,7 +123,7 @@ class Wal:
 
     @property
     def proven_lsn(self) -> int:
-        """The highest synced LSN stored in the log. Recovery treats damage below it as loss."""
+        """The highest synced LSN that the log records. Damage below this LSN is data loss."""
         return self._state.proven_lsn
 
     @property
@@ -173,8 +174,8 @@ class Wal:
     async def mark(self) -> None:
         """Append an unsynced record that proves the last synced batch durable.
 
-        Without it, damage to that batch looks like a torn write. Does nothing if a later record
-        already proves it. Call when the log has been idle for a while.
+        Without this record, damage to that batch looks like a torn write. Does nothing if a later
+        record already proves the batch durable. Call when the log has been idle for a while.
         """
         await self._run_exclusive(self._mark)
 
@@ -200,8 +201,8 @@ class Wal:
 
         `snapshotted` maps each shard to its snapshot's position. That must be a position of this
         log, or of an installed snapshot whose `cut_record` is durable. Segments are removed oldest
-        first, so discarded entries never outlive the record that discards them. The last segment
-        and those from `before` on are kept.
+        first, so discarded entries never outlive the record that discards them. The last segment is
+        kept, and so are all segments with a sequence number of `before` or higher.
 
         Returns the bytes freed. Raises StorageFailedError.
         """
