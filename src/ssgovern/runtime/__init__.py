@@ -59,8 +59,8 @@ class Disk(Protocol):
     async def reserve(self, name: str, size: int) -> None:
         """Preallocate an existing file to `size` bytes. This is a hint and may do nothing.
 
-        It halves sync time, because the file's length no longer changes. Unused space is freed on
-        truncation or close; after a crash, the file may end in zeros.
+        Preallocation halves sync time, because appends no longer change the file's length. Unused
+        space is freed on truncation or close; after a crash, the file may end in zeros.
         """
 
     async def sync(self, name: str) -> None:

@@ -43,8 +43,9 @@ class RealDisk:
     """A directory with a dedicated writer thread, so that calls take effect in order.
 
     The directory is locked while open; opening it again raises BlockingIOError. With `shared`,
-    other `shared` writers are allowed and each new file is locked instead. `read_only` takes no
-    lock and creates nothing. `private` makes new files readable only by their owner.
+    several writers may open the directory if they all pass `shared`, and each writer locks the
+    files that it creates. `read_only` takes no lock and creates nothing. `private` makes new files
+    readable only by their owner.
     """
 
     def __init__(
@@ -351,7 +352,8 @@ def _sync(descriptor: int, system_call: Callable[[int], None]) -> None:
 def _full_sync(descriptor: int, command: int) -> bool:
     """Flush the drive's cache, which fsync does not do on macOS. Return False if unsupported.
 
-    Other errors must not fall back to fsync, because a sync after a failed one proves nothing.
+    Other errors must not fall back to fsync, because a sync that follows a failed sync can succeed
+    although the data was lost.
     """
     try:
         fcntl.fcntl(descriptor, command)
