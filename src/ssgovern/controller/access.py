@@ -152,7 +152,7 @@ class AccessState:
         return BUILT_IN.get(name) or self.roles.get(name)
 
     def roles_of(self, token: Token) -> tuple[str, ...]:
-        """Return a token's effective roles, limited to its owner's rights if it has an owner."""
+        """Return a token's effective roles. A token never has more rights than its owner."""
         if not token.owner:
             return token.roles
         owner = self.users.get(token.owner)
@@ -323,7 +323,7 @@ def _has_admin(state: AccessState) -> bool:
 def _set_user(state: AccessState, wanted: SetUser) -> AccessDecision:
     _check_name("user", wanted.name)
     before = state.users.get(wanted.name)
-    # Salted hashes are unique, so an equal hash means a retry.
+    # Each password hash has a random salt, so an equal hash means that this command is a retry.
     is_retry = before is not None and before.password_hash == (wanted.password_hash or None)
     if wanted.create and before is not None and not is_retry:
         raise InvalidArgumentError(

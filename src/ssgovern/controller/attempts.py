@@ -3,9 +3,10 @@
 Soft state: a new controller restarts all timers and forgets past failures. That is safe, since an
 extra attempt only costs work.
 
-A node that fails to finish a copy (full disk, slow link) is backed off exponentially, so copies go
-to other nodes and it cannot occupy all `moves_max` slots. The same backoff keeps rebalancing from
-assigning primaries to a node that resigned without being asked.
+A node that fails to finish a copy (full disk, slow link) gets no new copies for an exponentially
+growing time. Copies then go to other nodes, and the failing node cannot occupy all `moves_max`
+slots. The same backoff keeps rebalancing from assigning primaries to a node that resigned without
+being asked.
 """
 
 from __future__ import annotations
@@ -22,8 +23,10 @@ COPY_PAUSE_MS_MAX: Final = 600_000
 HANDOVER_PAUSE_MS: Final = 10_000
 RESIGNED_PAUSE_MS: Final = 3_000
 ALONE_MS: Final = 1_500
-"""How long a shard must stay below `min_in_sync` before its primary is replaced. The delay lets the
-controller notice if the replicas are dead, rather than unreachable from the primary.
+"""How long a shard must stay below `min_in_sync` before its primary is replaced.
+
+The delay gives the controller time to notice that the replicas have died. Replacing the primary
+helps only if they are alive and the primary cannot reach them.
 """
 
 

@@ -48,7 +48,10 @@ from ssgovern.errors import FencedError, SsGovernError
 from ssgovern.model import LogPosition, NodeId, ShardId, ShardMap
 
 _GATHER_MS = 1_000
-"""How long a new cluster waits for a machine's next process, to avoid moving shards later."""
+"""How long the first shard placement waits after a node that shares its machine registers.
+
+The machine's other nodes usually register in that time, so no shards need to move to them later.
+"""
 
 
 def decide_founding(
@@ -61,8 +64,8 @@ def decide_founding(
 
     `Founded` and the records after it must share one entry; earlier records may be split.
 
-    `inherited` is an existing single node with its shard map. It keeps its data and epochs, and
-    becomes primary again when it registers.
+    `inherited` is an existing single node with its shard map. That node keeps its data and epochs,
+    and becomes primary again when it registers.
     """
     assert not state.cluster_id, "a cluster is founded once"
     check_settings(settings)
@@ -74,7 +77,8 @@ def decide_founding(
         settings = replace(
             settings, format_version=FORMAT_VERSION_MAX, capabilities=inherited[0].capabilities
         )
-        # Access data precedes `Founded`, so the cluster is never open without access control.
+        # Import the users, tokens and roles before `Founded`, so that the cluster never runs
+        # without them.
         why = clause = f"imported the users, tokens and roles of node {inherited[0].node}"
         for change in inherited[0].access.in_parts():
             draft.add(Record(why, AccessChanged(change)), clause)
@@ -156,7 +160,7 @@ class Controller:
         self.soft.note_gone(node, gone=gone)
 
     def note_full(self, node: NodeId, *, full: bool) -> None:
-        """Record whether a node's disk is full, which keeps it from starting an epoch."""
+        """Record whether a node's disk is full. Such a node cannot start an epoch as primary."""
         self.soft.note_full(node, full=full)
 
     def note_known(self, node: NodeId, newest: int, capabilities: Sequence[str] = ()) -> None:
@@ -209,8 +213,8 @@ class Controller:
         remove_exited_replicas(draft, self.soft, self.rules)
         add_promotions(draft, self.soft, self.rules)
         enable_supported_features(draft, self.soft)
-        # Plan again even if the state is unchanged when a move may time out or a backoff has
-        # expired.
+        # If a move may time out or a backoff has expired, plan again even though the state is
+        # unchanged.
         timed = any(row.in_flight or row.eligible for row in self.state.rows)
         timed = self.soft.attempts.end_pauses(now_ms) or timed or not self.state.map_version
         key = self.state.map_version, self.state.nodes_version

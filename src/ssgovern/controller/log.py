@@ -32,7 +32,7 @@ class MetadataLog(Protocol):
     """The replicated log of metadata records."""
 
     async def append(self, body: bytes, *, after: int) -> int:
-        """Commit an entry if no record follows index `after`, and return its index.
+        """Commit an entry if no record follows index `after`; return the new entry's index.
 
         Internal entries after `after` are allowed. On return, the entry has been replayed locally.
         There is no timeout while this node is the controller. Raises:

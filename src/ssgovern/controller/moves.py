@@ -1,8 +1,9 @@
 """Plan and advance shard moves and hand-overs. Pure.
 
-A move adds a node to the row (`incoming`), waits until it is in sync, hands over if the outgoing
-node is primary, and drops the outgoing node. Each step is a record and is derived from the row, so
-a new controller resumes where the old one stopped.
+A move adds a node to the row (`incoming`), waits until that node is in sync, and then drops the
+`outgoing` node. If the outgoing node is the primary, it hands the shard over first. Each step is
+logged as a record, and the next step follows from the row alone, so a new controller resumes where
+the old one stopped.
 
 An in-sync copy is dropped only when all other copies are in sync. No node is added to a shard
 without a primary. At most `moves_max` rows have a move or hand-over in progress.
@@ -126,7 +127,10 @@ def _without_incoming(row: PlacementRow) -> PlacementRow:
 
 
 def may_drop(row: PlacementRow, node: NodeId) -> bool:
-    """Whether a copy may be dropped. An in-sync copy requires all others to be in sync."""
+    """Whether a node's copy may be dropped.
+
+    An in-sync copy may be dropped only if all other copies are in sync too.
+    """
     if node == row.primary or node in row.eligible:
         return False
     return node not in row.in_sync or all(

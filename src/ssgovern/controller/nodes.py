@@ -1,8 +1,8 @@
 """Cluster membership: registering, fencing and removing nodes. Pure.
 
-Each incarnation of a node has a session. The old session is fenced before a new one is granted,
-which removes the node from every in-sync set. A delayed request that names the old session
-therefore cannot add it back (KIP-966; no ABA on a quick restart).
+Each incarnation of a node has a session. The old session is fenced before a new one is granted, and
+fencing removes the node from every in-sync set. A delayed request that names the old session cannot
+add the node back, however quickly the node restarted (KIP-966).
 """
 
 from __future__ import annotations
@@ -217,7 +217,8 @@ def _check_identity(
 def add_fencing(draft: Draft, rules: Rules, fenced: Sequence[NodeId], why: str) -> None:
     """Fence several nodes in one record.
 
-    If they were fenced one by one, only the last ones would stay eligible for promotion.
+    A node stays eligible for promotion only if its removal leaves fewer than `min_in_sync` nodes in
+    sync. If the nodes were fenced one by one, the first ones would therefore not stay eligible.
     """
     gone: Collection[NodeId] = frozenset(fenced)
     minimum = draft.state.settings.min_in_sync
@@ -293,7 +294,7 @@ def remove_exited_replicas(draft: Draft, soft: SoftState, rules: Rules) -> None:
 
 
 def mark_lost_nodes(draft: Draft, soft: SoftState, now_ms: float) -> None:
-    """Mark nodes lost after `lost_after_ms`, so that their shards are copied elsewhere."""
+    """Mark nodes as lost `lost_after_ms` after fencing, so their shards are copied elsewhere."""
     settings = draft.state.settings
     given_up = [
         node
@@ -388,7 +389,7 @@ def decide_candidates(state: ClusterState, voters: Collection[NodeId]) -> Decisi
 
 
 def decide_stay(state: ClusterState, node_id: NodeId) -> Decision:
-    """Cancel a node's leave. Raises NotFoundError if it has already left."""
+    """Cancel the removal of a leaving node. Raises NotFoundError if it has already left."""
     node = _known(state, node_id)
     if not node.leaving:
         return Decision((), f"Node {node_id} is not leaving.")

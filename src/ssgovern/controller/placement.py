@@ -1,13 +1,13 @@
 """Shard placement: balanced, spread over zones, with few moves.
 
-Pure. Moves in progress count as done. The first rule is that a machine holds each shard at most
-once; the second, that a shard's copies span as many zones as possible; the third, that each node
-holds its fair share of copies, give or take one. With enough zones, a zone holds each shard at most
-once, so the nodes of a small zone may hold more. The same goes for the nodes of a small machine.
+Pure. Moves in progress count as done. Three rules apply, in order of priority. First, a machine
+holds each shard at most once. Second, a shard's copies span as many zones as possible. Third, each
+node holds its fair share of copies, give or take one. Because of the first two rules, a node in a
+zone or on a machine with few nodes may hold more copies than other nodes.
 
 A move transfers one copy between two nodes. If no single move helps, the shortest chain of moves is
-found (an augmenting path, as in maximum flow) and its last move is returned. Each step is valid by
-itself, and the next search finds the rest.
+found (an augmenting path, as in maximum flow) and its last move is returned. Each move of the chain
+is valid by itself, and later searches find the remaining moves.
 """
 
 from __future__ import annotations
@@ -176,7 +176,10 @@ class CopyBalance:
         return self._machine_move() or self._zone_move() or self._balance_move()
 
     def _machine_move(self) -> Move | None:
-        """Separate two copies on one machine, as after a data directory was moved there."""
+        """Return a move that separates two copies of a shard that are on one machine.
+
+        This happens, for example, after a node's data directory was moved to that machine.
+        """
         for number in range(len(self.holders) if self._machines_are_shared else 0):
             shard = ShardId(number)
             staying = self.staying(shard) if self.movable[shard] else []

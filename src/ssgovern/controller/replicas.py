@@ -87,8 +87,9 @@ def decide_in_sync(state: ClusterState, rules: Rules, request: InSyncRequest) ->
             )
     draft = Draft(state)
     if nodes == row.in_sync:
-        # The primary requests an unchanged set after a rejection. The new row version invalidates
-        # its earlier proposals, so its commits stop waiting for their members.
+        # A primary requests the unchanged set after an earlier proposal was rejected. Raising the
+        # row version invalidates the earlier proposals, so that the primary's commits can stop
+        # waiting for the nodes named in them.
         kept = f"kept the in-sync set of shard {request.shard}, says its primary {request.node}"
         draft.change_rows(kept, [(request.shard, replace(row, version=row.version + 1))])
         return draft.decision()
@@ -113,8 +114,8 @@ def decide_resigned(
     epoch. A resignation for a cancelled hand-over is rejected, because its row version is stale.
 
     Raises FencedError if the row is stale or the successor is fenced. Raises OverloadedError if the
-    shard and all possible successors are in backoff: another change would not help, and each one is
-    broadcast to all nodes and clients.
+    shard and all possible successors are in backoff: another change of primary would not help, and
+    each change is broadcast to all nodes and clients.
     """
     row = _row_of(state, rules, request)
     successor = row.successor
@@ -169,8 +170,9 @@ def decide_transfer(state: ClusterState, shard: ShardId, to: NodeId) -> Decision
 def decide_unclean(state: ClusterState, rules: Rules, shard: ShardId, node: NodeId) -> Decision:
     """Promote an out-of-sync holder on an operator's order, as a last resort.
 
-    Acknowledged writes missing from its log are lost, even if nodes that have them return. Raises
-    InvalidArgumentError if no loss is necessary, or if the node is not a live holder.
+    Acknowledged writes that the holder's log lacks are lost, even if a node that has those writes
+    comes back later. Raises InvalidArgumentError if no loss is necessary, or if the node is not a
+    live holder.
     """
     row = _existing(state, shard)
     if row.primary == node:

@@ -6,8 +6,8 @@ time.
 Invariants (`row_fault`):
 - The primary is in sync.
 - `in_sync` and `eligible` are disjoint subsets of `holders`.
-- `eligible` is empty unless fewer than `min_in_sync` nodes are in sync, because only then can
-  nothing commit without the eligible nodes.
+- `eligible` is empty unless fewer than `min_in_sync` nodes are in sync. Only then are commits
+  stopped, which keeps the eligible nodes from falling behind.
 - The version increases with every change and the epoch with every new primary.
 """
 
@@ -30,8 +30,8 @@ def first_epoch(wall_ms: int) -> int:
     """Return the initial epoch of an empty log, derived from the wall clock.
 
     Subscribers may resume with positions from an earlier, wiped registry at the same address, so
-    two logs must not share an epoch. The result increases twice a second, faster than a log uses
-    epochs (one per start or new primary), and fits its 32 bits on disk until 2059.
+    two logs must not share an epoch. The result increases twice a second, which is faster than a
+    log uses epochs (one per start or new primary). It fits the 32-bit field on disk until 2059.
 
     Logs created in the same half second still get the same epoch. If the clock was set back, the
     new log's positions compare as older than the old log's. Callers must therefore look a position

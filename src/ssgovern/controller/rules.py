@@ -34,7 +34,7 @@ class Rules:
     def must_fence_gone(self, silence_ms: float) -> bool:
         """Whether a node whose process has exited has been silent for long enough to fence it.
 
-        The wait outlasts its lease, in case the process is in fact still running.
+        The wait is longer than the node's lease, in case the process is in fact still running.
         """
         return silence_ms >= limits.NODE_GONE_AFTER_MS
 
@@ -121,7 +121,7 @@ def counted(number: int, what: str) -> str:
 def add_promotions(draft: Draft, soft: SoftState, rules: Rules) -> None:
     """Promote a primary for each shard that lacks one, where possible.
 
-    Any in-sync member is safe; the one with the highest log position loses the fewest
+    Any in-sync member is safe to promote; the one with the highest log position loses the fewest
     unacknowledged writes. On a tie, avoid nodes suspected to be down: a dead primary would block
     the shard until it is fenced too.
     """

@@ -1,10 +1,11 @@
 """Validate and change cluster-wide settings. Pure.
 
 `fence_after_ms` has a minimum so that leases stay safe across a controller failover. A lease lasts
-`NODE_LEASE_MS` from when the heartbeat was sent. A controller grants it only if a majority
-confirmed its leadership within the last `CONTROLLER_CONFIRMED_MS`, so no successor was elected
-before that. The successor fences no node until `fence_after_ms` after its election. By then all old
-leases have expired with a margin, even if the old controller is partitioned, paused or slow.
+`NODE_LEASE_MS` from when the heartbeat was sent. A controller grants a lease only if a majority
+confirmed the controller's leadership within the last `CONTROLLER_CONFIRMED_MS`. Any successor is
+elected after that confirmation. The successor fences no node until `fence_after_ms` after its
+election. By then all old leases have expired with a margin, even if the old controller is
+partitioned, paused or slow.
 """
 
 from __future__ import annotations
@@ -66,8 +67,9 @@ def check_settings(settings: ClusterSettings) -> None:
 def enable_supported_features(draft: Draft, soft: SoftState) -> None:
     """Enable a newer format or a capability once every node has reported support for it.
 
-    This includes fenced nodes, because they may come back running their old release. Lost nodes are
-    ignored, and are rejected if they come back without the required support.
+    Fenced nodes must have reported support too, because they may come back running their old
+    release. Lost nodes are ignored, and are rejected if they come back without the required
+    support.
     """
     settings = draft.state.settings
     known = [soft.known_by(node.id) for node in draft.state.nodes.values() if not node.lost]

@@ -19,8 +19,9 @@ def decide_shard_map(
     the directory's initial epoch.
 
     The map version is the number of epochs granted since `first_epoch`. It grows with every start
-    of the node, because each start logs its epochs. The version is kept small because a cluster
-    founded by this node counts versions from 1, and clients reject a map older than their own.
+    of the node, because each start logs its new epochs. The version must stay small: if this node
+    later founds a cluster, that cluster counts versions from 1, and clients reject a map with a
+    lower version than the one they have.
     """
     shards = tuple(
         ShardAssignment(

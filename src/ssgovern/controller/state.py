@@ -69,7 +69,7 @@ class NodeRow:
     """The node has been fenced for so long that its shards are copied to other nodes."""
     candidate: bool = False
     machine: str = ""
-    """The name of the machine that the node shares with others; empty if it has its own."""
+    """The name of the machine that the node shares with other nodes; empty if it is not shared."""
 
     @property
     def machine_id(self) -> MachineId:
