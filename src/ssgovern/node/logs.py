@@ -59,7 +59,7 @@ class LogSetup:
 def set_up_logs(config: LogConfig, stream: TextIO | None = None, *, node: int = 0) -> LogSetup:
     """Start logging as configured; write to `stream`, if given, instead of standard error.
 
-    If `node` is given, each line names it, because other nodes write to the same stream.
+    Pass `node` if several nodes write to the same stream: each line then includes that node id.
 
     Raises ConfigError if the directory of the log files cannot be used.
     """

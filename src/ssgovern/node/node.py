@@ -186,9 +186,11 @@ class Node:
         within an iteration. `descriptors_max` is the process's file descriptor limit, or 0 if it is
         unknown. Pass `node.http.open_http` as `open_http` if the configuration has an HTTP port,
         and `node.protocols.serving` as `serve_protocols` if it has ports for other protocols.
-        `has_companions` runs each `Capability.companion`, which only a real process may do.
-        `has_real_sockets` lets the native port use its sockets without the event loop.
-        `is_supervised` means that this is one of a machine's `processes`.
+
+        With `has_companions`, the node runs each `Capability.companion`, which only a real process
+        may do. With `has_real_sockets`, the native port may use its sockets directly, bypassing the
+        event loop. `is_supervised` means that a supervisor started this node as one of the
+        machine's `processes`.
         """
         assert open_http or not config.http.port, "an HTTP port needs `open_http`"
         self._open_http = open_http if config.http.port else None
@@ -618,7 +620,7 @@ class Node:
         )
 
     def _on_loop_error(self, loop: asyncio.AbstractEventLoop, context: dict[str, object]) -> None:
-        """Stop the node if a callback raises: after a bug its memory cannot be trusted."""
+        """Stop the node if a callback raises: after a bug, the state in memory may be wrong."""
         error = context.get("exception")
         if isinstance(error, OSError) and self.descriptors.on_error(error):
             return

@@ -69,8 +69,8 @@ class PushDriver:
     async def _check_waits(self, server: NativeServer) -> None:
         """Check the requests that wait for subscribers, one per loop iteration.
 
-        A check may scan thousands of subscribers. After each one, pushes get as much time as the
-        check took.
+        A check may scan thousands of subscribers. So after each check, this task sends pushes for
+        as long as the check took.
         """
         applied, now = self._push.applied, asyncio.get_running_loop().time
         for wait in applied.waiting():

@@ -35,8 +35,8 @@ def run(
 ) -> bool:
     """Run a node in this process until SIGTERM or SIGINT; a second signal stops at once.
 
-    The node also stops when the descriptor `lifeline` becomes readable. Returns whether it stopped
-    because it has left its cluster.
+    The node also stops when the descriptor `lifeline` becomes readable. Returns whether the node
+    stopped because it has left its cluster.
 
     Raises SsGovernError if the node cannot start or its disk failed. The caller sets up logging.
     """
@@ -131,7 +131,7 @@ def allow_connections() -> int:
     """
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     most = limits.CONNECTIONS_MAX if hard == resource.RLIM_INFINITY else hard
-    # macOS reports no limit but enforces one.
+    # This call can fail on macOS, which reports no hard limit but enforces one.
     with suppress(ValueError, OSError):
         resource.setrlimit(resource.RLIMIT_NOFILE, (most - limits.DESCRIPTORS_SPARED, hard))
     return resource.getrlimit(resource.RLIMIT_NOFILE)[0]

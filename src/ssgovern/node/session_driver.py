@@ -1,7 +1,8 @@
 """The task that expires sessions and measures event loop stalls.
 
-Invariant: a node without a lease expires no sessions. It sends clients to other nodes, so missing
-heartbeats prove nothing. When it regains the lease, every session gets a full TTL.
+Invariant: a node without a lease expires no sessions. Such a node sends its clients to other nodes,
+so missing heartbeats do not mean that a client is gone. When the node regains the lease, every
+session gets a full TTL.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Finds the faults that would stop a start, without starting: `ss-govern server --check`.
+"""Implements `ss-govern server --check`: finds faults that would keep a node from starting.
 
 It checks certificates, directories, the owner of the data, access control, and addresses.
 Invariants: nothing is created or changed; a node that is running with this configuration is not a

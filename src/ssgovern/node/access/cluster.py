@@ -1,7 +1,8 @@
 """Keeps access control in step with the metadata, and forwards changes to the controller.
 
 A node that used to run as a single node still has its users, tokens and roles in a local file (see
-`store`). They apply until the cluster is founded, and carry over if this node founds it.
+`store`). They apply until the cluster is founded. If this node founds the cluster, the cluster
+imports them.
 """
 
 from __future__ import annotations
@@ -33,7 +34,8 @@ def begin(config: ServerConfig, access: Access, root: Disk, identity: Identity) 
     """Load and return the users, tokens and roles stored while this node ran as a single node.
 
     Raises ConfigError if an admin is required and missing. On a node without data, this check is
-    deferred until it founds a cluster, because it may instead join one that already has an admin.
+    deferred until it founds a cluster, because the node may instead join a cluster that already has
+    an admin.
     """
     brought = EMPTY_ACCESS if identity.clustered else load(root)
     access.replace(brought)

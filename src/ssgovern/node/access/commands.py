@@ -1,8 +1,8 @@
 """Handles operators' changes to users, tokens and roles, one at a time in arrival order.
 
-Secrets are removed before a request is forwarded or stored: passwords are hashed here, and tokens
-are generated here and returned once. `decide` commits the change, through the controller or locally
-on a single node.
+No secret is forwarded or stored: passwords are hashed here, and tokens are generated here and
+returned to the caller only once. `decide` commits the change, through the controller or locally on
+a single node.
 """
 
 from __future__ import annotations

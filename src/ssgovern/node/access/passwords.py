@@ -30,7 +30,8 @@ def _verify(hashed: str, password: str) -> bool:
 
     hasher = PasswordHasher()
     try:
-        # Verify a dummy hash for an unknown user, so that timing reveals nothing.
+        # For an unknown user, verify a dummy hash, so that the response time does not reveal which
+        # users exist.
         hasher.verify(hashed or _dummy_hash(), password)
         return bool(hashed)
     except (VerificationError, InvalidHashError):

@@ -132,7 +132,8 @@ class Candidate:
         )
         if tuple(raft.log.config.all_voters()) == (me.node_id,) and not config.cluster.join:
             # No other node can lead, so there is no election timeout to wait for. A node with
-            # `cluster.join` waits, to dial those nodes and report if they are of another cluster.
+            # `cluster.join` still waits, so that it has time to dial the nodes listed there and
+            # report if they belong to another cluster.
             raft.campaign()
         settings = settings_at_founding(config, len(voters))
         return cls(me, raft, storage, runtime, metadata, links, settings, inherited, on_role)
@@ -153,7 +154,7 @@ class Candidate:
 
     @property
     def replicating_leader(self) -> NodeId:
-        """The leader that replicates metadata to this node; 0 if the node must fetch metadata."""
+        """The leader that sends this node metadata through Raft; 0 if the node has to fetch it."""
         # Raft applies no entries while the disk is full, so the node must fetch them instead.
         return NOBODY if self.raft.disk_full else self.leader
 

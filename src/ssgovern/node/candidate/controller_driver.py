@@ -5,10 +5,10 @@ is appended directly after the last replayed entry, and must be replayed before 
 made. Heartbeats wait neither for decisions nor for the disk.
 
 Leases (the arithmetic is in `controller.settings`) are granted only if a majority confirmed this
-leader within `CONTROLLER_CONFIRMED_MS`. Any successor is elected after that confirmation, so it can
-wait out every lease of a partitioned, paused or replaced controller, even one that is unaware of
-being replaced. A node gets no lease while its fencing is being appended. Stalls of the local event
-loop do not count towards heartbeat timeouts.
+leader within `CONTROLLER_CONFIRMED_MS`. Any successor is elected after that confirmation, so it
+knows how long to wait until all earlier leases have expired. This holds even if the old controller
+is partitioned, paused or unaware of being replaced. A node gets no lease while its fencing is being
+appended. Stalls of the local event loop do not count towards heartbeat timeouts.
 
 If the outcome of an append is unknown, the controller steps down. The next controller, here or
 elsewhere, finds the outcome in the log. Consensus and links are behind interfaces.
@@ -176,7 +176,8 @@ class ControllerDriver:
     def _note_running(self) -> float:
         """Extend deadlines by the length of any event loop stall, and return the current time.
 
-        Called before every timeout check, because tasks resume in any order after a stall.
+        Called before every timeout check, because after a stall that check may run before
+        `_watch_stalls` does.
         """
         now_ms = self._now_ms()
         late_ms = now_ms - self._last_run_ms - limits.CONTROLLER_PASS_MS
@@ -347,7 +348,7 @@ class ControllerDriver:
     # --- candidates ------------------------------------------------------------------------
 
     async def _follow_candidates(self) -> None:
-        """Record the Raft members in the metadata, and remove those that are leaving."""
+        """Record the Raft members in the metadata, and remove leaving nodes from Raft."""
         controller = self._active()
         if controller is None or self._changing_candidates:
             return

@@ -37,12 +37,12 @@ class Founder:
         claims: Callable[[], Mapping[NodeId, Claim]],
         inherited: Callable[[], tuple[NodeRegistration, ShardMap] | None] = lambda: None,
     ) -> None:
-        """`settings` are those of the new cluster, which places shards once all candidates join.
+        """Prepare to found a cluster with `settings`. It places shards once all candidates join.
 
         `claims` returns the cluster ids of every connected candidate, including this one.
         `inherited` returns this node's registration and shard map from its time as a single node,
-        or None if it has none or has not read them yet. It raises ConfigError if the cluster would
-        lack a required admin.
+        or None if the node has none or has not read them yet. That callback raises ConfigError if
+        the cluster would lack a required admin.
         """
         check_settings(settings)
         self.trouble = ""

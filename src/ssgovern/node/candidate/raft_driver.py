@@ -117,7 +117,7 @@ class RaftDriver:
         self._tick_times: deque[float] = deque(
             [self._loop.time()], maxlen=4 * raft.state.settings.election_ticks
         )
-        """Times of recent ticks; the last corresponds to the core's `now`."""
+        """The loop time of each recent tick. The last one is that of the core's current tick."""
         self._role = (raft.term, raft.leader_id, False)
         self._waiters: dict[int, _Waiter] = {}
         self._reads = 0
@@ -164,8 +164,8 @@ class RaftDriver:
     def confirmed_at(self) -> float:
         """Return the `loop.time()` as of which this node's leadership is confirmed.
 
-        A majority acknowledged this leader after that time, so no successor was elected before it.
-        Only the local clock is used. Returns 0.0 if this node is not the leader.
+        A majority acknowledged this leader after the returned time, so no successor had been
+        elected by then. Only the local clock is used. Returns 0.0 if this node is not the leader.
 
         Another leader may have been elected since; use `confirm_read` for certainty.
         """

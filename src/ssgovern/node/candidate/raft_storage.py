@@ -14,9 +14,9 @@ The snapshot has its own directory. Its first chunk holds the members, the other
 
 Invariants:
 - A record at an existing index replaces that entry and all later ones. Replaced entries may have
-  higher terms, so record order counts, not log position.
-- A snapshot is durable before the record that restarts the log after it, and before any segment it
-  covers is released.
+  higher terms, so the record that was written last wins, not the one with the highest position.
+- A snapshot is made durable first. Only then is the log restarted at the snapshot's index, or a
+  segment that the snapshot covers released.
 - The newest promise (term and vote) is rewritten before old segments are released.
 - Unreadable data is never treated as absent: a node that forgot its vote could vote twice.
 """

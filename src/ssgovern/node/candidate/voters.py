@@ -1,8 +1,8 @@
 """Adds and removes candidates, one at a time. A node votes only after it has caught up.
 
-A new candidate is first recorded in the metadata, which makes it start Raft. It then catches up as
-a learner and is promoted to voter. Each step is idempotent, so an operator can repeat the command
-after a controller failover.
+A new candidate is first recorded in the metadata, which makes that node start Raft. It then catches
+up as a learner and is promoted to voter. Each step is idempotent, so an operator can repeat the
+command after a controller failover.
 """
 
 from __future__ import annotations
@@ -59,8 +59,8 @@ async def _add(
 ) -> str:
     if node not in state.nodes:
         # The node may have just registered: a follower can list it before the controller has
-        # applied its registration. Record the unchanged candidates as a barrier, which returns only
-        # after the decision in progress is applied.
+        # applied its registration. To wait for that, record the unchanged candidates: the call
+        # returns only after the decision in progress has been applied.
         await record((*members.candidates, *members.learners))
     known = _known(state, node)
     if node in members.candidates:

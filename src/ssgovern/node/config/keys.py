@@ -1,8 +1,8 @@
 """A node's configuration keys, with their types, limits and defaults.
 
-The key `session.ttl_ms` is `ttl_ms` under `[session]` in the file, the variable
-`SS_GOVERN_SESSION_TTL_MS` and the flag `--session-ttl-ms`. `ssgovern.node.config.load` reads
-them. Relative paths are relative to the working directory of the process.
+The key `session.ttl_ms` can be set in three ways: as `ttl_ms` under `[session]` in the file, by the
+variable `SS_GOVERN_SESSION_TTL_MS`, or by the flag `--session-ttl-ms`. `ssgovern.node.config.load`
+reads all three. Relative paths are relative to the working directory of the process.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Derives the configuration of each node that `processes` runs on one machine.
+"""Derives each node's configuration when the key `processes` starts several on one machine.
 
 Process 0 is the node as configured, so a machine can gain processes without moving any data. The
 id, name, ports and directory of every other process follow from its number (ADR 41).
@@ -35,12 +35,12 @@ class ProcessDirectories(NamedTuple):
 
 
 def directory_of(parent: str | Path, number: int) -> Path:
-    """Return a process's part of the data or log directory."""
+    """Return the data or log directory of process `number`. Process 0 uses `parent` itself."""
     return Path(parent) / f"process-{number}" if number else Path(parent)
 
 
 def find_directories(data_dir: str | Path) -> ProcessDirectories:
-    """List the further processes' directories. An unreadable `data_dir` has none."""
+    """List the directories of the additional processes. An unreadable `data_dir` has none."""
     found = [_DIRECTORY.fullmatch(path.name) for path in Path(data_dir).glob("process-*")]
     return ProcessDirectories(
         tuple(sorted(int(each[1]) for each in found if each and not each[2])),
@@ -92,13 +92,14 @@ def _further(first: ServerConfig, number: int) -> ServerConfig:
         data_dir=str(directory_of(first.data_dir, number)),
         log=_changed(first.log, dir=str(directory_of(first.log.dir, number))),
         telemetry=_changed(first.section("telemetry"), start="never"),
-        # Clients of other registries know one port, and any node serves all of their requests.
+        # Only process 0 serves the protocols of other registries: their clients know only one port,
+        # and any node can answer all their requests.
         **{name: _changed(section, port=0) for name, section in first.protocols.items()},
     )
 
 
 def _machine_name(config: ServerConfig) -> str:
-    """Return a name that no other machine has. Host names repeat, as on cloned machines."""
+    """Return a unique machine name. It includes the node id, because host names can repeat."""
     suffix = f"/{config.node.id}"
     return config.node.name[: limits.CLIENT_NAME_BYTES_MAX - len(suffix)] + suffix
 

@@ -1,7 +1,8 @@
 """Validates and normalizes configuration values, whatever their key or source.
 
-A validator raises ValueError, with a message only if the key's description of allowed values would
-not explain the mistake. Invariant: free text (a name, a path, a secret) is never changed.
+A validator raises ValueError for an invalid value. The error has a message only if the key's
+description of allowed values would not explain the mistake. Invariant: free text (a name, a path, a
+secret) is never changed.
 """
 
 from __future__ import annotations

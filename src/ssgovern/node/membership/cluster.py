@@ -1,7 +1,8 @@
 """The membership of a node with peers: its links, its node session, and Raft if it votes.
 
-Routes each message from a peer to its owner, and passes sessions, leases and changes of the shard
-map on to the shard host. The node listens before it has joined, because joining needs its peers.
+Routes each message from a peer to the component that handles it, and passes sessions, leases and
+changes of the shard map on to the shard host. The node listens before it has joined, because
+joining needs its peers.
 """
 
 from __future__ import annotations
@@ -104,7 +105,7 @@ class ClusterMembership:
         self.has_left = False
         """Whether the node stops because the cluster has removed it for good."""
         self._callers: dict[NodeId, str] = {}
-        """Addresses of the most recent nodes that connected before the metadata listed them."""
+        """The addresses of the last few nodes that connected without being in the metadata."""
         # Set by `attach`.
         self._group: TaskGroup
         self._host: ShardHost
@@ -386,17 +387,18 @@ class ClusterMembership:
         self.metadata.check_directory(hello)
         dialled = self.links.hello(hello.node_id)
         if dialled is not None and dialled.boot_id != hello.boot_id:
-            # Another process with this node id still has an open link, so assume that it is
-            # running. A link closes as soon as its process dies, or soon after a power failure.
+            # This node still has an open link to another process with the caller's node id, so
+            # assume that the other process is running. A link closes as soon as its process dies,
+            # or soon after a power failure.
             raise PeerRefusedError(
                 f"node {hello.node_id} runs already, as another process that answers at its "
                 "address: a copied data directory? Start the copy with another node.id and an "
                 "empty data directory"
             )
         if address and hello.node_id not in self.metadata.state.nodes:
-            # Dial back a caller that the local metadata does not list. It may have joined and
-            # become leader while this node was down, and it cannot replicate the newer metadata
-            # here unless this node has a link to reply on.
+            # Dial back a caller that the local metadata does not list. The caller may have joined
+            # and become leader while this node was down. It can replicate the newer metadata to
+            # this node only if this node has a link on which to reply.
             self._callers[hello.node_id] = address
             while len(self._callers) > limits.PEER_CANDIDATES_MAX:
                 del self._callers[next(iter(self._callers))]

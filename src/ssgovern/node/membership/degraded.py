@@ -2,8 +2,9 @@
 
 A write waits for all in-sync copies. A disk that takes seconds per write, or a machine that stalls
 every few seconds, would slow the whole cluster without ever being fenced. Such a node ends its
-session as if it were stopping, and keeps replicating outside the in-sync sets, which lets it
-measure its speed. It registers again when it has recovered or the cluster needs it.
+session as if it were stopping. It keeps replicating outside the in-sync sets, so it still has disk
+writes by which to measure its speed. It registers again when it has recovered or the cluster needs
+it.
 """
 
 from __future__ import annotations
@@ -135,9 +136,9 @@ async def shed_subscribers(
 ) -> None:
     """Disconnect subscribers when this node is partitioned, slow or rejected by the cluster.
 
-    The node's data is then stale or absent. A client that finds no other node may reconnect and is
-    served, unless the cluster rejects this node. `shed` closes the connections and returns their
-    number. Runs until cancelled.
+    The node's data is then stale or absent. A client that finds no other node may reconnect, and is
+    then served, unless the cluster rejects this node. `shed` closes the connections and returns
+    their number. Runs until cancelled.
     """
     loop = asyncio.get_running_loop()
     is_shed = False

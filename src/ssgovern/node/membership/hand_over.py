@@ -1,6 +1,6 @@
 """Hands a node's shards to other nodes before it stops.
 
-Invariant: it never waits when no other node is reachable.
+Invariant: the hand-over never delays the shutdown if no other node is reachable.
 """
 
 from __future__ import annotations

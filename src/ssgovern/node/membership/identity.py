@@ -40,7 +40,7 @@ class Identity(NamedTuple):
     Updated only while the node has a session, because its metadata may otherwise be stale.
     """
     directories: tuple[tuple[NodeId, bytes], ...] = ()
-    """The other candidates' directory ids, used to reject one that has lost its data directory.
+    """The other candidates' directory ids, used to reject a candidate that lost its directory.
 
     Such a candidate has forgotten its votes and must not take part in an election. The ids are
     stored here because, after a restart, the metadata is unavailable until a leader is elected.

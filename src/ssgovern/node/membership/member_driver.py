@@ -4,8 +4,8 @@ Finds the controller through local Raft, metadata pushes, redirects or the seeds
 gets a session; then sends a heartbeat every half second.
 
 A lease counts from just before its heartbeat was sent, so it never expires later on this node than
-the controller assumes, whatever the delay. Heartbeats run concurrently, so that a hung one cannot
-use up the lease.
+the controller assumes, however long the messages take. Heartbeats run concurrently, so that one
+unanswered heartbeat does not block the next ones until the lease expires.
 """
 
 from __future__ import annotations
@@ -92,7 +92,7 @@ class MemberDriver:
         leader: Callable[[], NodeId | None] = lambda: None,
         local: Local | None = None,
     ) -> None:
-        """`registration` is called for each new session, `positions` for each heartbeat.
+        """The driver calls `registration` for each new session and `positions` for each heartbeat.
 
         No heartbeats are sent while `is_able` is false, so that other nodes take over. `is_full`
         reports a full disk. `positions` may return all log tails or only the changed ones. `leader`
@@ -182,8 +182,9 @@ class MemberDriver:
     async def stand_back(self, why: str) -> None:
         """End the session so that other nodes take over immediately, and pause registration.
 
-        Raises OverloadedError if the cluster cannot spare this node, or the request's error. The
-        node then rejoins with a new session, because the request may still be in flight.
+        Raises OverloadedError if the cluster cannot spare this node, or the request's error. After
+        an error, the node rejoins with a new session, because the request may yet arrive and end
+        the old one.
         """
         request = peer_pb2.NodeStoppingRequest(
             node_id=self._me, session=self.session, if_spared=True
@@ -241,8 +242,9 @@ class MemberDriver:
     def _maybe_left(self, error: SsGovernError) -> None:
         """Call `on_left` if this node was removed from the cluster.
 
-        A node that starts with a retired id keeps running and shows the rejection, unless it has a
-        supervisor, which must learn that the node is gone.
+        Exception: a node whose id was already retired at startup keeps running, so that it can show
+        the rejection. That exception does not apply under a supervisor, which must learn that the
+        node is gone.
         """
         if self._reports_leaving and "left" in error.fields and not self._leaving:
             self._reports_leaving = False
@@ -352,8 +354,8 @@ class MemberDriver:
     def _note_index(self, index: int, *, patience: bool) -> None:
         """Record the controller's commit index, and start a fetch if the metadata is behind.
 
-        With `patience`, fetch only if it is behind the previously reported index, because newer
-        entries may still be in flight.
+        With `patience`, fetch only if the metadata is behind the index that the controller reported
+        earlier, because newer entries may still be in flight.
         """
         missed = max(self._known_index, 0 if patience else index)
         self._known_index = max(self._known_index, index)
@@ -367,7 +369,8 @@ class MemberDriver:
             await self._behind.wait()
             self._behind.clear()
             if self._leader():
-                # The Raft leader fills the gap. A removed candidate has no leader and must fetch.
+                # The Raft leader will send the missing entries. A node that was removed as a
+                # candidate knows no leader, so it skips this branch and fetches them.
                 continue
             after = self._metadata.index
             body = encode(peer_pb2.MetadataFetchRequest(after=after))

@@ -221,8 +221,9 @@ class Metadata:
     def map_update(self, since: int, me: NodeId = NOBODY) -> native_pb2.ShardMapUpdate:
         """Return the shard map's changes after version `since`, or the whole map if it is 0.
 
-        The address of `me` is left empty, so a client keeps the one it connected to. A client that
-        is ahead of this node receives only this node's version.
+        The address of node `me` is left empty, so that a client keeps using the address that it
+        connected to. A client whose map is newer than this node's receives only this node's version
+        number, and no rows.
         """
         version = self.map_version
         update = native_pb2.ShardMapUpdate(
@@ -293,7 +294,7 @@ class Metadata:
 
 
 def _unused_id(used: Sequence[int]) -> int:
-    """Return an id for a new machine, such that the ids of its other processes are also free."""
+    """Return an unused node id whose derived ids, for additional processes, are unused too."""
     return 1 + max((node % limits.PROCESS_ID_STEP for node in used), default=0)
 
 

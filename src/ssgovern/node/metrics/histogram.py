@@ -1,4 +1,4 @@
-"""A histogram cheap enough to update per batch, though not per message.
+"""A histogram that is cheap enough to update once per batch, but not once per message.
 
 Pure, and independent of any metrics format.
 """

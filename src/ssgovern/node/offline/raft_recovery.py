@@ -7,8 +7,9 @@ more than that majority can have advanced it: term, log index, map version, shar
 versions, and node sessions. New decisions thus supersede anything that a node or client has seen.
 All nodes are fenced and register again.
 
-The latest decisions may be lost. If one removed a node from an in-sync set, that node may still be
-promoted, without the later writes. As usual, the live copy with the longest log is chosen.
+The latest decisions may be lost. If a lost decision had removed a node from an in-sync set, that
+node may now be promoted although it lacks the writes made after its removal. As usual, the live
+copy with the longest log is chosen.
 
 Crash-safe: the old files are copied aside first; then the snapshot is installed as on a follower
 (`RaftStorage.write`), which leaves either the old log or the new one.

@@ -4,16 +4,17 @@ Every removed file is first copied to a `set-aside-…` folder. If entries may b
 
 - A **cluster node** keeps its epoch promises and the entries before the damage, and fetches the
   rest from its peers. `damaged.json` marks the log as incomplete until the controller has answered
-  (ADR 9). If no peer has the shard, an operator can promote the remainder (`cluster unclean`).
+  (ADR 9). If no peer has the shard, an operator can promote this incomplete copy
+  (`cluster unclean`).
 - A **single node** continues with the entries before the damage only if the operator accepts the
-  loss. Clients may have seen later entries, so it gets a new cluster id and higher epochs, as after
-  a restore.
+  loss. Clients may have seen later entries, so the node gets a new cluster id and higher epochs, as
+  after a restore.
 - A **candidate** with a damaged metadata log has lost its votes. It becomes an ordinary node, and
   can be added as a candidate again after it has been removed (`damaged.json`).
 
-Crash-safe: new files are written next to the old ones, then `repair.json` lists the replacements.
-Before that nothing is changed. After it the repair can be resumed any number of times, and the node
-refuses to start until it is finished.
+Crash-safe: new files are written next to the old ones, and then `repair.json` is written, which
+lists the replacements. Until that file exists, no old file is changed. Once it exists, the repair
+can be resumed any number of times, and the node refuses to start until the repair is finished.
 """
 
 from __future__ import annotations
@@ -68,7 +69,7 @@ class Repaired(NamedTuple):
     """Shards that may have lost entries."""
     votes: bool
     refetched: bool
-    """Whether those shards are fetched from peers, rather than left truncated."""
+    """Whether the node will fetch `shards` from its peers, rather than leave them truncated."""
 
 
 async def repair(

@@ -3,10 +3,10 @@
 The original cluster may have run on after the backup, so clients' revisions, epochs and cached
 lists must not be mistaken for current ones:
 - The directory gets a **new cluster id**, so clients drop their positions and fetch whole lists.
-- Every shard starts a **new epoch**, `limits.EPOCH_JUMP` (more than a cluster ever uses) above both
-  the backup's highest epoch and that of a log created now. No epoch is reused, even by two nodes
-  restored from one backup. The start of the epoch counts as an entry, so each shard advances one
-  revision.
+- Every shard starts a **new epoch**: the backup's highest epoch or the first epoch of a log created
+  now, whichever is higher, plus `limits.EPOCH_JUMP` (more epochs than a cluster ever uses). No
+  epoch is reused, even by two nodes restored from one backup. The start of the epoch counts as an
+  entry, so each shard advances one revision.
 
 `restored.json` records the change. Sessions and their instances are restored, and expire as usual
 unless their clients reconnect. Users, tokens and roles go into the single node's access file, and

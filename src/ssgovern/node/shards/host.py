@@ -117,13 +117,13 @@ class ShardHost:
         self._lease_until_ms = 0.0
         self.lease_given_up = False
         self.receiving = True
-        """Whether peers' messages are accepted. False while the log drains, so that it can end."""
+        """Whether peers' messages are accepted. False at shutdown, so that the log can drain."""
         self._rows_revisited = False
-        """Whether all shard map rows were rechecked once the metadata had this node's session."""
+        """Whether every shard's role was rechecked after the metadata listed the new session."""
         self.promotions = 0
 
     async def run(self) -> None:
-        """Tick, and own the tasks of transfers and controller requests. Runs until cancelled."""
+        """Tick the cores until cancelled. Transfers and controller requests run as child tasks."""
         async with self._group:
             while True:
                 await asyncio.sleep(_TICK_S)
@@ -171,7 +171,7 @@ class ShardHost:
             self._loop.call_later(limits.COMMIT_ANNOUNCED_MS / 1000.0, self._announce)
 
     def _announce(self) -> None:
-        """Send the commit point to replicas, for shards with no new entries to carry it."""
+        """Send replicas each new commit point that no append has carried to them yet."""
         self._announcing = False
         shards, self._unannounced = self._unannounced, {}
         self._replicate(shards)
@@ -308,8 +308,8 @@ class ShardHost:
     async def lead_all(self, session: int) -> None:
         """Become the primary of every shard, on a node that holds them exclusively.
 
-        Returns when the new epochs are on disk, or the disk is full. The shards are readable either
-        way, because recovery has applied the whole log.
+        Returns once the new epochs are on disk, or a full disk has rejected them. The shards are
+        readable either way, because recovery has applied the whole log.
         """
         assert self.shards.exclusive, "with peers, only the controller promotes"
         self.shards.session = session
@@ -520,9 +520,9 @@ class ShardHost:
         self._drop_from_disk(hosted)
 
     def _drop_from_disk(self, hosted: HostedShard) -> None:
-        # `switching` keeps the shard's snapshot and log segments from being deleted until the
-        # truncation record is durable. Without that record, recovery would mistake a partly deleted
-        # shard for a log with a gap.
+        # Setting `switching` keeps the shard's snapshot and log segments from being deleted until
+        # the truncation record is durable. Without that record, recovery would mistake a partly
+        # deleted shard for a log with a gap.
         hosted.switching = True
 
         def again() -> None:
@@ -601,9 +601,9 @@ class ShardHost:
     def _maybe_resign(self, hosted: HostedShard, row: PlacementRow) -> None:
         """Notify the controller if the map lists this node as primary but it has stopped leading.
 
-        In a hand-over, the primary stops once its proposals have all committed or cannot commit. It
-        also resigns if it was deposed in the row's epoch or has promised a later one, since the
-        shard then needs a new epoch.
+        In a hand-over, the primary stops once its proposals have all committed or cannot commit.
+        This node also resigns if it cannot lead in the row's epoch, because it was deposed in that
+        epoch or has promised a later one. The shard then needs a new epoch.
         """
         primary = hosted.primary
         if row.primary != self._node or not self.shards.session:

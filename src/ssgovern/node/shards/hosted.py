@@ -1,6 +1,7 @@
 """The shards of this node and their roles.
 
-State and queries only; `ShardHost` and its parts change it.
+This module only holds that state and answers queries about it. `ShardHost` and its parts change the
+state.
 
 Invariants: a shard is primary or replica or between the two (`switching`), never both; it keeps its
 log across role changes; its core receives no events during a role change or while a snapshot is
@@ -62,7 +63,7 @@ class HostedShard:
         self.writes = 0
         """The number of the replica's effect lists that are waiting for a disk write."""
         self.last_sent: tuple[ReplicaLog | None, NodeId, Message | Held] | None = None
-        """The replica's last message to a primary, with its sender and its target."""
+        """The replica's last message to a primary, as (sending core, target node, message)."""
         self.installing = False
         """Whether the replica has accepted a snapshot that is not installed yet."""
         self.held: deque[Effect] = deque()
@@ -70,8 +71,10 @@ class HostedShard:
         self.led = 0
         """The highest epoch in which this process was primary. It never leads an epoch twice."""
         self.resigned = 0
-        """The row version at which the primary resigned, letting its successor take over
-        immediately. A later version cancels the resignation.
+        """The row version at which the primary resigned.
+
+        After a resignation, the successor may take over immediately. A later row version cancels
+        the resignation.
         """
         self.serving = False
         """Whether this node serves the shard as primary and has given its sessions a full TTL."""
@@ -94,9 +97,10 @@ class HostedShard:
         return not has_role and not self.switching and self.log.tail == ORIGIN
 
     def may_lead(self, epoch: int) -> bool:
-        """Return whether this process may become primary in `epoch`, which must be unused here.
+        """Return whether this process may become primary in `epoch`.
 
-        The shard map row that assigns the epoch may arrive after another primary began a later one.
+        It may not if the epoch was already used on this node, or if a later epoch was promised. The
+        shard map row that assigns the epoch may arrive after another primary began a later one.
         """
         return epoch > self.led and epoch >= self.promised_now and epoch > self.log.tail.epoch
 

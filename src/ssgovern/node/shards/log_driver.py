@@ -65,7 +65,7 @@ class Write:
         self.add(entries)
 
     def add(self, entries: Sequence[LogEntry]) -> None:
-        """Append records to this write. Allowed only while it is the last one in the queue."""
+        """Append records to this write. Allowed only while no other write is queued behind it."""
         self.entries += entries
         for entry in entries:
             self.size_bytes += len(entry.body)
@@ -83,9 +83,9 @@ class LogBatch:
         """The last revision proposed in this batch, by shard."""
         self.refused = False
         self.committed: list[Proposal] = []
-        """Proposals that this write committed, because only the local copy was still missing."""
+        """Proposals that this write committed, because they were waiting only for this disk."""
         self.deposed: list[ShardId] = []
-        """Shards whose primary must step down: the disk rejected entries sent to replicas."""
+        """Shards whose primary must step down: the disk rejected entries that were already sent."""
 
 
 class LogDriver:
@@ -530,10 +530,10 @@ class LogDriver:
         return self._wal.holding(snapshotted)
 
     async def write_again(self, entries: Callable[[], Sequence[LogEntry]]) -> int:
-        """Copy entries to the end of the log; return the first segment that they still need.
+        """Copy entries to the end of the log; return the first segment that may hold a copy.
 
-        `entries` is called while no write is in progress. For each shard it includes, it must
-        return every entry after the snapshot. Raises DiskFullError, StorageFailedError.
+        `entries` is called while no write is in progress. If its result includes a shard, it must
+        include every entry after that shard's snapshot. Raises DiskFullError, StorageFailedError.
         """
         async with self._wal_lock:
             return await self._wal.write_again(entries())

@@ -1,4 +1,4 @@
-"""Which shards this node may read and write now, given its roles, its lease and the map.
+"""Decides which shards this node may read and write now, from its roles, lease and shard map.
 
 Read-only. Invariant: the primary serves reads and writes only while its lease prevents another
 node's promotion, or if no other node can exist.
@@ -74,8 +74,8 @@ class ShardPlacement:
         )
 
     def holds(self, shard: ShardId) -> bool:
-        # A copy that has been in sync since this process started is recent, even if it lags now.
-        # Any other copy may be arbitrarily old.
+        # A copy that has been in sync at some time since this process started is recent, even if it
+        # lags now. Any other copy may be arbitrarily old.
         return self._shards.hosted[shard].settled
 
     def _not_here(self, shard: ShardId) -> SsGovernError:

@@ -5,8 +5,9 @@ A shard's effects run in order: immediately if the shard has no pending write, o
 All runs of one message are queued, acknowledged and applied together.
 
 If a full disk rejects a write, the core rolls it back and only the dependent effects are dropped. A
-snapshot cannot be rolled back, because the core has discarded the log before it. Its installation
-waits for free space instead. The core receives no events until the snapshot is installed.
+snapshot cannot be rolled back, because the core has already discarded its old log. The snapshot's
+installation waits for free space instead. The core receives no events until the snapshot is
+installed.
 """
 
 from __future__ import annotations
@@ -56,7 +57,7 @@ class Snapshots(Protocol):
         """Write a shard's snapshot, durable on return. Raises DiskFullError."""
 
     async def settle(self, shard: ShardId, position: LogPosition) -> None:
-        """Remove the shard's other snapshots, now that its log restarts after this one."""
+        """Remove the shard's other snapshots, once its log has been restarted at `position`."""
 
 
 class _Work(NamedTuple):
@@ -66,12 +67,15 @@ class _Work(NamedTuple):
     hosted: HostedShard
     replica: ReplicaLog
     mark: int
-    """Identifies the last `Persist` that the effects depend on, which may be in an earlier list."""
+    """The number of the last `Persist` that the effects depend on.
+
+    That `Persist` may belong to an earlier `_Work`.
+    """
     effects: list[Effect]
 
 
 _AcceptedRun = tuple[HostedShard, ReplicaLog, int, Held | None, Sequence[LogItem]]
-"""A shard, its core, the mark as in `_Work`, the acknowledgement, and the entries to apply."""
+"""A shard, its core, its `Persist` number, the acknowledgement, and the entries to apply."""
 
 
 class _RunsWork(NamedTuple):

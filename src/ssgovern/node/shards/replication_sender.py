@@ -72,7 +72,7 @@ class Outbox:
         if not (runs or self._held or self._waiting):
             return
         held, self._held = self._held, {}
-        # None stands for a node that needs the general form.
+        # The encoded runs for each target, or None if the target does not accept runs.
         short: dict[NodeId, list[bytes] | None] = {}
         for target, acknowledgements in held.items():
             short[target] = self._begin_short(target)
@@ -158,9 +158,10 @@ class ControllerRequests:
     ) -> None:
         """Send a request unless an identical one is in flight; call `refused` on an error.
 
-        The request replaces a queued one of the same type and shard. If a different one is in
-        flight, the new one is still sent afterwards, because the older may be rejected as stale.
-        Callers repeat their requests, so a lost response is harmless.
+        The request replaces a queued one of the same type and shard. If a different request of that
+        type and shard is in flight, the new request is sent after it, because the controller may
+        reject the older one as stale. Callers repeat their requests, so a lost response is
+        harmless.
         """
         key = (type_, shard)
         if self._in_flight.get(key) == body:

@@ -6,7 +6,8 @@ snapshots, to bound write amplification, and with free space, so that obsolete e
 the disk.
 
 Snapshots exclude uncommitted entries. If a shard cannot commit because too many of its nodes are
-down, those entries are copied to the end of the log; otherwise they would pin all later segments.
+down, its uncommitted entries are copied to the end of the log. Otherwise they would keep their
+segment, and every later one, from being released.
 """
 
 from __future__ import annotations
@@ -114,8 +115,9 @@ class SnapshotDriver:
     async def snapshot_all(self, *, empty_too: bool = True) -> int:
         """Bring the snapshots of all shards up to date; return how many were taken.
 
-        Without `empty_too`, empty shards are skipped: they then pin old segments, but replay
-        quickly. If a snapshot does not fit, raises DiskFullError after finishing the others.
+        Without `empty_too`, empty shards are skipped. Their entries then keep old segments from
+        being released, but are quick to replay. If a snapshot does not fit, raises DiskFullError
+        after finishing the others.
         """
         async with self._pass_lock:
             before_bytes, _ = self._log.wal_size
@@ -189,8 +191,8 @@ class SnapshotDriver:
     async def keep(self, shard: ShardId, position: LogPosition, chunks: Iterable[bytes]) -> None:
         """Durably store a snapshot received from another node.
 
-        It releases no segments until the log records its installation. Raises DiskFullError
-        (nothing changed), StorageFailedError.
+        No segment is released for this snapshot until the log has recorded its installation. Raises
+        DiskFullError (nothing changed), StorageFailedError.
         """
         async with self._lock:
             self._sizes[shard] = await write_snapshot(
@@ -202,8 +204,8 @@ class SnapshotDriver:
     async def settle(self, shard: ShardId, position: LogPosition) -> None:
         """Remove a shard's other snapshots, once the log has recorded the received one.
 
-        That includes any at a higher position, from a discarded history. The caller must adopt the
-        state before its next await. Raises StorageFailedError.
+        Snapshots at a higher position are removed too, because they belong to a discarded log. The
+        caller must switch to the received state before its next await. Raises StorageFailedError.
         """
         async with self._lock:
             await remove_snapshots(self._disk, shard, but=position)

@@ -2,8 +2,8 @@
 
 Builds contexts from files; the transport owns the connections. The files are polled for changes,
 which affect only new connections. Invariants: listeners and diallers always use contexts from the
-same load; unusable files are logged and ignored; the node recognises itself by its key, under any
-host name.
+same load; unusable files are logged and ignored; when the node connects to itself, it checks for
+its own certificate and ignores the host name.
 """
 
 from __future__ import annotations
@@ -186,7 +186,7 @@ class NodeTls:
         facts = self.material.facts
         left_ms = facts.not_after.timestamp() * 1000.0 - now_ms
         # Short-lived certificates are renewed with a third or half of their lifetime left, so warn
-        # only in the last quarter.
+        # only in the last quarter of the lifetime.
         life = facts.not_after - facts.not_before
         warn_ms = min(limits.TLS_EXPIRY_WARN_DAYS * 86_400.0, life.total_seconds() / 4) * 1000.0
         if left_ms > warn_ms:
