@@ -81,8 +81,8 @@ class Principal:
         self.implied: dict[str, Reach] = {}
         """The rights that the granted ones imply (`Capability.implied_rights`).
 
-        They are kept apart, so that a wider query is still denied instead of returning an empty
-        result.
+        They are not merged into `somewhere`. If they were, a query for more than the implied
+        services would pass `check_somewhere` and return an empty result instead of being denied.
         """
         self.expires_at_ms = 0
         self.refusal = ""
@@ -362,8 +362,8 @@ class Access:
         """Return the topics that a principal may read, or None for all.
 
         Covers only the capability that `group` belongs to. `asked` holds the topics to which a
-        forwarding node restricts its request, as in `reach`. `under` is the namespace and the
-        prefix to which the request itself is limited.
+        forwarding node restricts its request, as in `reach`. `under` is the request's own filter, a
+        namespace and a name prefix. If an implied right covers that filter, the result is None.
         """
         capability, plain = split_group(group)
         action, (namespace, prefix) = TO_READ.get(capability, ADMIN), under
@@ -395,9 +395,10 @@ class Access:
     ) -> Reach | None:
         """Return the services for which an action is allowed, or None for all.
 
-        `asked` is the reach of the client on whose behalf another node forwards the request. It
-        applies even if this node has not yet learned that access control is on. If the principal is
-        a user or a token, `asked` is ignored. Raises like `check_somewhere`.
+        If another node forwards the request for a client, `asked` holds the services that this
+        client may access. That restriction applies even if this node has not yet learned that
+        access control is on. If the principal is a user or a token, `asked` is ignored. Raises like
+        `check_somewhere`.
         """
         self.check_somewhere(principal, action)
         if principal is None or principal.credential == INTERNAL:

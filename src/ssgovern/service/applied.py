@@ -34,7 +34,7 @@ from ssgovern.wire.pb import applied_pb2
 _REPUSH_S = 0.5
 """Seconds to wait for a requested report before pushing the service to the subscriber again."""
 _ROUSE_S = 0.25
-"""Seconds that subscribers may lag before the quiet ones must prove that they are alive."""
+"""Seconds of lag after which a quiet subscriber (one that beats slowly) must send a heartbeat."""
 _UINT32_MAX = (1 << 32) - 1
 """The largest lag that fits into the `behind_ms` field: about 50 days."""
 _REPORT_REQUEST = encode_frame(Kind.PUSH, MessageType.APPLIED, 0, b"")
@@ -330,10 +330,11 @@ class AppliedPositions:
         return not laggards
 
     def _target(self, key: ServiceKey, position: LogPosition) -> LogPosition | None:
-        """Return the position a subscriber must have applied to be current as of `position`.
+        """Return the position that a subscriber must report to satisfy a wait for `position`.
 
-        If the service last changed before `position`, this is the position of that change, because
-        nothing later was pushed. Returns None if this node has not applied `position` yet.
+        If the service last changed before `position`, the result is the position of that change,
+        because no later position was pushed for the service. Returns None if this node has not
+        applied `position` yet.
         """
         if not self._registry.placement.holds(shard_of(*key)):
             return position
@@ -368,7 +369,8 @@ class AppliedPositions:
     ) -> list[_Departed]:
         """Return the disconnected subscribers that a wait must still count.
 
-        These disconnected recently, have a live session, and have not resubscribed on this node.
+        A subscriber counts if it disconnected recently, its session is alive, and it has not
+        resubscribed on this node.
         """
         if not departed:
             return departed
@@ -417,7 +419,7 @@ class AppliedPositions:
             self._asking[subscriber] = None
 
     def _rouse(self, wait: Wait, laggards: _Laggards, now_s: float) -> None:
-        """End the quiet time of lagging subscribers, so that a vanished one expires as usual."""
+        """Ask lagging quiet subscribers for a heartbeat, so that dead ones expire within a TTL."""
         wait.lagging_since_s = min(wait.lagging_since_s, now_s)
         if now_s - wait.lagging_since_s < _ROUSE_S:
             return

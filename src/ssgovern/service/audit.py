@@ -2,8 +2,8 @@
 
 Does no I/O. Invariants: entries hold no secrets, because only named fields are recorded; memory is
 bounded; entries for failed or anonymous requests are rate-limited by address and in total, and the
-excess is counted. Anonymous failures have their own limit and buffer, so they cannot evict entries
-of authenticated callers.
+dropped ones are counted. Anonymous failures have their own limit and buffer, so they cannot evict
+entries of authenticated callers.
 """
 
 from __future__ import annotations

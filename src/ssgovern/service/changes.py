@@ -67,8 +67,8 @@ def read_changes(
             if pattern.matches(topic.key) and (reach is None or reach.matches(topic.key)):
                 change = _change_of(state, topic.key, position)
                 found.services.append(change)
-                # Count each KiB as one more instance, because a document of another capability can
-                # be as large as many instances.
+                # The limit is in instances, but one document, such as a configuration item, can be
+                # as large as many instances. So each KiB counts as one more instance.
                 instances += 1 + sum(1 + (len(each) >> 10) for each in change.upserted)
         found.told[shard] = max(position, state.position)
     return found

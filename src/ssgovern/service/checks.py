@@ -63,7 +63,8 @@ def place_of(encoded: bytes) -> tuple[ServiceKey, ShardId]:
     """Validate an encoded service key; return the key and its shard."""
     key = service_key(decode(model_pb2.ServiceKey, encoded))
     if encode(key_to_wire(key)) != encoded:
-        # Unknown fields could fill the cache with keys of any size.
+        # `encoded` is the key of this function's cache, and unknown protobuf fields could make it
+        # arbitrarily long.
         raise InvalidArgumentError("the service key is not in its usual encoding", field="service")
     return key, shard_of(*key)
 
@@ -117,9 +118,9 @@ def registered(
 ) -> InstanceToRegister:
     """Validate an instance and return its registration record.
 
-    Fills in a missing id and overwrites `lease_ms`. Unusable hosts such as 0.0.0.0 are left to the
-    `hosts` module, because they are rejected only if the instance is new. `admit_checks` is called
-    for an instance with health checks.
+    Fills in a missing id and overwrites `lease_ms`. The `hosts` module, not this function, checks
+    for unusable hosts such as 0.0.0.0, because they are rejected only if the instance is new.
+    `admit_checks` is called for an instance with health checks.
     """
     host = message.host
     if host[:1] == "[":

@@ -1,8 +1,8 @@
 """Recent controller decisions, each as an English sentence and as a structured fact.
 
 The controller supplies the sentence, with its reason. Facts are derived from the records, so that
-clients can reword or translate them. Invariant: all nodes derive the same event from an entry, so
-duplicates can be dropped.
+clients can reword or translate them. Invariant: all nodes derive the same event from a log entry,
+so a client that queries several nodes can drop the duplicates.
 """
 
 from __future__ import annotations
@@ -170,7 +170,7 @@ def _fact_of_rows(rows: Sequence[tuple[ShardId, PlacementRow]], before: Rows) ->
 
 
 def _fact_of_row(was: PlacementRow, now: PlacementRow) -> ClusterFact:
-    """Describe a shard's placement change by the difference that matters most to clients."""
+    """Describe a shard's new placement. Of several changes, report the one that matters most."""
 
     def fact(
         kind: native_pb2.ClusterFactKind, nodes: Iterable[NodeId], before: Iterable[NodeId] = ()

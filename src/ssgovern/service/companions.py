@@ -1,7 +1,8 @@
-"""Builds the `Companions` of a message, by which a client orders a service's instances and rules.
+"""Builds a message's `Companions`, which let a client apply instances and rules in commit order.
 
 Pushes of different topics can overtake each other: they are merged per topic, and may come from
-different nodes. Each therefore names the revisions of the topics that it is used with (ADR 42).
+different nodes. So each push lists the revisions of its companions: the topics that clients use
+together with the pushed one, such as a service and its rules (ADR 42).
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from ssgovern.wire.pb import native_pb2
 
 
 def companions_of(state: ShardState, key: ServiceKey) -> native_pb2.Companions | None:
-    """Return a topic's companions, or None if it never had any."""
+    """Return the names and revisions of a topic's companions, or None if it never had any."""
     for part in state.parts.values():
         if key in part.companions:
             found = native_pb2.Companions()

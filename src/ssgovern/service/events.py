@@ -1,9 +1,9 @@
 """Pages of a node's recent events, in readable form.
 
 The difference between an instance's old and new state is computed only when an event is read.
-Replicas report events too, so those from just before a primary failed are not lost; a client that
-queries several nodes deduplicates by position. Invariants: events come oldest first; a client that
-continues after `last` misses nothing unless `lost` is set.
+Replicas report events too, so a primary's last events survive its failure. A client that queries
+several nodes removes duplicates by log position. Invariants: events come oldest first; a client
+that continues after `last` misses nothing unless `lost` is set.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Validates the checks of a registration, and decides which addresses a check may probe. Pure.
 
 Invariant: a node connects only to the address from which the check was registered (its origin), or
-to a network or host name that the configuration allows. Any other name is resolved at every
-probe, and its addresses are checked.
+to a network or host name that the configuration allows. A host name that is not listed there is
+resolved at every probe, and the same rule is applied to the resulting addresses.
 """
 
 from __future__ import annotations
@@ -43,7 +43,10 @@ class CheckRunner(Protocol):
         """Reschedule the checks of the changed instances listed in `state.rechecked`."""
 
     async def admit(self, instance: model_pb2.Instance, origin: str) -> None:
-        """Run `admit_checks` before forwarding, and also resolve and check the host names."""
+        """Validate a registration's checks before this node forwards it to the primary.
+
+        Runs `admit_checks`, and also resolves the targets' host names and checks their addresses.
+        """
 
 
 class TargetPolicy:
@@ -52,8 +55,8 @@ class TargetPolicy:
     def __init__(self, allowed: Iterable[str] = (), *, is_one_machine: bool = True) -> None:
         """`allowed` holds networks, host names, and patterns such as `*.example.com`.
 
-        If the cluster spans machines, a loopback origin allows nothing: the primary would probe
-        its own machine instead of the client's.
+        If the cluster spans machines, a check that was registered from a loopback address may not
+        probe that address: the primary would reach its own machine instead of the client's.
         """
         self._is_one_machine = is_one_machine
         self._networks: list[IPv4Network | IPv6Network] = []
@@ -111,7 +114,8 @@ def admit_checks(
 ) -> None:
     """Validate a registration's checks, complete their targets and record their origin.
 
-    `origin` is the client's address, or None if a node forwards checks that it has admitted.
+    `origin` is the client's address. It is None if another node has already validated the checks,
+    recorded their origin and forwarded them.
     """
     if rules < RULES_WITH_CHECKS:
         raise why_checks_wait()

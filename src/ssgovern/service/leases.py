@@ -5,8 +5,8 @@ module registers under a lease, renews it and verifies its secret. Expiry, prote
 work as for any session. Callers pass the time.
 
 Invariants: a lease exists while it owns instances or has registrations in flight; the longest TTL
-granted applies; a renewal counts even while the shard is unavailable, but only a confirmed primary
-reports success.
+granted applies; a renewal extends the lease even while the shard is unavailable, but is reported as
+successful only while this node may act as the primary.
 """
 
 from __future__ import annotations

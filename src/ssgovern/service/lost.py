@@ -1,11 +1,11 @@
 """Removes persistent instances that have been unhealthy for a configured time.
 
-A persistent instance outlives its process, marked unhealthy, and would otherwise stay for ever. The
-time is the instance's `remove_after_ms`, or else the node's configured retention. An instance that
-is unhealthy only because of a check is removed only if it sets `remove_after_ms`.
+When its process ends, a persistent instance is only marked unhealthy, so it would otherwise stay
+for ever. It is kept for its own `remove_after_ms`, or else the node's configured retention. An
+instance that is unhealthy only because of a check is removed only if it sets `remove_after_ms`.
 
 Invariants: removal is conditional on the revision, so an instance that came back stays; only a
-shard's primary removes; one call checks and removes a bounded number of instances.
+shard's primary removes its instances; one call checks and removes a bounded number of instances.
 """
 
 from __future__ import annotations
@@ -40,7 +40,10 @@ class LostInstances:
         self._registry = registry
         self._rules = tuple(rules)
         self._began_ms = now_ms
-        """Used in place of `unhealthy_since_ms` where an older version did not record that time."""
+        """This object's start time. It replaces `unhealthy_since_ms` if that is not set.
+
+        Older versions did not record when an instance became unhealthy.
+        """
         self._scan: Iterator[StoredInstance] | None = None
         """The rest of the current pass, if one is under way."""
         self.is_behind = False

@@ -61,7 +61,11 @@ class NodeTokens:
         return BEGIN + "_".join([str(self.node_id), *proofs])
 
     def sign(self, text: bytes) -> list[str]:
-        """Return one signature per key. Begin `text` with a purpose that nothing else uses."""
+        """Return one signature per key.
+
+        Begin `text` with a label that is unique to its purpose, so that the signatures are not
+        valid for any other use of the same keys.
+        """
         return [hmac.digest(key, text, "sha256").hex() for key in self.keys()]
 
     def older(self, session_id: bytes) -> str:

@@ -1,9 +1,9 @@
 """Pushes changes to subscribers.
 
 A change is encoded once, and the same bytes go to every up-to-date subscriber. For a new,
-reconnected or slow subscriber, `behind` records the missed topics and its position in each. It is
-caught up when its connection has room, with many deltas merged into one. No subscriber blocks
-another.
+reconnected or slow subscriber, `behind` records the missed topics and its position in each. When
+its connection has room, such a subscriber receives each topic's missed changes merged into one
+message. No subscriber blocks another.
 
 Owned by one driver, which alternates between `next_change` and `catch_up`.
 
@@ -52,7 +52,7 @@ class Suspended:
 
     def __init__(self, position: LogPosition) -> None:
         self.position = position
-        """The position that all subscribers have, except for topics in `known`."""
+        """The shard's position at the suspension. Subscribers have it for topics not in `known`."""
         self.known: dict[ServiceKey, LogPosition] = {}
         """For each subscribed topic, the oldest position that any of its subscribers has."""
 
@@ -203,8 +203,8 @@ class PushService:
     ) -> dict[ServiceKey, LogPosition]:
         """Return the entries of `known` that the subscriber may read.
 
-        Queues an empty snapshot for each of the other topics. Those snapshots carry the
-        subscriber's own position, so they reveal no later changes.
+        Queues an empty snapshot for each of the other topics. Those snapshots repeat the position
+        that the subscriber sent, so they do not reveal whether the topic has changed since.
         """
         readable: dict[ServiceKey, LogPosition] = {}
         frames: list[bytes] = []
@@ -388,8 +388,9 @@ class SnapshotCache:
 def _change_frames(change: TopicChange, state: ShardState, epoch: int) -> list[bytes]:
     key = change.topic.key
     if not epoch:
-        # The change predates all remembered epochs, so use the epoch just before them. With
-        # epoch 0, subscribers would discard the change as older than their own state.
+        # The change's epoch is unknown, because it is older than all those in `epoch_starts`. Use
+        # the epoch just before them: with epoch 0, subscribers would discard the change as older
+        # than their own state.
         epoch = state.epoch_starts[0].epoch - 1
     documents, companions = change.upserted.values(), companions_of(state, key)
     if change.whole:

@@ -14,7 +14,7 @@ class SubscriberIdentity(NamedTuple):
     client_name: str
     address: str
     features: str = ""
-    """The features of rules that the client has reported."""
+    """The traffic rule features that the client says it supports."""
 
 
 class PushReceiver(Protocol):

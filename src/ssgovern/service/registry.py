@@ -73,8 +73,10 @@ class Proposer(Protocol):
 
 
 RegistrationStreak = tuple["RegistryService", Proposer, list[ShardState], SessionId, int, int]
-"""The context in which the compiled path proposes consecutive registrations: the registry, its
-proposer and states, the session's id, the wall time in milliseconds, and the version of the rules.
+"""The values that the C code needs to propose a streak: consecutive registrations of one client.
+
+They are the registry, its proposer, its shard states, the session's id, the wall time in
+milliseconds, and the version of the state machine rules.
 """
 
 
@@ -141,8 +143,10 @@ class RegistryService:
         self._ending: dict[tuple[SessionId, ShardId], _Ending] = {}
         """Session ends that are proposed but not yet applied, so the instances still exist."""
         self._ending_instances: dict[ShardId, int] = {}
-        """By shard, the instances that large ends are removing; see
-        `limits.ENDING_INSTANCES_MAX`.
+        """For each shard, the number of instances that proposed session ends will remove or change.
+
+        Only large ends count: those of sessions with over `limits.SMALL_END_INSTANCES_MAX`
+        instances in the shard. See also `limits.ENDING_INSTANCES_MAX`.
         """
         self.placement = placement
         self.followers: Followers | None = None
@@ -257,11 +261,14 @@ class RegistryService:
         return self._proposer.propose(shard, record, waiter)
 
     def begin_streak(self, session: ServerSession) -> RegistrationStreak:
-        """Return the context in which the compiled path does the work of `register`."""
+        """Return the values that the C code needs to handle registrations without `register`."""
         return self, self._proposer, self._states, session.id, self._wall_ms(), self.placement.rules
 
     def admit_to_streak(self, session: ServerSession, shard: ShardId) -> None:
-        """Raise unless the shard is writable here. A registration must be proposed next."""
+        """Prepare a shard for a session's registration, which the caller must propose next.
+
+        Raises unless the shard is writable on this node.
+        """
         self.placement.check_write(shard)
         if self._pending_ends.by_shard:
             self._end_first(session.id, shard)
@@ -271,7 +278,8 @@ class RegistryService:
     def _admit_checks(
         self, key: ServiceKey, instance: model_pb2.Instance, sender: Sender | None
     ) -> None:
-        # Check this first, because a node that is still joining does not know the rules yet.
+        # Check the placement first, because `placement.rules` is not known yet on a node that is
+        # still joining the cluster.
         self.placement.check_write(shard_of(*key))
         origin = "" if sender is None else None if sender.is_node else sender.address
         admit_checks(instance, origin, self.check_policy, self.placement.rules)
@@ -413,7 +421,8 @@ class RegistryService:
         The session is removed immediately, because an instance registered after the end record
         would never expire. A new hello starts a new session. Shards that have moved are left to
         their new primary. The end is queued for `retry_ends` if its shard rejects writes now, or if
-        it is large and other large ends are in progress.
+        the session has many instances there and too many instances of other such sessions are being
+        removed.
         """
         self.sessions.end(session)
         count = 0
@@ -474,10 +483,10 @@ class RegistryService:
     def claim(
         self, session: ServerSession, request: native_pb2.ClaimRequest
     ) -> native_pb2.ClaimResponse:
-        """Adopt the instances a session registered at another primary; return the missing ones.
+        """Take over a session whose instances were registered at an earlier primary.
 
-        An instance is missing if it is absent, owned by another session or about to be removed. The
-        client registers those again.
+        Returns the claimed instances that are missing, which the client then registers again. An
+        instance is missing if it is absent, owned by another session or about to be removed.
         """
         checks.claimed(request)
         claims = [(checks.service_key(each.service), each) for each in request.claimed]
@@ -530,12 +539,15 @@ class RegistryService:
         return True
 
     def _weigh(self, session_id: SessionId, shard: ShardId) -> int:
-        """Return how many instances a session's end changes in a shard, or 0 if it is small."""
+        """Return how many instances a session owns in a shard, or 0 if too few for a large end."""
         count = len(self._states[shard].owned.get(session_id, ()))
         return count if count > limits.SMALL_END_INSTANCES_MAX else 0
 
     def _forget_stuck_ends(self) -> None:
-        """Stop counting the ends in unavailable shards, which may wait for replicas for hours."""
+        """Remove unavailable and moved shards from `_ending_instances`.
+
+        Their session ends may wait hours for replicas, and would block large ends in other shards.
+        """
         for shard in list(self._ending_instances):
             try:
                 self.placement.check_write(shard)
@@ -545,7 +557,7 @@ class RegistryService:
                 continue
 
     def _on_large_end(self, shard: ShardId, instances: int, applied: bool) -> None:
-        # The count is lower than `instances` if this end was stuck.
+        # The shard's count may be below `instances`, if `_forget_stuck_ends` has cleared it.
         left = self._ending_instances.pop(shard, 0) - instances
         if left > 0:
             self._ending_instances[shard] = left

@@ -1,8 +1,8 @@
 """Notifies a client when another client removes one of its instances.
 
-Otherwise the client would register the instance again as soon as it finds it missing, at the next
-change of primary at the latest. This is best effort: a client without a connection to the primary
-at that moment does not learn of it, and registers the instance again when it comes back.
+Without this notice, the owner would register the instance again as soon as it finds it missing, at
+the next change of primary at the latest. This is best effort: a client without a connection to the
+primary at that moment does not learn of it, and registers the instance again when it comes back.
 """
 
 from __future__ import annotations

@@ -31,7 +31,7 @@ class SearchText:
         self._host = host
         self._port = int(port) if port else 0
         self.bytes = host.encode()
-        """Bytes that every match contains in its lowercased encoding, for use as a prefilter."""
+        """A prefilter: an instance can match only if its lowercased encoding has these bytes."""
         self._is_address = _is_address(host)
         # Match an IP address only as a whole: 10.0.0.5 must not find 10.0.0.50 or 110.0.0.5.
         whole = rf"(?<![0-9.]){re.escape(self.text)}(?![0-9])" if self._is_address else ""

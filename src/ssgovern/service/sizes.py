@@ -18,8 +18,8 @@ from ssgovern.wire.records import InstanceToRegister
 def check_registered(state: ShardState, record: InstanceToRegister) -> None:
     """Raise LimitExceededError if a registration would put its service over the size limit.
 
-    An existing instance may gain a second owner even then, because a restarted process may register
-    before its old session expires.
+    Even at the limit, an existing instance may gain a second owner, because a restarted process may
+    register before its old session expires.
     """
     service = state.services.get(record.key)
     added_bytes = len(record.instance)
