@@ -2,7 +2,7 @@
 
 Pure. An owner's document is the instance as the owner registered it. A decision is stored under the
 instance id, so it outlives the owners. Subscribers get the document with the decision applied. The
-overridden values are kept in the document's `own` field, so that a decision can be undone.
+owner's original values are kept in the document's `own` field, so that a decision can be undone.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """A sorted index of a node's services that have instances.
 
-Pure. There is one per node, across all its shards, for paged listings and patterns. A client with
-restricted read access is served from a filtered copy, so hidden services neither shorten a page nor
-leak through a page token.
+Pure. One directory covers all shards of a node, and serves paged listings and pattern lookups. A
+client with restricted read access is served from a filtered copy, so hidden services neither
+shorten a page nor leak through a page token.
 """
 
 from __future__ import annotations

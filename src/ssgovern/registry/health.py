@@ -1,8 +1,8 @@
 """How the results of an instance's checks decide its health. Pure.
 
-`unhealthy` has two causes: the last owner is gone, or a check is critical. `failing` is set if a
-check is the only cause. A check's headers, body and origin are stored outside the instance, in its
-*definitions*, so that subscribers never receive them.
+An instance is `unhealthy` if its last owner is gone or one of its checks is critical. `failing` is
+also set if a check is the only cause. A check's headers, body and origin are stored outside the
+instance, in its *definitions*, so that subscribers never receive them.
 """
 
 from __future__ import annotations

@@ -40,12 +40,13 @@ class Part(Topics[Topic[Any]]):
     def __init__(self) -> None:
         super().__init__()
         self.companions: dict[ServiceKey, dict[ServiceKey, None]] = {}
-        """Maps a service to the topics that clients use with it, and each such topic to the
-        service.
+        """Links each service with the topics that clients use together with it, such as its rules.
+
+        Both directions are stored: a service maps to its topics, and each topic to its service.
         """
 
     def accompany(self, service: ServiceKey, topic: ServiceKey) -> None:
-        """Make the pushes of a service and of a topic name each other's revision."""
+        """Link a service and a topic, so that each push of one carries the other's revision."""
         self.companions.setdefault(service, {})[topic] = None
         self.companions[topic] = {service: None}
 

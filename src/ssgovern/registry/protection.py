@@ -2,12 +2,13 @@
 
 Pure. When more than a set share of a shard's sessions are due together, a fault of this node or its
 network is likelier than the death of all those clients, and expiring them would empty working
-services. So their expiry is delayed, and operators can see that it is. The delay is capped, unlike
-Eureka's self-preservation, which has no cap and keeps dead instances for ever.
+services. So their expiry is delayed, and the delay is reported to operators. The delay is capped,
+unlike Eureka's self-preservation, which has no cap and keeps dead instances for ever.
 
 Clients cut off at the same moment fall due one after another, because their heartbeats were spread
-over an interval. So "together" means within a window: sessions that expired in the window count as
-due. Leases are renewed as rarely as their TTL allows, so their window is their TTL.
+over an interval. So "together" means within a time window: sessions that have already expired in
+that window still count as due. The renewals of leases can be up to a TTL apart, so the window for a
+lease is its TTL.
 
 Sessions and leases arrive over separate ports, which can fail independently. So the share is
 computed for each kind, regardless of how many of the other kind are alive.
@@ -15,15 +16,16 @@ computed for each kind, regardless of how many of the other kind are alive.
 **A closed connection** is stronger evidence than silence: when a process exits, the OS closes its
 connections. But so does a restarting switch or load balancer, and those clients reconnect. The
 cases differ in whether other clients stay connected. So after a mass disconnect, a session expires
-once it has had a full TTL to reconnect, with enough other clients connected throughout. Otherwise
-it is held like a silent session.
+once it has had a full TTL to reconnect, provided that enough other clients were connected
+throughout that TTL. Otherwise its expiry is delayed like that of a silent session.
 
 *Enough* is an eighth of the clients that own instances on this node, which excludes the node's own
 clients and read-only ones. A fixed number would not do, because the few clients that bypass the
 load balancer could meet it. A larger share would delay removing the dead instances of a service
-that was scaled down to a fifth of its size. They must be connected *throughout* because the first
-clients to reconnect prove that the node is reachable, and the rest get a full TTL from then.
-Connected but silent clients are due themselves by then, and do not count.
+that was scaled down to a fifth of its size. The other clients must be connected *throughout*,
+because the node is known to be reachable only once they have connected. The remaining clients get a
+full TTL from that moment. A client that is connected but silent times out within that TTL, and then
+no longer counts as connected.
 """
 
 from __future__ import annotations
@@ -173,7 +175,8 @@ class Protection:
     def _is_surely_gone(self, session: ServerSession, now_ms: float) -> bool:
         """Whether the peer closed the connection and has not reconnected for a full TTL.
 
-        The TTL counts only from when this node was evidently reachable.
+        The TTL runs only from the time when enough other clients were connected to show that this
+        node is reachable.
         """
         closed_ms, reachable_ms = session.closed_at_ms, self._reachable_since_ms
         if closed_ms is None or reachable_ms is None or not session.closed_by_peer:

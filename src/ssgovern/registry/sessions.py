@@ -8,9 +8,11 @@ O(sessions due).
 A lease is a session without a connection. It has its own TTL and is renewed by requests that carry
 its secret.
 
-A session that owns nothing on this node may be *quiet*: it has `quiet_ms` more between heartbeats.
-That ends as soon as it may own an instance here, so no instance outlives the TTL. It is cut short
-when a request waits for the client, so no wait for a vanished subscriber outlasts the TTL either.
+A session that owns nothing on this node may be *quiet*: its client sends heartbeats less often, and
+`quiet_ms` is added to its TTL. The session loses this extra time as soon as it may own an instance
+here, so a dead client's instances still expire after the normal TTL. The extra time is also cut
+short when a request waits for the client to apply a change, so a dead subscriber delays that
+request by at most the normal TTL.
 
 Three rules keep live sessions from expiring: stalls of this node's event loop do not count; a
 disconnected client has `close_grace_ms` to reconnect; and `Protection` delays mass expiry. This
@@ -30,7 +32,7 @@ from ssgovern.errors import SsGovernError
 from ssgovern.model import SHARDS, SessionId, ShardId
 
 _HELD_PER_TICK = 20_000
-"""The number of held sessions (those whose expiry is delayed) that causes one skipped tick.
+"""One tick is skipped for every this many held sessions (those whose expiry is delayed).
 
 Each tick rescans all held sessions. To limit the CPU time spent on that, some ticks are skipped
 after a tick that expires nothing.
@@ -76,7 +78,7 @@ class ServerSession:
         self.id = session_id
         self.ttl_ms = ttl_ms
         self.quiet_ms = 0
-        """Time added to the TTL while the client only follows.
+        """Time added to the TTL while the client only subscribes and sends heartbeats less often.
 
         Always 0 if `shards` is not empty.
         """
@@ -91,8 +93,8 @@ class ServerSession:
         self.closed_by_peer = False
         """Whether the client's OS or a middlebox closed the connection, rather than this node.
 
-        It is false after a timeout. If it is true and the client does not reconnect, this is
-        evidence that it has exited.
+        False if the connection timed out. If the peer closed it and does not reconnect, the client
+        has probably exited.
         """
         self.held_since_ms: float | None = None
         self.protected_at_ms = 0.0
@@ -129,7 +131,7 @@ class SessionTiming:
     tick_ms: float = 250
     heartbeat_interval_ms: float = 1000
     quiet_ms: int = 0
-    """The heartbeat interval granted to sessions that only follow."""
+    """The longer heartbeat interval granted to sessions that subscribe but own no instances."""
 
 
 def _zeros() -> list[int]:
@@ -140,8 +142,8 @@ def _zeros() -> list[int]:
 class SessionCounts:
     """Counts the sessions of each shard, and the owners on the whole node.
 
-    An owner is a client session that may own instances; leases do not count. The counts follow
-    every change, so that detecting a mass disconnect needs no scan of all sessions.
+    An owner is a client session that may own instances; leases do not count. The counts are updated
+    on every change, so that detecting a mass disconnect needs no scan of all sessions.
     """
 
     per_shard: list[int] = field(default_factory=_zeros)
@@ -301,7 +303,7 @@ class SessionTable:
         self._reschedule(session)
 
     def set_quiet(self, session: ServerSession, *, wanted: bool) -> int:
-        """Begin or end a session's quiet time; return the interval granted, or 0."""
+        """Grant or withdraw a session's longer heartbeat interval; return that interval, or 0."""
         quiet_ms = self._timing.quiet_ms if wanted and not session.shards else 0
         if quiet_ms != session.quiet_ms:
             session.quiet_ms = quiet_ms
@@ -311,7 +313,8 @@ class SessionTable:
     def rouse(self, session: ServerSession, now_ms: float) -> None:
         """Ask a quiet client for a heartbeat.
 
-        Its expiry is set as if it had beaten one interval ago.
+        The session's deadline is brought forward, as if the client were not quiet and had sent its
+        last heartbeat one normal interval ago.
         """
         silent_ms = self.age_ms(session.last_heard_ms, now_ms)
         quiet_ms = max(0, math.ceil(silent_ms - self._timing.heartbeat_interval_ms))

@@ -216,7 +216,7 @@ def _restored(
 def digest_chunks(state: ShardState) -> list[bytes]:
     """Return bytes that are equal for two replicas with equal states, whatever their history.
 
-    Instances are re-encoded, because the order of their metadata may differ.
+    Instances are re-encoded, because equal metadata may be encoded in a different key order.
     """
     captured = capture(state)
     ordered = sorted(

@@ -578,11 +578,11 @@ class ShardState(Topics[Service]):
         return max(entry.lease_ms for entry in owned)
 
     def catch_up(self, key: ServiceKey, known: LogPosition) -> CatchUp:
-        """Return the update needed by a subscriber that has a topic at position `known`.
+        """Return the update for a subscriber whose copy of a topic is at position `known`.
 
-        A position is trusted only if it is part of this log. If its revision lies beyond the end of
-        its epoch here, the subscriber saw entries that this log never committed (as in Kafka's
-        KIP-320), and it gets a snapshot.
+        A position is trusted only if it is part of this log. If this log ended the position's epoch
+        before that revision, the subscriber saw entries that this log never committed (as in
+        Kafka's KIP-320), and it gets a snapshot.
         """
         topics = self.topics_like(key)
         if topics is None:

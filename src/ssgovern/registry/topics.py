@@ -138,7 +138,8 @@ class Topics(Generic[T]):
         """
         topic = self.topics.get(key)
         if known and topic is not None:
-            # An empty topic is sent as a snapshot, because its history may be gone.
+            # Never answer "current" for an empty topic, because its history may be gone. It is sent
+            # as a snapshot instead.
             if topic.revision <= known and topic.documents:
                 return CatchUp("current", known, now, [], [])
             if known >= self.history_floor:
