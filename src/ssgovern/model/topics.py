@@ -4,7 +4,7 @@ A service's topic is its key. Other capabilities prefix the group with their nam
 `config@@default`. Groups cannot contain `@@`, so topics never collide, even on nodes without the
 capability.
 
-Two naming rules co-locate the topics of other capabilities:
+Two naming rules place a topic of another capability in the same shard as a related topic:
 - `@SERVICE/...` is in the shard of that service in the same namespace and group, so subscribers of
   both see revisions of one log. SERVICE ends at the last slash.
 - `NAME.schema.json` is in the shard of NAME, so a node that holds one holds both.
