@@ -1,8 +1,9 @@
 """Detect and log file descriptor exhaustion.
 
-Event loops hide it: uvloop accepts and immediately closes connections, and asyncio stops accepting
-for a second. The OS assigns the lowest free descriptor, so listeners check each new connection's
-descriptor and reject the connection with a reason if it is near the limit.
+Event loops hide this condition: uvloop accepts and immediately closes connections, and asyncio
+stops accepting for a second. The OS assigns the lowest free descriptor, so a number near the limit
+means that few are left. Listeners check the number of each new connection, and in that case reject
+the connection with a reason.
 
 The error is logged at most once per `DESCRIPTORS_LOG_MS`.
 """

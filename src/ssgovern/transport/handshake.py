@@ -80,7 +80,10 @@ class PeerHello(NamedTuple):
     single_node_cluster_id: bytes
     directory_id: bytes
     accepts_runs: bool = False
-    """Whether the peer reads the short form of replication. Only the dialler learns this."""
+    """Whether the peer can decode runs, the compact form of replicated entries (ADR 40).
+
+    Only the hello response carries this flag, so it is always false for a peer that dialled us.
+    """
 
 
 class Proven(NamedTuple):

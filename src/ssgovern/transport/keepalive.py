@@ -15,7 +15,7 @@ import socket
 import struct
 import sys
 
-# Linux's numbers, which the `socket` module of other systems lacks.
+# Linux's socket options. They are defined here because `socket` lacks them on other systems.
 TCP_KEEPIDLE = 4
 TCP_KEEPINTVL = 5
 TCP_INFO = 11
@@ -25,9 +25,9 @@ _IDLE_S_MAX = 32_767
 
 
 def start_keepalive(transport: asyncio.Transport | None, idle_s: int) -> bool:
-    """Have the kernel probe the peer after `idle_s` without traffic; return whether it can."""
+    """Make the kernel probe the peer after `idle_s` without traffic; return False if it cannot."""
     sock = None if transport is None else transport.get_extra_info("socket")
-    # A simulated socket names the system that it imitates.
+    # Only the simulator's sockets have a `platform` attribute: the system that they imitate.
     if sock is None or getattr(sock, "platform", sys.platform) != "linux":
         return False
     try:

@@ -4,8 +4,8 @@ A link carries requests and pushes in one direction; `ssgovern.api.native.peer` 
 end. Invariants:
 - There is at most one link to each node, and it carries no traffic before mutual authentication.
 - The write buffer is bounded; pushes beyond the limit are dropped.
-- A link is aborted if the peer stays silent while the local loop runs, because TCP takes far too
-  long to time out or recover after a partition.
+- A link is aborted if the peer stays silent (stalls of our own event loop do not count), because
+  TCP takes far too long to time out or recover after a partition.
 """
 
 from __future__ import annotations
@@ -175,7 +175,7 @@ class PeerLinks:
         return link.hello if link is not None and link.open_channel is not None else None
 
     def accepts_runs(self, node: NodeId) -> bool:
-        """Whether the process at the other end of the open link reads runs (ADR 40)."""
+        """Whether the link is open and the peer can decode runs of log entries (ADR 40)."""
         hello = self.hello(node)
         return hello is not None and hello.accepts_runs
 
@@ -369,8 +369,9 @@ class PeerLinks:
     async def _ping(self, link: _Link, channel: Channel) -> None:
         """Ping until the link fails, then raise the reason.
 
-        Silence is counted in pings, not seconds, so a local stall does not abort the link. A
-        draining write buffer also counts as liveness, but only for `_UNANSWERED_PINGS_MAX` pings.
+        Silence is counted in pings, not seconds, so a local stall does not abort the link. The peer
+        also counts as alive while our write buffer drains, but for at most `_UNANSWERED_PINGS_MAX`
+        unanswered pings.
         """
         loop = asyncio.get_running_loop()
         silent = unanswered = 0
