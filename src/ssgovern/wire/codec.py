@@ -94,7 +94,10 @@ def check_to_wire(check: HealthCheck) -> model_pb2.Check:
 
 
 def check_from_wire(message: model_pb2.Check) -> HealthCheck:
-    """Return a health check from a message. An unknown kind reads as TTL, a state as CRITICAL."""
+    """Return a health check from a message.
+
+    An unknown kind becomes TTL, and an unknown state becomes CRITICAL.
+    """
     kind, state = message.kind, message.state
     return HealthCheck(
         id=message.id,
@@ -163,7 +166,8 @@ def instance_from_wire(message: model_pb2.Instance) -> Instance:
 def _shared_metadata(pairs: tuple[tuple[str, str], ...]) -> Mapping[str, str]:
     """Return one read-only mapping for equal metadata, which a service's instances often have.
 
-    This halves the objects of a long list, and with them the garbage collector's full passes.
+    Sharing halves the number of objects in a long instance list, which makes the garbage
+    collector's full passes cheaper.
     """
     return MappingProxyType(dict(pairs))
 

@@ -41,7 +41,11 @@ class MessageType(IntEnum):
 
     HELLO = 1
     HEARTBEAT = 2
-    """A request, or an empty push: a client's one-way beat, or a node's demand for a request."""
+    """Usually a request, but also sent as an empty push.
+
+    A client's push is a heartbeat that needs no response. A node's push asks the client to send a
+    heartbeat request.
+    """
     GOODBYE = 3
     CHALLENGE = 4
     REGISTER = 10

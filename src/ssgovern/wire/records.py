@@ -1,7 +1,8 @@
 """Encode and decode the bodies of shard log entries. Pure.
 
-Most entries are registrations, so these use a plain class for speed, as do the entries of other
-capabilities on the node that proposes them. All other records are protobuf messages.
+Most entries are registrations, so they are held in a plain class for speed. The entries of other
+capabilities also have a plain class, which only the proposing node uses. All other records are
+protobuf messages.
 """
 
 from __future__ import annotations
@@ -17,7 +18,10 @@ from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2, raw_pb2
 RULES = 2
 """The newest supported version of the rules for applying entries; see `Record.rules`."""
 RULES_WITH_CHECKS = 2
-"""Under older rules, a registration's checks were unknown fields that no node validated."""
+"""The first version of the rules that supports health checks.
+
+Checks in older entries are ignored: they were unknown fields then, which no node validated.
+"""
 CHECKS_TAG_BYTE = 0x9A
 """The first byte of the tag of `Instance.checks`. An encoded instance without it has no checks, and
 searching for it is several times faster than reading the field.
@@ -76,7 +80,7 @@ class InstanceToRegister:
 
 
 class PartRecord:
-    """A record with a `CapabilityEntry`, for the part of the shard that is named `capability`."""
+    """A record that holds a `CapabilityEntry`: a change to one capability's state in a shard."""
 
     __slots__ = ("body", "capability", "rules", "time_ms")
 
