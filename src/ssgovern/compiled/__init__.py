@@ -1,9 +1,9 @@
 """The seam between Python and the optional compiled hot path (ADR 26).
 
-A function marked `@twin` has a twin in `c/` that handles its usual calls and passes all others to
-the function, its reference. Without the extension module, `@twin` changes nothing. A change to a
-reference, or to code that it calls, may need the same change in its twin: `tests/unit/compiled`
-compares the two.
+A function marked `@twin` also has a C version in `c/`, called its twin. The twin handles the common
+cases and passes all other calls to the Python function, which is called the reference. Without the
+extension module, `@twin` changes nothing. A change to a reference, or to code that it calls, may
+need the same change in its twin: `tests/unit/compiled` compares the two.
 
 Invariant: a binary is used only if it was built from the current sources in `c/`.
 """
@@ -49,16 +49,17 @@ def _why_pure() -> str:
 WHY_PURE = _why_pure()
 """The reason why the compiled hot path is not in use; empty if it is."""
 HOT_PATH = f"pure Python ({WHY_PURE})" if WHY_PURE else "compiled"
-"""Which hot path runs, for operators."""
+"""A text for operators that says whether the compiled or the pure Python code runs."""
 
 if not WHY_PURE:
     from ssgovern.compiled import _twins
 
 
 def twin(*classes: type, **objects: object) -> Callable[[F], F]:
-    """Mark a function or method that has a twin, and pass the objects it needs (`c/twins.h`).
+    """Replace a function or method by its C twin, if the extension module is loaded.
 
-    `limits` and a method's own class are always passed.
+    The arguments are the Python objects that the C code needs (see `c/twins.h`). `limits` and a
+    method's own class are always passed.
     """
     shared = {"limits": vars(limits), **{each.__name__: each for each in classes}, **objects}
 
