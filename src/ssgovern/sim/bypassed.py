@@ -1,7 +1,7 @@
 """The Python functions whose work a compiled twin does without calling them (ADR 26).
 
-A patch of one of these would have no effect, so `Taps` runs that world without the twins.
-`tests/unit/compiled/test_bypassed.py` keeps the list complete.
+Patching one of these would have no effect while the twins run. So `Taps` disables the twins in any
+simulation that patches one. `tests/unit/compiled/test_bypassed.py` keeps the list complete.
 """
 
 _NAMES = """

@@ -1,8 +1,8 @@
 """Patches methods of production classes for the duration of one world.
 
 The interfaces of the cores are more stable than the way a node wires them together. Observers and
-planted bugs therefore patch classes, and get the current simulated process from the running loop. A
-real process runs one world at a time.
+planted bugs therefore patch the classes instead of a node's objects, and get the current simulated
+process from the running loop. A real process runs one world at a time.
 
 Invariants: all patches are undone when the `with` block ends; a patch also takes effect if the hot
 path is compiled.

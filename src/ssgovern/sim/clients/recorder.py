@@ -98,7 +98,7 @@ class Recorder(RawClient):
         return channel
 
     async def _maybe_beat(self) -> None:
-        """Keep every connection alive: a node closes those that fall silent."""
+        """Send heartbeats on all connections when due, because a node closes silent connections."""
         now = asyncio.get_running_loop().time()
         if now < self._beat_due:
             return

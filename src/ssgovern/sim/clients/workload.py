@@ -1,7 +1,7 @@
 """Simulated programs that use the production SDK and check its results.
 
-Each incarnation of a client process tracks its requests and acknowledgements, and from them the
-instances that it expects in the registry.
+Each incarnation of a client process tracks its requests and acknowledgements. From these it derives
+which instances it expects to find in the registry.
 """
 
 from __future__ import annotations
@@ -84,7 +84,7 @@ class Stage:
         self.nodes: Callable[[], Iterable[Node]] = tuple
         """Returns the running nodes."""
         self.counts: Counter[str] = Counter()
-        """Counts of the operations that only some clients perform."""
+        """Counters, by name, for operations that only some kinds of client perform."""
         self.operations = 0
         self.failures = 0
         self.delivered = 0

@@ -39,8 +39,8 @@ _OUTBOUND_BYTES_MAX = limits.OUTBOUND_HARD_BYTES + (1 << 20)
 _CLOCK_TOLERANCE_MS = 600.0
 """Slack when checking that inherited sessions get a full TTL after a promotion.
 
-The checker dates a promotion from the first applied entry of the new epoch, but the node takes over
-the sessions about one tick later.
+The checker takes the time of a promotion to be when the first entry of the new epoch is applied.
+The node takes over the sessions about one tick later.
 """
 
 
@@ -75,7 +75,7 @@ class NodeWatch:
         self.map_version = 0
         """The map version of the running process."""
         self.promoted: dict[int, tuple[float, int]] = {}
-        """The time of this process's promotion and the first revision of its epoch, by shard.
+        """By shard: when this process became the primary, and the first revision of that epoch.
 
         The time is on the clock of `SessionsJudge.running_ms`.
         """
@@ -306,7 +306,8 @@ class ClusterChecker(Claims):
 
     def on_raft_persisted(self, watch: NodeWatch, term: int) -> None:
         if watch.wrong_disk:
-            # The empty disk carries no earlier votes, and peers must reject the node anyway.
+            # The node runs on an empty disk, so its term may go back. That is harmless, because its
+            # peers must reject it.
             return
         if term < watch.term:
             self.fail(f"C1: {watch.process.name} went back to term {term}: {watch!r}")
@@ -383,8 +384,8 @@ class ClusterChecker(Claims):
     def _owned_before(self, shard: ShardId, session_id: bytes, revision: int) -> bool:
         """Whether a session owns an instance from before `revision`.
 
-        A session that does not may be a lease whose first registration waited for the epoch to
-        start. That lease's TTL runs from the request, not from the promotion.
+        A session without such an instance may be a lease whose first registration waited for the
+        epoch to start. That lease's TTL runs from the request, not from the promotion.
         """
         return any(
             owned.session_id == session_id and owned.instance.revision < revision

@@ -81,7 +81,8 @@ class Director:
         self._watches = {watch.process.name: watch for watch in watches}
         self.nodes = [watch.process for watch in watches]
         self.clients = {client.name: client for client in clients}
-        # Not computed at import time: the number of shards depends on the world.
+        # The shard that the plots are about. It cannot be a module constant, because each world may
+        # have a different number of shards.
         self.shard: ShardId = shard_of(*key_of(RECORDED[0]))
         self.is_over = False
         self.is_unsuitable = False

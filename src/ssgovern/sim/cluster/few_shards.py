@@ -1,10 +1,11 @@
 """Reduces the number of shards, to make a seed cheaper.
 
-The number is a constant that modules import by name. It is patched in all of them, along with
-derived constants, for the duration of one world. A shard behaves the same with any number, and with
-fewer shards several services share one.
+Modules import the constant `SHARDS` by name, so it is patched in each of them, along with derived
+constants, for the duration of one world. A shard behaves the same however many there are. With
+fewer shards, several services also share one shard.
 
-Invariant: the constants are restored when the `with` block ends, also in modules imported inside.
+Invariant: the constants are restored when the `with` block ends, even in modules that were first
+imported inside the block.
 """
 
 from __future__ import annotations

@@ -4,8 +4,8 @@ The cluster is bootstrapped. Then faults are injected, and only safety is checke
 faults are healed, and the cluster must make progress and converge within a bound. Liveness mode has
 one permanent fault instead, and requires progress and a stable term despite it.
 
-A run that ends early has the same faults, checks and bounds. It only skips the fault-free seconds
-between its convergence and the bound.
+With `ends_early`, a run has the same faults, checks and time limits. The only difference is that it
+stops once the cluster has converged, instead of idling until the time limit.
 """
 
 from __future__ import annotations
@@ -370,7 +370,7 @@ class ClusterRun:
         return True
 
     def _has_recovered(self) -> bool:
-        """Whether no shard or delayed packet is under way, and every client has made progress."""
+        """Whether shards are at rest, no packet is being resent, and all clients made progress."""
         machines = self._world.machines.values()
         if any(end.is_retransmitting() for each in machines for end in each.endpoints):
             return False
@@ -389,7 +389,7 @@ class ClusterRun:
         check_converged(self.checker, self._stage, self._raw, self._workload_clients(), hold_s)
 
     def _complete(self) -> bool:
-        """Wait up to `_COPIES_S` for full replication, which takes time as moves are throttled."""
+        """Wait up to `_COPIES_S` for full replication. It is slow, because moves are throttled."""
         for _ in range(_COPIES_S):
             if next(self._judge.incomplete(), None) is None:
                 break

@@ -5,13 +5,13 @@ one world. Bugs of a single core are found by that core's random walk. The bugs 
 in a whole cluster, where nodes, clients and leases interact.
 
 Each bug names a plot (`ssgovern.sim.cluster.plots`) that triggers it, unless every random seed
-triggers it anyway. Random seeds find some of the remaining bugs quickly, and some hardly ever.
+triggers it anyway. Of the bugs with a plot, random seeds find some quickly and others hardly ever.
 
 These bugs are left out, because another mechanism masks them in a full cluster:
 - A primary *writes* past its lease (replicas reject its epoch), or expires sessions past it.
-- A replica ignores epochs. It still never truncates entries that it knows from the next append to
-  be committed, and its response deposes the old primary. The replication walk, which can delay that
-  append, finds it (`test_planted_bugs_are_found[replica-ignores-epoch]`).
+- A replica ignores epochs. The next append tells it which entries are committed, and it never
+  truncates those. Its response also deposes the old primary. The replication walk can delay that
+  append, and so finds the bug (`test_planted_bugs_are_found[replica-ignores-epoch]`).
 - An in-sync set is accepted without checking its members' node epochs. A restarted node still has
   the entries it acknowledged, unless it has dropped the shard, and a node that lost its disk is
   rejected. The walks, whose disks can lose data, find it
@@ -153,7 +153,7 @@ def minimum_ignored(taps: Taps) -> None:
 
 
 def replica_acknowledges_before_sync(taps: Taps) -> None:
-    """A replica that does not accept runs acknowledges entries before they are fsynced."""
+    """A replica acknowledges entries before their fsync. Runs are disabled to reach that code."""
 
     def make(do: Method) -> object:
         def early(
@@ -173,7 +173,7 @@ def replica_acknowledges_before_sync(taps: Taps) -> None:
 
 
 def runs_acknowledged_before_sync(taps: Taps) -> None:
-    """A replica answers a message of runs as soon as it has queued their entries."""
+    """A replica acknowledges runs (compact appends) as soon as it has queued their entries."""
 
     def make(collect: Method) -> object:
         def early(self: ReplicaDriver, work: object) -> object:
@@ -311,7 +311,7 @@ def client_never_asks(taps: Taps) -> None:
 
 
 def client_consults_no_other(taps: Taps) -> None:
-    """A client asks only the nodes that it is connected to for a newer map."""
+    """When a client needs a newer shard map, it asks only nodes that it is connected to."""
     taps.replace(Nodes, "_consult_another", lambda _: lambda _self: None)
 
 
@@ -330,7 +330,7 @@ def quiet_time_not_granted(taps: Taps) -> None:
 
 
 def owner_stays_quiet(taps: Taps) -> None:
-    """A session keeps its longer time to live when the node becomes primary of its instances."""
+    """A quiet session keeps its longer TTL after this node becomes primary of its instances."""
 
     def make(set_quiet: Method) -> object:
         def lenient(self: SessionTable, session: ServerSession, *, wanted: bool) -> object:

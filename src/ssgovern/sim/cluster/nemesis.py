@@ -66,8 +66,8 @@ class ClusterNemesis:
         self._is_member = is_member
         self._has_left = has_left
         self._replace = replace
-        # Create the stand-in processes only if a fault needs them. They use up process numbers,
-        # which changes the digest of the trace.
+        # Create the stand-in processes only if a fault needs them. They shift the numbers of later
+        # processes, which would change the trace digest of seeds that never use them.
         needed = {"mute", "wrong_disk"}.intersection(scenario.faults)
         is_needed = bool(needed) or scenario.lasting == MUTE_FOR_EVER or scenario.is_scripted
         self.stand_ins = StandIns(world, self._nodes if is_needed else (), PORT)

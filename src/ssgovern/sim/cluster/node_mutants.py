@@ -64,7 +64,7 @@ def disk_full_keeps_proposals(taps: Taps) -> None:
 
 
 def refused_batch_stays(taps: Taps) -> None:
-    """The part of a rejected batch that did fit stays in the log."""
+    """When a full disk rejects a batch, the part that was already written stays in the log."""
 
     async def leave(*_: object) -> None:
         pass

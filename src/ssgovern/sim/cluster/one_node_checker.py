@@ -1,8 +1,8 @@
 """The additional invariants of a node without peers, whose disk holds the only copy.
 
-Recovery must find every committed entry (C3) and no rejected entry (P5). As an exception, a power
-cut may lose the last interval of writes with `durability = "interval(…)"`. The node has no
-controller lease to lose, so reads are never stale (R2) and sessions expire on time (S2, S3).
+Recovery must find every committed entry (C3) and no rejected entry (P5). Only with `durability =
+"interval(…)"` may a power cut lose writes: those of the last interval. The node has no controller
+lease to lose, so reads are never stale (R2) and sessions expire on time (S2, S3).
 """
 
 from __future__ import annotations

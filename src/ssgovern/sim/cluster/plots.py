@@ -4,8 +4,8 @@ Some situations are so rare that thousands of random seeds miss them. A plot cre
 deliberately: it waits for a condition, injects a fault, and waits again.
 
 A plot is a generator that yields seconds or `until(...)`. Its roles are one shard's primary, its
-replicas, and the controller. If the seed's assignment of roles does not suit it, it raises
-`UnsuitableError` and another seed is tried.
+replicas, and the controller. If the seed assigns these roles to nodes in a way that the plot cannot
+use, the plot raises `UnsuitableError` and another seed is tried.
 
 A plot only requires that its waits succeed. Invariants are left to the checkers.
 """
@@ -286,7 +286,7 @@ def _full_at_start(d: Director) -> Steps:
 
 
 def _slow_beginning(d: Director) -> Steps:
-    """A primary crashes before sending its commit position; its successor has a slow disk."""
+    """A primary crashes before its replica learns of a commit; the replica has a slow disk."""
     yield until(d.is_founded)
     primary, replica, _ = _distinct_roles(d)
     yield 2.0
@@ -378,9 +378,10 @@ def _until_idle(d: Director) -> Steps:
 
 
 def _vanishes_under_idlers(d: Director) -> Steps:
-    """A node vanishes without closing its connections; later, one quiet connection does.
+    """A node is cut off without closing its connections; later, one quiet connection is cut too.
 
-    The node has the instance of one client, and only serves subscriptions of another.
+    The node is the primary for one client's instance. For another client it only serves
+    subscriptions, so that client's connection is quiet (it has slow heartbeats).
     """
     yield from _until_idle(d)
     idlers = d.clients_of("idler")
@@ -398,12 +399,12 @@ def _vanishes_under_idlers(d: Director) -> Steps:
     node = _first(filter(quiet_followers, d.others(gone)))
     client = quiet_followers(node)[0]
     d.cut(node, [client])
-    # A keepalive probe, the time for its acknowledgement, and one request.
+    # The limit allows for a keepalive probe, the wait for its acknowledgement, and one request.
     yield until(lambda: not d.relies_on(client, node), 3.6)
 
 
 def _cut_off_under_idlers(d: Director) -> Steps:
-    """A primary loses its cluster, but still answers clients that have no other connection."""
+    """A primary is cut off from the other nodes, but still answers clients connected only to it."""
     yield from _until_idle(d)
     yield IDLE_CLOSE_S
     primary = d.copies_for(d.clients_of("idle_provider")[0])[0]
@@ -413,7 +414,10 @@ def _cut_off_under_idlers(d: Director) -> Steps:
 
 
 def _quiet_owner_vanishes(d: Director) -> Steps:
-    """A client vanishes with its primary; the successor had granted it slow heartbeats."""
+    """A client is cut off just as the primary of its instance is killed.
+
+    The new primary had granted the client slow heartbeats, but must now apply the normal TTL.
+    """
     yield from _until_idle(d)
     client = _first(c for c in d.clients_of("idler") if d.is_quiet_at(c, d.copies_for(c)[1]))
     d.kill(d.copies_for(client)[0])

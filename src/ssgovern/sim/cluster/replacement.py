@@ -5,7 +5,8 @@ lost node was a voter, the new node becomes one in its place. Then the lost node
 is copied by hand and no id is reused.
 
 Invariant: a run loses at most one node, and only if each shard has another in-sync copy and a
-majority of voters remains. The cost of further losses is documented, not tested.
+majority of voters remains. The documentation describes the effects of further losses; they are not
+simulated.
 
 If all other nodes lose power before the loss is detected, the lost node may be recorded as the last
 in-sync copy. Its shards then have no primary until the operator promotes the replica with the

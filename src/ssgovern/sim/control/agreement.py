@@ -2,8 +2,8 @@
 
 It keeps one global order of entries and elects a candidate that can reach a majority. It is as
 adversarial as consensus allows: a deposed leader keeps believing that it leads until it learns
-otherwise or times out, an append with an unknown outcome may commit later or never, candidates see
-entries late, and a lagging candidate may receive a snapshot instead.
+otherwise or times out; an append with an unknown outcome may commit later or never; candidates see
+entries late; and a lagging candidate may receive a snapshot instead.
 """
 
 from __future__ import annotations
@@ -132,7 +132,7 @@ class Agreement:
         self._term_start = len(self.entries)
 
     def _inform(self, log: CandidateLog) -> None:
-        """Send the current leader and term to a reachable candidate; time out a cut-off leader."""
+        """Tell a candidate the current leader and term, or make it step down if it is cut off."""
         leader = self.logs.get(self.leader)
         if leader is log:
             reaches_leader = self._has_majority(self.leader)

@@ -1,6 +1,6 @@
 """Checks the invariants of the candidates' Raft drivers.
 
-- C1: one leader per term; no leader is confirmed after a later term has elected another.
+- C1: one leader per term; a leader is never confirmed after a leader of a later term was elected.
 - C2: all nodes apply the same entries at the same indexes, without gaps; snapshots match.
 - C3: the term never decreases within an incarnation.
 - C4: an acknowledged entry stays at its index; a rejected one never appears.

@@ -3,9 +3,9 @@
 Each walk has three candidates and a few other nodes. Processes are killed, paused and partitioned,
 clocks run at different rates, and the controller is replaced at random.
 
-Invariants: no node holds a lease, by its own clock, under a fenced session; the records satisfy
-`controller_judge`; a fault-free cluster fences no node. After the faults stop, every node must have
-a session and the latest metadata, and the shards must be balanced.
+Invariants: once a node's session is fenced, its lease has expired by the node's own clock; the
+records satisfy `controller_judge`; a fault-free cluster fences no node. After the faults stop,
+every node must have a session and the latest metadata, and the shards must be balanced.
 
 The planted bugs are in `sim.control.mutants`.
 

@@ -31,7 +31,7 @@ FOLLOWED = 10
 CLIENTS_PER_SERVICE = 50
 _NODES_PER_MACHINE = 5
 _SAMPLE_MAX = 20_000
-"""The number of clients that are also taken through changes of the map."""
+"""The most clients that are used to measure how subscriptions move after a shard map change."""
 
 
 class ModelClient(NamedTuple):
@@ -52,7 +52,7 @@ class ClientLoads:
     owners: Counter[NodeId] = field(default_factory=Counter)
     """Connections of clients that have an instance on the node."""
     quiet: Counter[NodeId] = field(default_factory=Counter)
-    """Connections that only follow."""
+    """Connections of clients that only subscribe on the node."""
     subscriptions: Counter[NodeId] = field(default_factory=Counter)
     feeds: Counter[tuple[ShardId, NodeId]] = field(default_factory=Counter)
 
@@ -70,7 +70,7 @@ class ClientLoads:
         }
 
     def busiest_copy_share(self) -> float:
-        """Return the share of the most followed shard's subscriptions that one copy serves."""
+        """For the most subscribed shard, return the fraction that its busiest copy serves."""
         per_shard: Counter[ShardId] = Counter()
         for (shard, _), count in self.feeds.items():
             per_shard[shard] += count
@@ -79,7 +79,7 @@ class ClientLoads:
 
 
 def model_clients(count: int, *, skew: float = 0.0) -> Iterator[ModelClient]:
-    """Yield clients. The service of rank r is followed in proportion to 1 / r ** skew."""
+    """Yield clients. They follow the r-th most popular service in proportion to 1 / r ** skew."""
     rng = random.Random(1)
     services = range(max(count // CLIENTS_PER_SERVICE, FOLLOWED))
     shards = [shard_of("prod", "DEFAULT", f"service-{number}") for number in services]
@@ -129,7 +129,11 @@ def count_loads(clients: Iterator[ModelClient], shard_map: ClientMap) -> ClientL
 def count_moves(
     clients: Iterator[ModelClient], old: ClientMap, new: ClientMap
 ) -> tuple[float, float]:
-    """Return the shares of feeds that must move after a map change, and that move by choice."""
+    """Return two fractions of the clients' feeds (one for each shard that a client follows).
+
+    The first must move to another node after the map change. The second moves later, because the
+    client finds a better choice of nodes.
+    """
     feeds = forced = chosen = 0
     for client in clients:
         assigned = client.spread(old).assign(client.followed, (), 0.0)

@@ -1,6 +1,7 @@
 """Checks the controller's invariants after each record, and the placement once it is stable.
 
-Sees only records and states; the walk tracks acknowledged writes and which nodes hold them.
+This judge sees only records and states. Acknowledged writes, and the nodes that hold them, are
+tracked by `controller_walk`.
 """
 
 from __future__ import annotations

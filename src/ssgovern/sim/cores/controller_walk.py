@@ -13,8 +13,8 @@ After every record:
 - an in-sync copy is dropped only when all other copies are in sync.
 
 Once stable: every shard has a primary unless no node qualifies; shards have as many copies and
-zones as possible, each copy on another machine; nodes' copy and primary counts differ by at most
-one; and few moves were needed.
+zones as possible, each copy on another machine; the numbers of copies, and of primaries, differ by
+at most one between nodes; and few moves were needed.
 
 `controller_mutants` holds planted bugs, each of which the walk has to find.
 
@@ -325,7 +325,7 @@ class ControllerWalk:
         return process.session == (known.session if session is None else session)
 
     def write(self) -> None:
-        """Write to a random shard; all current and proposed in-sync nodes must store it."""
+        """Write to a random shard, if all current and proposed in-sync nodes can store it."""
         shard = ShardId(self.rng.randrange(SHARDS))
         row = self.state.rows[shard]
         if row.primary == NOBODY or len(row.in_sync) < self.state.settings.min_in_sync:

@@ -1,4 +1,4 @@
-"""Planted bugs of Raft, each one that a real implementation has had.
+"""Planted bugs of Raft. Each has occurred in a real implementation.
 
 Production code has no switches for them: a mutant overrides one well-named method.
 """

@@ -55,7 +55,7 @@ class Resign:
 
 @dataclass(slots=True)
 class RunParcel:
-    """One run of a message."""
+    """A message that carries one run: consecutive entries in the short form of an append."""
 
     source: NodeId
     run: Run
@@ -63,7 +63,7 @@ class RunParcel:
 
 @dataclass(slots=True)
 class HeldParcel:
-    """One acknowledgement of an answer to runs."""
+    """A message that carries a replica's acknowledgement of one run."""
 
     source: NodeId
     node_epoch: int

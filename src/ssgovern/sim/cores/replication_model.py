@@ -112,7 +112,7 @@ class CommitHistory:
             raise ViolationError(f"{position} committed after {self.committed}")
 
     def on_apply(self, node: NodeId, entry: LogItem, digest: int) -> None:
-        """Check that equal positions have equal states, and that only committed entries apply."""
+        """Check that equal positions have equal states, and that the applied entry is committed."""
         position = LogPosition(entry.epoch, entry.revision)
         if self.digests.setdefault(position, digest) != digest:
             raise ViolationError(f"node {node} has another state at {position}")
@@ -478,8 +478,8 @@ class ModelNode:
 class ModelCluster:
     """The nodes, controller, network and commit history of one shard.
 
-    `choose` picks the node to promote; `trace` receives trace messages. With `runs`, primaries
-    send the short form to replicas that are in step.
+    `choose` picks the node to promote; `trace` receives trace messages. If `runs` is set, primaries
+    send runs (the short form of an append) to replicas that are up to date.
     """
 
     def __init__(
@@ -551,7 +551,7 @@ class ModelCluster:
                 )
 
     def check_reads(self) -> None:
-        """A read at the serving primary reflects all that was ever committed (KIP-966)."""
+        """Check that a read at the serving primary would see every committed entry (KIP-966)."""
         controller = self.controller
         if controller.primary is None or self.truth.lossy:
             return

@@ -96,7 +96,7 @@ class _MajorityAcknowledges(ReplicatedPrimary):
 
 
 class _IgnoresMinimum(ReplicatedPrimary):
-    """Keeps committing below `min_in_sync`, when the controller assumes that nothing commits."""
+    """Commits with fewer than `min_in_sync` copies, which the controller assumes is impossible."""
 
     __slots__ = ()
 

@@ -104,7 +104,9 @@ def check_listing(
     floors: Mapping[ServiceKey, tuple[int, int]],
     found: Iterable[ServiceKey],
 ) -> None:
-    """R2: a service is listed if it had instances throughout the request, and not if it had none.
+    """R2: a service that had instances throughout the request must be listed.
+
+    A service that was empty throughout the request must not be listed.
 
     If replicas may answer, a listed service only needs to have had an instance at some time.
     """

@@ -82,7 +82,8 @@ class OperatorDecisions:
     def hidden(self, instance: Instance) -> tuple[object, ...]:
         """Return the registered values that an operator has overridden.
 
-        Subscribers receive these as well as the overrides.
+        Subscribers receive these original values too, so a change to them counts as a change of the
+        instance.
         """
         decides_metadata = self.pairs or self.removed
         return (

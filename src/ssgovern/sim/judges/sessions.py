@@ -1,4 +1,4 @@
-"""Checks that sessions expire neither early nor much too late, and mass-expiry protection ends.
+"""Checks that sessions expire on time, and that mass-expiry protection does not last for ever.
 
 Uses its own clock: the node's monotonic time minus simulated pauses. Independent of how the node
 computes deadlines.
@@ -36,7 +36,7 @@ class SessionsJudge:
         self._closed: dict[bytes, float] = {}
         self._held: dict[bytes, float] = {}
         self._quiet: dict[bytes, float] = {}
-        """The extra time of sessions that asked for slow heartbeats while they owned nothing."""
+        """The time added to the TTL of each quiet session (no instances, slow heartbeats)."""
         self.expired = 0
 
     def running_ms(self) -> float:

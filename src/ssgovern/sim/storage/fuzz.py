@@ -12,8 +12,8 @@ rewritten at the end of the log so that old segments can be deleted, as the snap
 
 Invariants after each recovery (checked by `sim.storage.truth`):
 
-- each shard's snapshot and log equal a prefix of its changes that includes the last durable one
-  (after only a process kill: the last append that returned);
+- each shard's snapshot and log equal a prefix of its changes that includes the last durable change;
+  if only the process was killed, the prefix also includes the last append that returned;
 - a batch rejected for lack of space never reappears;
 - the highest promised epoch survives;
 - bit rot below an offset proven durable is reported, and there are no false reports.
@@ -91,7 +91,7 @@ class _SmallChunkRecovery(WalRecovery):
 
 
 class _SmallChunkWal(Wal):
-    """Recovers in tiny chunks, so that the data that recovery parses crosses chunk boundaries.
+    """Reads the log in tiny chunks during recovery, so that records cross chunk boundaries.
 
     Its low rewrite limit also forces recovery to continue in a new segment.
     """
@@ -210,7 +210,7 @@ class CrashRun:
         if self._wal is None:
             # Keep the crash probability low during recovery, or recovery would never finish.
             return 0.1 if self._at_deadly_moment else self._crash_chance
-        # A second crash soon after the first exposes state that recovery assumed was durable.
+        # Crash again soon after a kill, to expose unsynced data that recovery treated as durable.
         usual = 0.3 if self._shaken else self._crash_chance
         return 0.5 if self._at_deadly_moment else usual
 

@@ -203,7 +203,7 @@ class _LogTrustingReplay(ShardReplay):
 
 
 class _LogBelowIgnoringReplay(ShardReplay):
-    """Skips entries that the snapshot covers, although they also truncate later entries."""
+    """Skips entries that the snapshot covers, and so misses that they truncate later entries."""
 
     def _on_entry(self, record: WalRecord) -> None:
         if record.revision > self.snapshot.revision:

@@ -127,7 +127,7 @@ class DiskImage:
             file.reserved = size
 
     def begin_life(self) -> None:
-        """Expose the previous process's preallocated space as zeros to a new process."""
+        """Make the space that the previous process preallocated readable, as zeros."""
         for file in self._all_files():
             _extend(file.cache, file.reserved)
             file.reserved = 0

@@ -15,7 +15,7 @@ class HandleLoop(AbstractEventLoop):
         raise NotImplementedError
 
     def on_timer_cancelled(self) -> None:
-        """Report a cancelled timer, which is still in the scheduler's heap."""
+        """Tell the scheduler that a timer in its heap was cancelled."""
         raise NotImplementedError
 
 

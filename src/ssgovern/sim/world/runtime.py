@@ -102,7 +102,7 @@ class _ProcessDisk(SimDisk):
 def _answer(answer: Future[T], function: Callable[[], T]) -> None:
     try:
         answer.set_result(function())
-    except Exception as error:  # noqa: BLE001 (it is raised where the answer is awaited)
+    except Exception as error:  # noqa: BLE001 (the caller that awaits `answer` gets the error)
         answer.set_exception(error)
 
 

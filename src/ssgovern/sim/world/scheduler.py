@@ -103,7 +103,8 @@ class Scheduler:
         while heap and heap[0][0] <= until:
             self.now, _, function, args = pop(heap)
             self.events += 1
-            # Spelling out the usual numbers of arguments avoids a call through C.
+            # Calls with zero or one argument are written out, because `function(*args)` goes
+            # through C and is slower.
             if not args:
                 function()
             elif len(args) == 1:
