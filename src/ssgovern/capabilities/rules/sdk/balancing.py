@@ -106,7 +106,8 @@ class UpstreamPool:
             sums, point if point < sums[first] - weight else point + weight, 0, last
         )
         other = self.upstreams[second]
-        # The new call is included, or a light instance would win whenever it is idle.
+        # Count the new call too. Otherwise an instance with a low weight would win whenever it is
+        # idle.
         if (other.in_flight + 1) * weight < (one.in_flight + 1) * self._weights[second]:
             return other
         return one
@@ -122,7 +123,7 @@ class UpstreamPool:
         return chosen.upstream
 
     def _by_hash(self, facts: RequestFacts) -> Upstream:
-        """Weighted rendezvous hashing: only the keys of an instance that comes or goes move."""
+        """Weighted rendezvous hashing: adding or removing an instance moves only its keys."""
         value = self._key(facts)
         if not value:
             return self._least_loaded(facts)

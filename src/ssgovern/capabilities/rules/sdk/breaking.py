@@ -26,8 +26,9 @@ NO_PERMIT = 0
 class SlidingCount:
     """Counts calls, and the marked ones among them, over the last `within_s` seconds.
 
-    To count, `advance` if `slice_ends_s` has passed, then increment. Every call does so several
-    times, so there is no method for it.
+    To count a call, first call `advance` if `slice_ends_s` has passed, then increment `calls` and
+    perhaps `marked`. Users inline these steps for speed, because every governed call performs them
+    several times.
     """
 
     __slots__ = ("_past", "_slice_starts_s", "calls", "marked", "slice_ends_s", "within_s")
@@ -106,7 +107,8 @@ class Circuit:
         if now_s < self.probe_at_s:
             return NO_PERMIT
         self._probes = {permit: at_s for permit, at_s in self._probes.items() if at_s > now_s}
-        # One more is needed if `probe.calls` was lowered below the number that already passed.
+        # Allow at least one probe: `probe.calls` may have been lowered below the number of probes
+        # that already passed, and only a probe can close the circuit.
         if len(self._probes) >= max(1, self.group.rule.probe.calls - self._passed):
             return NO_PERMIT
         self._issued += 1
@@ -210,7 +212,7 @@ class BreakerGroup:
         self.rule = rule
         self.matches = compile_match(rule.match)
         self.statuses = statuses_of(rule.failure.status)
-        # A refused stream is a failure to connect, unless the rule lists it itself.
+        # A rule that counts `connect` errors also counts refused streams.
         errors = rule.failure.errors
         self.errors = frozenset((*errors, "refused") if "connect" in errors else errors)
         self.slow_s = inf if rule.failure.slower_than_s is None else rule.failure.slower_than_s
@@ -221,7 +223,8 @@ class BreakerGroup:
     def add(self, key: str) -> Circuit:
         """Create the circuit of a key."""
         if self.rule.level == "method" and len(self.circuits) >= limits.METHOD_BREAKERS_MAX:
-            # Keep the most recently opened, but at most half, so that the scan is rare.
+            # Keep only the most recently opened circuits. They fill at most half of the table, so
+            # that this clean-up is rare.
             kept = list(self.opened.items())[-limits.METHOD_BREAKERS_MAX // 2 :]
             self.circuits, self.opened = dict(kept), dict(kept)
         circuit = self.circuits[key] = Circuit(self, key)

@@ -357,7 +357,8 @@ class GovernedCall(Passage):
         if circuit is None:
             circuit = self._ejection.add(upstream.id)
         self._permit = probe_permit or circuit.permit
-        # An ejected instance that is used as a last resort gives no permit.
+        # An attempt on an ejected instance, used as a last resort, has no permit, so the breaker
+        # ignores its outcome.
         self._circuit = circuit if self._permit else None
         left_s = self._deadline_s - now_s
         if self._plan.attempt_timeout_s < left_s:
@@ -404,7 +405,8 @@ class GovernedCall(Passage):
         if lane:
             headers.append(("service-lane", lane))
         if self._tried or context.attempt > 1:
-            # Passed on down the chain, so that retries add up and do not multiply.
+            # Services further down the chain see this header and limit their own retries, so that
+            # retries add up instead of multiplying.
             headers.append(("ssg-attempt", str(max(self.attempt, context.attempt))))
         names = self._target.sent_labels
         if names and (labels := contexts.write_labels(self._identity.labels, names)):
@@ -445,7 +447,7 @@ class GovernedCall(Passage):
     # --- after an attempt ------------------------------------------------------------------
 
     def answered(self, status: int) -> float | None:
-        """Report the head of a response. Return the pause before `retry`; None if it is final."""
+        """Report the head of a response. Return the pause before `retry`, or None for no retry."""
         if status in self._target.plain_statuses:
             # Breakers and retries ignore this status, so skip the lock and let `end` record it.
             self._status = status
@@ -455,7 +457,8 @@ class GovernedCall(Passage):
     def failed(self, error: AttemptError) -> float | None:
         """Report an attempt without a response, and return as `answered` does.
 
-        After a final response, it reports a broken body, which is never retried.
+        If called after the final response, it reports that reading the body failed, which is never
+        retried.
         """
         return self._on_outcome(0, error)
 
@@ -479,7 +482,10 @@ class GovernedCall(Passage):
             )
 
     def end(self) -> None:
-        """Free the call's bulkhead places and count it; without an outcome, as cancelled."""
+        """Free the call's bulkhead places and count it.
+
+        A call without a reported outcome counts as cancelled.
+        """
         surroundings = self._surroundings
         lock = surroundings.lock
         try:
@@ -630,7 +636,11 @@ class GovernedCall(Passage):
     def _retry_candidates(
         self, now_s: float, tried: tuple[str, ...] = ()
     ) -> Sequence[Upstream] | CallRefusal:
-        """Prefer the route's other instances. Go outside the route only if they do not respond."""
+        """Prefer the route's other instances.
+
+        Leave the route only if all of its instances have been tried and the last attempt got no
+        response.
+        """
         target, lane, group = self._target, self._facts.lane, self._ejection
         tried = tried or self._tried
         if self._routes is not target.routes:

@@ -116,13 +116,14 @@ class CallContext:
         self.calls: list[EndedCall] = []
         """The request's first calls, kept in case the request turns out slow or fails.
 
-        A call whose span was kept comes first. Copies share the list.
+        If any call's span was already sent to the sink, the first entry is such a call. Copies of
+        the context share the list.
         """
         self.deadline: list[float] | None = None
         """A list with at most one monotonic time.
 
-        Copies share the list, which is emptied when the response has been sent, so that background
-        work is not bound by the deadline of a caller that has left.
+        Copies of the context share the list, which is emptied when the response has been sent, so
+        that background work is not bound by the deadline of a caller that has left.
         """
         if "traceparent" in carried:
             self.is_sampled = carried["traceparent"][_SAMPLED_AT] in _ODD_DIGITS
@@ -146,8 +147,9 @@ class CallContext:
     def span(self) -> TraceParent:
         """Return the request's own span.
 
-        Many requests make no call and are not sampled, so it is built when first needed. It
-        depends only on the seed, so that threads and copies agree.
+        The span is built on first use, because many requests make no call and are not sampled. Its
+        random ids come from the seed, so that all threads and all copies of the context build the
+        same span.
         """
         if self._span is None:
             ids = self._seed.to_bytes(24).hex()

@@ -25,7 +25,11 @@ RETRIED_SIDE = 3
 NO_ANSWER = 0
 REFUSED = 6
 SWITCHED = 7
-"""Status classes beyond 1 to 5: error or cancellation, answered by a rule, answered by a switch."""
+"""Status classes besides 1 to 5 (1xx to 5xx).
+
+`NO_ANSWER` is an error or a cancellation. A rule answered a `REFUSED` call, and a switch a
+`SWITCHED` one.
+"""
 STATUS_CLASSES = {status: status // 100 for status in range(100, 600)}
 
 OTHER = "{other}"
@@ -182,7 +186,8 @@ def template_of(path: str) -> str:
         if len(_templates) >= _TEMPLATES_MAX:
             _templates.clear()
         path = path[: limits.ROUTE_CHARS_MAX]
-        # Most ids are final numbers, and each new one should not need the expression.
+        # Most ids are a number in the last segment. Replace it by 0, so that such paths share a
+        # cache entry and skip the regular expression.
         parent, _, last = path.rpartition("/")
         shape = f"{parent}/0" if last.isdigit() else path
         template = _templates.get(shape) or _without_ids("/{id}", shape)

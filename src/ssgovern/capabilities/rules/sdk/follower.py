@@ -1,8 +1,8 @@
 """Keeps one target or guard supplied with instances and rules, on the client's loop.
 
 Invariants: a list reaches the target before the client acknowledges it, so a drain ends only when
-calls avoid the instance; a name becomes a service only together with its rules; `ready` is always
-set within a few seconds, even if no node responds.
+calls avoid the instance; a host name is treated as a service only once its rules have been loaded;
+`ready` is always set within a few seconds, even if no node responds.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ _logger = logging.getLogger("ssgovern.calls")
 FIRST_LIST_S = 5.0
 """How long the first call to a name waits for a node, unless connecting has already failed."""
 FIRST_LIST_DOTTED_S = 1.0
-"""The same for a name with a dot, which is most likely a host on the internet."""
+"""Replaces `FIRST_LIST_S` for a name with a dot, which is most likely a host on the internet."""
 SILENCE_S = 10.0
 """After a lookup times out, names with a dot skip the wait for this long.
 
@@ -159,8 +159,8 @@ class ServiceFollower:
         await feed.start()
         self._step()
         if self._pairing is not None and watch.views[self.key].instances:
-            # While the list waits for its rules, calls must fail rather than go to a host of that
-            # name.
+            # While the list waits for its rules, calls must fail rather than go to an external host
+            # with the service's name.
             target.is_external = False
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(FIRST_RULES_S):

@@ -77,8 +77,8 @@ class RuleFeed:
     async def start(self, timeout_s: float = _START_S) -> None:
         """Subscribe, and return after the first call of `on_rules`.
 
-        If neither a node nor the disk supplies the rules in time, that call has none, and they
-        follow when they arrive. Raises only ClosedError.
+        If neither a node nor the disk supplies the rules in time, that first call passes an empty
+        rule set, and `on_rules` is called again when the rules arrive. Raises only ClosedError.
         """
         self._registry._session.check_started()
         self._task = asyncio.create_task(self._follow_all(), name=f"ssgovern {self!r}")

@@ -74,7 +74,7 @@ class Governor:
     def _start_afresh(self) -> None:
         self._link = RegistryLink(self._registry, self._options)
         self.targets: dict[str, CallTarget] = {}
-        """The hosts whose calls no longer wait for the first lookup, answered or not."""
+        """The hosts whose first lookup was answered or timed out. Calls to them no longer wait."""
         self._followers: dict[str, ServiceFollower | None] = {}
         """By host, oldest first; None for a host that cannot be a service."""
         self.guards: dict[tuple[str, str], ServiceGuard] = {}
@@ -196,7 +196,7 @@ class Governor:
     # --- the callee ------------------------------------------------------------------------
 
     def guard(self, service: str, *, group: str = DEFAULT_GROUP) -> ServiceGuard:
-        """Return the guard of a service without waiting. Until its rules arrive, it has none."""
+        """Return the guard of a service without waiting. It applies no rules until they arrive."""
         return self.guards.get((service, group)) or self._add_guard(service, group)
 
     async def load_guard(self, service: str, *, group: str = DEFAULT_GROUP) -> ServiceGuard:

@@ -1,8 +1,9 @@
 """Limits of one process: rates, bulkheads and adaptive concurrency.
 
 Pure: time is passed in, and the owner holds a lock. A call that must wait gets a `Ticket`.
-Invariants: in any period, a rate admits at most `burst` calls plus the period's share; a bulkhead
-hands out no place beyond its limit and serves waiting calls in order; new settings keep the counts.
+Invariants: in any period, a rate admits at most `burst` calls plus the rate times the period's
+length; a bulkhead hands out no place beyond its limit and serves waiting calls in order; new
+settings keep the counts.
 """
 
 from __future__ import annotations
@@ -28,7 +29,8 @@ _ROUNDING_CALLS = 1e-3
 class Ticket:
     """A call's wait for a limit.
 
-    It ends when settled, or after `wait_s` with `granted` unchanged.
+    The wait ends when `settle` is called. Otherwise it ends after `wait_s`, and the present value
+    of `granted` is the verdict.
     """
 
     __slots__ = ("granted", "is_settled", "wait_s", "wake")
@@ -91,7 +93,8 @@ class RateLimiter:
             if len(full_at) >= limits.LIMIT_KEYS_MAX:
                 full_at.popitem(last=False)
         elif key:
-            # A rejected call counts as a use, or a flood of other keys would reset its counter.
+            # Mark the key as recently used even if the call is rejected. Otherwise a flood of other
+            # keys would evict the key and so reset its counter.
             full_at.move_to_end(key)
         if due_s is None or due_s < now_s:
             due_s = now_s

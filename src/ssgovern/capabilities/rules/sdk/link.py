@@ -1,7 +1,8 @@
 """Gives a governor an open client and its event loop, from any thread.
 
-The client is the application's own, asynchronous or blocking, or else one that the link opens on a
-thread of its own. Nothing is opened before the first use, and a forked child opens its own.
+The link uses the application's client, asynchronous or blocking. If it is given none, it opens a
+client on a separate thread. Nothing is opened before the first use, and a forked child opens a new
+client.
 """
 
 from __future__ import annotations
@@ -66,7 +67,7 @@ class RegistryLink:
 
     @property
     def is_closed(self) -> bool:
-        """Whether the client was opened and has ended, or its governor has left it."""
+        """Whether the client was opened, and since then it, its loop or this link was closed."""
         if self._opened is None:
             return False
         return self._is_left or self._opened[0]._closed is not None or self._opened[1].is_closed()

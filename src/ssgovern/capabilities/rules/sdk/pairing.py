@@ -1,10 +1,12 @@
 """Gives a caller the instances and the rules of a service at one revision of their shard.
 
-The two are separate topics, so either can arrive first. Each push names the revisions of the other
-topic that came before it, and is held until those have arrived; then both take effect together.
+Instances and rules are separate topics, so either can arrive first. Each push names the earlier
+revisions of the other topic, and is held until those revisions have arrived; then both changes take
+effect together.
 
-After `HOLD_S`, rules and the departure of instances take effect alone, because a switch or a drain
-must not hang. Invariant: a new or changed instance never takes effect before an earlier rule.
+After `HOLD_S`, rule changes and removals of instances take effect without waiting further, because
+a switch or a drain must not hang. Invariant: a new or changed instance never takes effect before an
+earlier rule.
 """
 
 from __future__ import annotations
@@ -28,7 +30,7 @@ _LOOK_MOST_S = 2.0
 
 
 class RulePairing:
-    """Decides when the changes of one list and one feed take effect."""
+    """Decides when changes to one service's instance list and rules take effect."""
 
     def __init__(
         self,
@@ -116,7 +118,7 @@ class RulePairing:
         return self._feed.missing(view.companions)
 
     def _usage(self, _name: str) -> Usage | None:
-        # A drain ends when the list is acknowledged.
+        # Returning None delays the acknowledgement of a held list, which would end a drain early.
         return None if self._waiting is not None and not self._is_overdue else UNVERSIONED
 
     def _set_holding(self, *, is_holding: bool, agrees: bool = True) -> None:
@@ -144,7 +146,11 @@ class RulePairing:
             self._watches.report_again(self._view.key)
 
     async def _look(self) -> None:
-        """Poll, because a topic can advance without a change, and a deleted one is not pushed."""
+        """Poll for the awaited changes.
+
+        A push may never come: a topic's revision can advance without a change, and a deleted item
+        is not pushed.
+        """
         pause_s = _LOOK_FIRST_S
         while True:
             await asyncio.sleep(pause_s)

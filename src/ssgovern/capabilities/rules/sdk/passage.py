@@ -1,4 +1,4 @@
-"""A request's way through the limits, which is the same at the caller and at the callee.
+"""Applies the limits to one request, in the same way at the caller and at the callee.
 
 Invariant: a request's tokens and places are returned exactly once, whether it is rejected by a
 later rule, cancelled while it waits, or ends.
@@ -33,7 +33,7 @@ class GovernedFacts(RequestFacts, Protocol):
 class Passage:
     """The base of `GovernedCall` and `Admission`.
 
-    For speed, they initialize its slots themselves.
+    For speed, it has no `__init__`: the subclasses initialize these slots.
     """
 
     __slots__ = (
@@ -57,7 +57,7 @@ class Passage:
     _deadline_s: float
     _admitted_s: float
     _limits: Iterator[LimitPlan] | None
-    """The limits that are still ahead."""
+    """The limits that the request has yet to pass."""
     _taken: list[tuple[LimitPlan, str]]
     _awaited: tuple[LimitPlan, str] | None
     """The limit that issued the current ticket; None if no limit issued it."""

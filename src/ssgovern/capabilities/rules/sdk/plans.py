@@ -239,7 +239,11 @@ def _counter_identity(rule: model.LimitRule) -> tuple[object, ...]:
 
 
 def _key_reader(keys: Sequence[model.Key]) -> Callable[[RequestFacts], str]:
-    """Requests that lack a key share one counter, so leaving a header out evades nothing."""
+    """Return a function that computes the key of a request's counter.
+
+    All requests that lack a key use the same counter, so omitting a header does not evade the
+    limit.
+    """
     first, *others = map(compile_key, keys)
 
     def read(facts: RequestFacts) -> str:

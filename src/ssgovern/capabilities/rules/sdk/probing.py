@@ -96,7 +96,8 @@ class LoopLag(threading.local):
         if loop is not self._loop:
             self._loop, self._due_s, self._worst_s = loop, self._read_s, 0.0
             self._tick(loop)
-        # A timer that is overdue counts already: a busy loop may not get to it for a long time.
+        # Include the lag of an overdue timer that has not fired yet: a busy loop may not run it for
+        # a long time.
         worst_s, self._worst_s = max(self._worst_s, self._read_s - self._due_s), 0.0
         return worst_s
 

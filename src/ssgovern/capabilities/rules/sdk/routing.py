@@ -42,7 +42,10 @@ class LaneMap:
         self._callable = [each for each in upstreams if lacks_only_health(each.instance)]
         self._strict = {lane.name: lane for lane in lanes if lane.otherwise == "fail"}
         self.members: dict[str, list[Upstream]] = {}
-        """By lane. A lane without a rule consists of the instances that have its name as label."""
+        """By lane.
+
+        A lane without a rule consists of the instances whose `lane` label is the lane's name.
+        """
         for upstream in self._callable:
             if name := upstream.labels.get("lane"):
                 self.members.setdefault(name, []).append(upstream)

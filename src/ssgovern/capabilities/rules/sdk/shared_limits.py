@@ -1,9 +1,10 @@
 """Rate limits that all processes share: the client's requests to the primary of the service.
 
-A limit of `DIVIDED_PER_S` or more without `by` is divided, and its calls never wait for a node.
-Other limits ask for each call, which waits `QUOTA_ASK_MS` at most. So does a divided limit up to
-`ASKED_PER_S_MAX` while it has too many clients; their shares then serve when no primary answers.
-The decisions are in `quota/`.
+A limit of `DIVIDED_PER_S` or more without `by` is divided: each client gets a share, and its calls
+do not wait for a node. Any other limit is called small: the client asks the primary about each
+call, and waits at most `QUOTA_ASK_MS` for the answer. A divided limit of up to `ASKED_PER_S_MAX` is
+also decided by the primary, call by call, while it has too many clients; the shares then decide
+only when no primary answers. The decisions are in `quota/`.
 
 `take` and `give_back` may run in any thread; everything else runs on the registry's loop.
 Invariant: a client whose limits see no calls sends nothing and has no task.
@@ -66,7 +67,7 @@ def _kind_of(rule: LimitRule) -> type[Allowance | Estimates | RateLimiter]:
 
 
 class _Crowd:
-    """A divided limit's way to the counter that decides while the limit has many clients."""
+    """The state of a divided limit for asking the primary per call while it has many clients."""
 
     def __init__(self, rule: LimitRule, allowance: Allowance) -> None:
         self._allowance = allowance
@@ -330,7 +331,8 @@ class SharedLimiter:
         return Ticket(found.delay_s, granted=True) if found.delay_s else None
 
     def _take_divided(self, allowance: Allowance) -> CallVerdict | Ticket:
-        # The share sees every call, so that it can take over at any moment.
+        # Count every call against the local share too, so that the share can take over from the
+        # primary's counter at any moment.
         verdict, crowd = allowance.take(self._shared.now_s()), self._crowd
         if crowd is None:
             return verdict
@@ -357,4 +359,4 @@ class SharedLimiter:
             self._crowd = _crowd_of(rule, self._state)
 
     def close(self) -> None:
-        """Do nothing: a limit without calls returns its share."""
+        """Do nothing: the share is returned automatically once the limit sees no more calls."""

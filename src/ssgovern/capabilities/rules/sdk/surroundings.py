@@ -31,8 +31,9 @@ class Surroundings:
     """Guards all state of the core. It is re-entrant because the garbage collector can end an
     abandoned call in a thread that already holds it.
 
-    The path of every call avoids `with`, which costs three times as much. It acquires inside its
-    `try`, so that an exception from a signal handler cannot leave the lock held.
+    Code that runs for every call uses `acquire` and `release`, because `with` costs three times as
+    much. It calls `acquire` inside the `try` block, so that an exception from a signal handler
+    cannot leave the lock held.
     """
     identity: CallerIdentity = ANONYMOUS
     """The caller of calls that are made outside any request."""

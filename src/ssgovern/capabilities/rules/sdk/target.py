@@ -114,7 +114,8 @@ class CallTarget:
             for instance in instances:
                 upstream = self.upstreams.get(instance.id)
                 if upstream is None or upstream.address != instance.address:
-                    # Compare wall clocks only for the first list; later instances count as new.
+                    # In the first list, an instance's age comes from its registration time. An
+                    # instance that appears later counts as new.
                     age_s = 0.0 if self._has_list else wall_s - instance.registered_at_ms / 1000.0
                     upstream = Upstream(instance, now_s - max(0.0, age_s))
                 elif upstream.instance is not instance:
