@@ -45,7 +45,7 @@ _NEEDS_WRITER = "stream_writer" in inspect.signature(ClientResponse.__init__).pa
 
 
 class GoverningMiddleware:
-    """A client middleware. It must be last, so that earlier ones see one request per call."""
+    """A client middleware. It must be last, so that other middlewares do not see its retries."""
 
     def __init__(self, registry: AnyRegistry | None, services: Mapping[str, str] | None) -> None:
         self._attempts = AsyncAttempts(registry, services)
@@ -213,7 +213,7 @@ class _AiohttpExchange(AsyncExchange[ClientResponse]):
 
 
 class _NoConnection:
-    """The protocol under a canned body, which has no flow to control."""
+    """A stand-in for aiohttp's protocol object. A canned body needs no flow control."""
 
     connected = True
     _reading_paused = False

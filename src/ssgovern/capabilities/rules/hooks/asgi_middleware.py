@@ -121,7 +121,8 @@ def admit_request(
 class GuardedApplication:
     """Serves HTTP requests, and websockets, of which only the handshake is limited and counted.
 
-    A base class, because one more coroutine would add a tenth to the cost of every request.
+    This is a base class and not a wrapper, because a wrapper's extra coroutine would add a tenth to
+    the cost of every request.
     """
 
     def __init__(self, app: Application, served: ServedService) -> None:

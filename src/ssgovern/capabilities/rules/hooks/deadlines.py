@@ -23,7 +23,8 @@ class TaskDeadlines:
         self.remove = self._at_s.pop
         """Removes a task's deadline.
 
-        If there is none, it has fired and the task must `uncancel`.
+        If the task has no entry, its deadline has already cancelled it, and it must call
+        `uncancel`.
         """
         self._timer: asyncio.TimerHandle | None = None
         self._timer_s = inf

@@ -23,7 +23,7 @@ class ConnectionStack:
         self._size_max = size_max
         self._open: set[Any] = set()
         self._idle: deque[Any] = deque()
-        """The most recently used is last. Its operations are atomic, so they need no lock."""
+        """The most recently used connection is last. Deque operations are atomic: no lock."""
         self._changed = threading.Condition()
         self._waiting = 0
 
@@ -34,7 +34,8 @@ class ConnectionStack:
             try:
                 response = connection.handle_request(request)
             except self._core.ConnectionNotAvailable:
-                # httpcore2 notices only now, before sending, that the server has closed it.
+                # The server has closed the connection. httpcore2 notices that only here, before it
+                # sends anything.
                 self._discard(connection)
                 continue
             except BaseException:
@@ -62,7 +63,8 @@ class ConnectionStack:
         idle = self._idle
         try:
             if len(idle) > 1:
-                # Check the oldest idle connection too: after a peak, it would never be reused.
+                # Check the oldest idle connection for expiry too: after a peak in load, it stays at
+                # the bottom of the stack and would never be closed.
                 oldest = idle.popleft()
                 if oldest.has_expired():
                     self._discard(oldest)

@@ -76,7 +76,7 @@ def _setup(
 ) -> HttpxSetup:
     """Remove the options about connections from `options` and apply them.
 
-    `backends` make the connections without TLS and with it.
+    `backends` holds two network backends: the first for plain connections, the second for TLS.
     """
     core = family_of(library).core
     is_blocking = pool_class is core.ConnectionPool

@@ -1,7 +1,7 @@
 """One request of httpx or httpx2, sent through the httpcore pool of the chosen instance.
 
-The instance is chosen below the URL, so `Host`, the TLS name, cookies and redirects keep the
-service's name. The two libraries have the same interface and are passed in as modules.
+The URL is not rewritten to the instance's address, so `Host`, the TLS name, cookies and redirects
+keep the service's name. The two libraries have the same interface and are passed in as modules.
 """
 
 from __future__ import annotations
@@ -133,7 +133,8 @@ class _HttpxExchange(Exchange[Any]):
             self.idempotent = extensions.get(IDEMPOTENT)
         self._is_unset = timeouts == setup.unset
         if self.replayable and not self._is_unset:
-            # An upload may take longer than the read time-out, which starts after it.
+            # Use the read time-out as the call's limit, except for a streamed upload: that may take
+            # longer, and the read time-out starts only after it.
             self.timeout_s = timeouts.get("read")
 
     def header(self, name: str, /) -> str | None:
@@ -402,8 +403,9 @@ class _BlockingBody(_Body):
 def _leave_cancelled(pools: InstancePools[Any], lease: InstancePool[Any], user: object) -> None:
     """Replace the pool if the cancellation left a busy connection without a user.
 
-    httpcore does that when a task is cancelled at one of its locks. Such connections are never
-    freed, so they would fill the pool until every call to the instance times out.
+    httpcore leaves such a connection behind if a task is cancelled while it waits for one of
+    httpcore's locks. Such connections are never freed, so they would fill the pool until every call
+    to the instance times out.
     """
     lease.users.discard(user)
     busy = sum(not (each.is_idle() or each.is_closed()) for each in lease.pool.connections)

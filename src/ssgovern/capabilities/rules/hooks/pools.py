@@ -2,7 +2,8 @@
 
 Invariant: a pool is handed out for closing only after it was retired and its last user has
 finished, so a drained instance completes the calls it has. A pool is retired when its instance
-leaves, and closed within `SWEEP_S` after its last user, even if the client makes no further call.
+leaves, and closed within `SWEEP_S` after its last user has finished, even if the client makes no
+further call.
 """
 
 from __future__ import annotations

@@ -36,7 +36,7 @@ _LEAST_S = 0.001
 
 
 class GoverningAdapter(HTTPAdapter):
-    """Sends to instances of services, and as an `HTTPAdapter` to all other hosts."""
+    """Sends a service's requests to its instances; for other hosts, acts as an `HTTPAdapter`."""
 
     __attrs__ = [*HTTPAdapter.__attrs__, "_registry", "_services"]  # noqa: RUF012
     """The attributes that requests keeps when a session is pickled or copied."""
@@ -102,7 +102,8 @@ class _RequestsExchange(BlockingExchange[requests.Response]):
         self.replayable = request.body is None or isinstance(request.body, (bytes, str))
         self._connect_s, self._read_s = _phases(options.get("timeout"))
         if self.replayable:
-            # An upload may take longer than the read time-out, which starts after it.
+            # Use the read time-out as the call's limit, except for a streamed upload: that may take
+            # longer, and the read time-out starts only after it.
             self.timeout_s = self._read_s
 
     def header(self, name: str, /) -> str | None:

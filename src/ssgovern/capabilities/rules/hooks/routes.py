@@ -18,7 +18,10 @@ _logger = logging.getLogger("ssgovern.calls")
 
 
 def asgi_route(scope: Mapping[str, Any], root_path: str) -> str:
-    """Return the template once the application has run. `root_path` is its value before that."""
+    """Return the template. Call this after the application has run.
+
+    `root_path` is the value that `scope["root_path"]` had before the application ran.
+    """
     route = scope.get("route")
     if route is None:
         has_django = "django.urls" in sys.modules
@@ -30,7 +33,8 @@ def asgi_route(scope: Mapping[str, Any], root_path: str) -> str:
     mounted = scope.get("root_path", "")
     if mounted == root_path or hasattr(route, "routes"):
         return template
-    # A mount's prefix is only known with its parameters filled in.
+    # The scope has a mount's prefix only with the parameter values filled in, so replace each value
+    # by its `{name}`.
     names = {str(value): f"{{{name}}}" for name, value in scope.get("path_params", {}).items()}
     segments = mounted.removeprefix(root_path).split("/")
     return "/".join([names.get(each, each) for each in segments]) + template

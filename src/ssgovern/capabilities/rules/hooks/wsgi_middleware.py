@@ -122,7 +122,8 @@ def serve(
         raise
     finally:
         CURRENT.reset(token)
-    # Servers recognise these types: they compute a length, or use sendfile.
+    # Do not wrap bodies of these types: servers recognise them, and compute a length or use
+    # sendfile.
     if type(body) in (list, tuple, environ.get("wsgi.file_wrapper")):
         request.end(request.status)
         return body

@@ -1,8 +1,9 @@
 """Registers a WSGI application while its server listens, and drains it on a stop signal.
 
-WSGI has no lifespan, so a thread watches for the listening socket. A process that forks while it
-listens and is not registered is a server's master: its workers register instead. Invariants: a
-master opens no connection; a registry outage blocks neither startup nor shutdown.
+WSGI has no lifespan, so a thread watches for the listening socket. If a process forks after it
+starts listening but before it registers, it is taken to be the server's master process, and its
+workers register instead. Invariants: a master opens no connection; a registry outage blocks neither
+startup nor shutdown.
 """
 
 from __future__ import annotations
@@ -30,13 +31,14 @@ _POLL_S = 0.2
 _LOOK_S = 60.0
 """How long to wait for a listening socket. A request restarts the wait."""
 _ECHO_S = 1.0
-"""Signals within this time count as one: systemd and the master may both send it."""
+"""Stop signals within this time count as one: systemd and the master may both send SIGTERM."""
 _EXIT_S = 3.0
 _NUDGE = signal.SIGURG
 """A signal that makes a worker's main thread run our code.
 
-Only the main thread may set a handler, and a preloaded worker may never call us there. This signal
-is ignored by default. It is sent once the worker has set its own handlers.
+Only the main thread may set the SIGTERM handler, and a worker with a preloaded application may
+never run our code in that thread. SIGURG is ignored by default. It is sent once the worker has set
+its own handlers.
 """
 
 
@@ -141,7 +143,8 @@ class WsgiPresence:
         address: str | None = None
         until_s = time.monotonic() + _LOOK_S
         while time.monotonic() < until_s:
-            # Require two sightings of the socket: a master forks just after it starts listening.
+            # Register only if two polls in a row find the socket. A master, which must not
+            # register, forks just after it starts listening.
             before, address = address, listening_at(self._listen)
             if before is not None and address is not None:
                 self._is_serving = True

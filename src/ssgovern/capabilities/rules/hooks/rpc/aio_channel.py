@@ -185,7 +185,10 @@ class _AioExchange(RpcExchange, AsyncExchange[Any]):
             self._end_stream(self._call, await self.outcome.code())
 
     def on_task_done(self, task: asyncio.Task[None]) -> None:
-        """Pass a cancellation on. A task that is cancelled before its first step runs no code."""
+        """If the task was cancelled, cancel the RPC too.
+
+        This is a callback, because a task that is cancelled before it starts runs none of its code.
+        """
         if not task.cancelled():
             return
         if self.outcome is None:

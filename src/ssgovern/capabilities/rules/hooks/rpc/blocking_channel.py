@@ -38,7 +38,10 @@ from ssgovern.capabilities.rules.sdk.call import GovernedCall
 _IDLE, _CONNECTING, _READY = 0, 1, 2
 """The states of gRPC's core."""
 FUTURE_THREADS_MAX = 256
-"""Unary futures of one channel in flight. Each has a thread; `future` waits for a free one."""
+"""The most unary futures in flight per channel.
+
+Each runs in a thread. At the limit, `future` waits until one of them ends.
+"""
 FUTURE_WAIT_S_MAX = 30.0
 
 
@@ -190,7 +193,8 @@ class _BlockingRpcExchange(RpcExchange, BlockingExchange[Any]):
 
     def hand_over(self, response: Any, call: GovernedCall) -> bool:
         if self.is_streaming:
-            # The callback must not hold the call object: dropping that cancels the stream.
+            # The callback must not reference `response`: gRPC cancels an abandoned stream when that
+            # object is garbage-collected, and a reference would prevent it.
             state = response._state
             if not response.add_callback(lambda: self._end_stream(call, state.code)):
                 self._end_stream(call, state.code)
@@ -309,7 +313,8 @@ class _RpcFuture:
         self._began_s = time.monotonic()
         self._future: concurrent.futures.Future[Any] = concurrent.futures.Future()
         context = contextvars.copy_context()
-        # Added first, so that the thread is free when the application's callbacks start futures.
+        # Add this callback first, so that it releases the thread's slot before the application's
+        # callbacks run: they may start new futures.
         self._future.add_done_callback(lambda _: on_end())
         try:
             threading.Thread(

@@ -1,7 +1,7 @@
 """Code shared by the asynchronous and the blocking channel.
 
-An attempt first waits until the instance's channel is connected. A failure up to then is known to
-have sent nothing, which gRPC's UNAVAILABLE alone would not show.
+An attempt first waits until the instance's channel is connected. If that wait fails, the request
+certainly was not sent. gRPC's UNAVAILABLE code alone would not prove that.
 """
 
 from __future__ import annotations
@@ -76,7 +76,7 @@ class RpcChannels:
         return RpcMethod(shape, path, serializer, deserializer, is_idempotent)
 
     def plain(self) -> Any:
-        """Return the channel for a name that is no service."""
+        """Return the ordinary channel, used if the name is an external host and not a service."""
         if not self._plain:
             self._plain.append(self._open(self.service, self._options))
         return self._plain[0]
@@ -92,7 +92,8 @@ class RpcChannels:
             "grpc.default_authority": self.service.rpartition("@@")[2],
             "grpc.enable_http_proxy": 0,
             "grpc.use_local_subchannel_pool": 1,
-            # By default, an instance that restarts at its address would wait up to two minutes.
+            # With gRPC's default backoff, reconnecting to an instance that restarts at the same
+            # address could take up to two minutes.
             "grpc.initial_reconnect_backoff_ms": 100,
             "grpc.max_reconnect_backoff_ms": 1000,
         }

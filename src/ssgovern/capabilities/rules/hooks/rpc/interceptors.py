@@ -108,7 +108,8 @@ class _RpcGate:
                     return
                 messages = None
                 while True:
-                    # Set for each step: the thread is shared, and the server may drop the stream.
+                    # Set and reset the context around each message: other RPCs use this thread too,
+                    # and the server may abandon the generator.
                     token = CURRENT.set(admission.context)
                     try:
                         if messages is None:
@@ -159,7 +160,10 @@ class BlockingServerInterceptor(_RpcGate, grpc.ServerInterceptor):
 
 
 async def _enter(admission: Admission, context: Any) -> None:
-    """Wait for admission or abort. Each RPC has its own task, so the context is not reset."""
+    """Wait for admission, and abort the RPC if it is refused.
+
+    `CURRENT` needs no reset afterwards, because each RPC has its own task.
+    """
     if admission.ticket is not None:
         await wait(admission)
     if admission.refusal is not None:
@@ -186,6 +190,6 @@ def _abort_with(admission: Admission) -> tuple[grpc.StatusCode, str]:
 
 
 def _status_set(context: Any) -> int | None:
-    """Return the status that the handler has set, if any, and if the context can report it."""
+    """Return the status that the handler set; None if it set none or `context` has no `code`."""
     code = context.code() if hasattr(context, "code") else None
     return status_of(code) if isinstance(code, grpc.StatusCode) else None
