@@ -1,8 +1,9 @@
 """A client's part of a divided limit: admits calls from its share, and measures the demand.
 
-Pure, and not thread-safe. No call waits for the primary. A client that has no share yet uses an
-even part of the limit, and repays those calls from its first share if the limit is contended. In
-the first second of a limit's use, a client admits no more than its shares earn in that second.
+Pure, and not thread-safe. No call waits for the primary. A client that has no share yet assumes
+that the limit is split equally among the clients that it last knew of. If the limit turns out to be
+contended (demand exceeds it), those calls are deducted from the client's first share. In the first
+second of a limit's use, a client admits no more than its shares earn in that second.
 """
 
 from __future__ import annotations
@@ -19,11 +20,17 @@ BURST_S = 0.2
 _SPARE_CALLS = 3.0
 """Added to every client's burst, because calls come in clusters even at a low rate."""
 CROWDED_PER_S = 50.0
-"""With less of the limit than this for each client, chance makes shares inexact."""
+"""A limit is crowded if it allows fewer calls per second and client than this.
+
+Random variation in the calls then makes shares inexact.
+"""
 COLD_PART = 0.9
 """The part of the limit that a cold start admits. The rest covers calls before the first shares."""
 _CROWDED_PART = 0.99
-"""The part that crowded clients use under overload, so that chance seldom exceeds the limit."""
+"""The part of its share that a client uses while the limit is crowded and contended.
+
+The margin makes it rare for random variation to push the total above the limit.
+"""
 _IDLE_S = 1.0
 _JOINING_S = 0.2
 _PEAK_S = 0.5
@@ -100,7 +107,7 @@ class Allowance:
         self._held: int | None = None
         self._holders = 1
         self._peak = 0.0
-        """The recent highest share, which sizes the bucket so that calls may come in batches."""
+        """The highest recent share. It sets the bucket's size, so that batches of calls fit."""
         self._due = 0.0
         self._advance_until_s = 0.0
         """After a jump in demand, the client may use its fair share early, until this time."""
@@ -162,7 +169,8 @@ class Allowance:
     @property
     def _capacity(self) -> float:
         part = self._share if self._held is None else max(self._share, self._peak, self._due)
-        # Tokens saved in one second of overload would exceed the limit in the next.
+        # Halve the default burst under steady overload: tokens saved in one second and spent in the
+        # next would exceed the limit.
         is_halved = self._is_contended and self._meter.is_steady and self._rule.burst is None
         return _SPARE_CALLS + self._burst * part * (0.5 if is_halved else 1.0)
 
@@ -252,7 +260,8 @@ class Allowance:
     def on_grant(self, grant: GrantedShare, sent_s: float, now_s: float) -> None:
         """Use a new share.
 
-        The lease starts at `sent_s`, so it ends here before it does on the node.
+        The client counts the lease from `sent_s`, when it sent the report, so the lease ends on the
+        client before it ends on the node.
         """
         self._fill(now_s)
         if self._held is None and grant.contended:
@@ -277,7 +286,10 @@ class Allowance:
         self._is_cut_off = self._is_contended = False
 
     def on_failure(self, *, is_final: bool) -> None:
-        """Keep the last share. `is_final` ends the lease, because the primary rejects reports."""
+        """Handle a failed report: keep the last share.
+
+        `is_final` means that the primary rejects reports, and ends the share's lease at once.
+        """
         self._is_cut_off = True
         if is_final:
             self._trusted_until_s = 0.0

@@ -29,7 +29,7 @@ class Bucket(NamedTuple):
     wait_s: float = 0.0
     cold_calls: float = 0.0
     cold_s: float = 0.0
-    """A new counter admits `cold_calls` in all during this time, so its burst is no addition."""
+    """For this long, a new counter admits `cold_calls` in total, with no burst on top."""
 
     def has_room(self, used: float) -> bool:
         """Whether one more call is admitted, possibly after a delay."""
@@ -80,7 +80,7 @@ class _Counter(NamedTuple):
 
 
 def _has_cooled(counter: _Counter, bucket: Bucket, now_s: float) -> bool:
-    """Whether a counter has drained, and has not been asked for as long as a cold start lasts."""
+    """Whether a counter has drained, and has had no request for at least `bucket.cold_s`."""
     drained_s = max(counter.at_s, counter.cold_until_s) + counter.used / bucket.calls_per_s
     return now_s >= max(drained_s, counter.at_s + bucket.cold_s)
 

@@ -30,7 +30,10 @@ class Estimate:
     used: float = 0.0
     """A lower bound of the primary's value, because other clients only add to it."""
     used_alone: float = 0.0
-    """`used` plus the calls since the last answer, each scaled up to all clients."""
+    """`used` plus the calls admitted locally since the primary's last answer.
+
+    Each such call counts as `1 / share` calls, because the other clients admit calls too.
+    """
     asked: float = 0.0
     asked_here: float = 0.0
     share: float = 1.0
@@ -41,7 +44,7 @@ class Estimates:
     """The most recently used counters of one rule."""
 
     def __init__(self, rule: LimitRule, *, is_divided: bool = False) -> None:
-        """If the limit `is_divided`, it is asked only while it has many clients."""
+        """`is_divided` marks a divided limit, which uses a counter only with many clients."""
         self._is_divided = is_divided
         self._known: OrderedDict[bytes, Estimate] = OrderedDict()
         self.configure(rule)

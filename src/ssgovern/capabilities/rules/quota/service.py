@@ -90,7 +90,7 @@ class QuotaService:
     def _took_over_s(self, key: ServiceKey) -> float | None:
         state = self._registry.state_of(key)
         claimed_ms = self._registry.claimed_ms.get(state.shard)
-        # The first epoch has no predecessor whose shares could be in use.
+        # In a shard's first epoch there was no earlier primary, so no client holds old shares.
         return None if claimed_ms is None or state.position.epoch <= 1 else claimed_ms / 1000.0
 
 

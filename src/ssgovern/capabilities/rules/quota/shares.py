@@ -19,7 +19,10 @@ from ssgovern import limits
 WHOLE = 1_000_000
 DEMAND_MAX = 1_000 * WHOLE
 COLD_S = 1.0
-"""The start of a limit's use, in which its burst is part of its rate and not an addition."""
+"""The length of a cold start: the time just after a limit comes into use.
+
+During a cold start, the burst counts towards the rate instead of being allowed on top of it.
+"""
 _UNCLAIMED = WHOLE // 10
 """The part of the limit that a new primary may grant until a client reports an old share."""
 
@@ -59,7 +62,8 @@ class _Division:
 
     def due(self, demand: int, capacity: int) -> int:
         if self.demand > capacity:
-            # Every call then has the same chance, as with one central counter.
+            # Divide in proportion to demand, so that every call has the same chance of admission,
+            # as with one central counter.
             return capacity * demand // self.demand
         return demand + (capacity - self.demand) // self.holders
 
@@ -162,7 +166,8 @@ class ShareTable:
             name, holding = next(iter(self._holdings.items()))
             if holding.reported_s > before_s:
                 return
-            # A recovering primary keeps the share reserved, as for a client that never reported.
+            # During recovery, do not give the expired share to other clients: keep it reserved,
+            # like the share of a client that has not reported yet.
             division = self._divisions[name[0]]
             if division.claimed:
                 division.claimed = max(1, division.claimed - holding.share)
@@ -194,6 +199,7 @@ class ShareTable:
 
 def _recovery_end(held: int, now_s: float, took_over_s: float | None) -> float:
     """Return the time until which clients may still use shares unknown to this node."""
-    # An unknown share means that state was lost, even if this node was only paused or cut off.
+    # If the client holds a share unknown to this node, the node has lost state, perhaps only by
+    # being paused or cut off. Recovery then starts now.
     since_s = now_s if held else took_over_s
     return now_s if since_s is None else since_s + limits.QUOTA_RECOVERY_MS / 1000.0
