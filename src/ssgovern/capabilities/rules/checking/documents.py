@@ -1,6 +1,6 @@
 """Checks the text of a rule document completely, and compiles it for clients. Pure.
 
-`FORMAT` is the hook through which the configuration centre does so for every version it accepts.
+`FORMAT` is the hook through which the configuration centre checks and compiles every new version.
 """
 
 from __future__ import annotations

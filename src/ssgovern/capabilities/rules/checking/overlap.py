@@ -48,7 +48,8 @@ def hidden_rules(documents: Iterable[RuleDocument]) -> Iterator[tuple[Rule, Rule
 
 def covers(wide: Match, narrow: Match) -> bool:
     """Whether every request that fits `narrow` certainly fits `wide`."""
-    # Nested `any` reaches one pair of matches along exponentially many paths.
+    # Cache the results: with nested `any`, the same pair of matches could otherwise be compared
+    # exponentially often.
     decided: dict[tuple[int, int], bool] = {}
 
     def covers_once(outer: Match, inner: Match) -> bool:

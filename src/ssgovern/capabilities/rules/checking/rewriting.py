@@ -100,8 +100,8 @@ def _edits(text: str, node: SourceNode, wanted: Any, is_json: bool = False) -> I
                 lines = list(_block({name: wanted[name]}, is_document=True))[1:]
                 yield _appended(text, key, "", lines, key.start.column)
             for edit in _edits(text, value, wanted[name], is_json or name == "json"):
-                # The new value must follow ": ", but a block or an empty value does not start
-                # there.
+                # The new value must follow ": ", but an old value that is a block or empty does not
+                # start there. So replace everything from the end of the key.
                 is_apart = value.is_plain and not value.scalar
                 if is_apart and not _is_alike(value, wanted[name]):
                     yield _TextEdit(key.end.offset, edit.end, f": {edit.text}")
@@ -136,7 +136,7 @@ def _children(node: SourceNode) -> list[SourceNode]:
 
 
 def _end(text: str, node: SourceNode) -> int:
-    """Return the offset after a node's last character; the parser's end of a block is later."""
+    """Return the offset after a node's last character; for a block, `node.end` is later."""
     if node.is_plain and (children := _children(node)):
         return max(_end(text, each) for each in children)
     return node.start.offset + len(text[node.start.offset : node.end.offset].rstrip())

@@ -128,7 +128,8 @@ class _EventReader:
     """Builds nodes from the events of one text."""
 
     def __init__(self, text: str, first_line: int, size_max: int) -> None:
-        # The parser written in Python counts characters, which editing a text relies on.
+        # Use PyYAML's pure-Python parser: its offsets count characters, and the code that edits a
+        # text relies on that.
         self._events: Iterator[Any] = yaml.parse(text, yaml.SafeLoader)
         self._first_line = first_line
         self._size_max = size_max

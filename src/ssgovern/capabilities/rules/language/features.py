@@ -1,7 +1,7 @@
 """Names for the features of the rule language. Documents require them; clients report them.
 
-Every addition to the language needs a name here, so that publishing it can warn about the clients
-that predate it.
+Every addition to the language needs a name here, so that publishing a rule that uses the addition
+can warn about clients that are too old for it.
 """
 
 from __future__ import annotations

@@ -76,7 +76,7 @@ def labels_of(instance: Instance) -> dict[str, str]:
 
 
 def compile_key(key: Key) -> Callable[[RequestFacts], str | None]:
-    """Return a function that reads a key from a request. It returns None or "" if it is absent."""
+    """Return a function that reads a key from a request. An absent key reads as None or ""."""
     source, _, name = key.partition(":")
     return methodcaller(source, name) if name else attrgetter(source)
 

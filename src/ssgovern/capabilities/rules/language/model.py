@@ -17,9 +17,10 @@ Kind = Literal["lane", "route", "call", "limit", "breaker", "switch", "alarm"]
 KINDS: tuple[Kind, ...] = ("lane", "switch", "limit", "breaker", "route", "call", "alarm")
 
 Patterns = tuple[str, ...]
-"""Alternatives for one value: `text`, `text*`, `*text`, `*`, `10..20`, `~regex`, each with an
-optional `!`. The value must fit no negated pattern and, if there are others, one of them. An empty
-tuple is no condition.
+"""Alternatives for one value: `text`, `text*`, `*text`, `*`, `10..20`, `~regex`.
+
+A leading `!` negates a pattern. The value must fit no negated pattern, and must fit one of the
+plain patterns if there are any. An empty tuple is no condition.
 """
 Labels = tuple[tuple[str, Patterns], ...]
 """Conditions by name, sorted by name. All must hold."""
@@ -293,7 +294,7 @@ class AlarmRule(Rule):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LaneEntrance:
-    """The services at which requests without a lane enter one, and the conditions."""
+    """At which services, and on which conditions, a request without a lane enters the lane."""
 
     at: Patterns
     """The names of the calling services that assign the lane, or `gateway`."""
@@ -348,7 +349,7 @@ _R = TypeVar("_R", bound=Rule)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RuleSet:
-    """The rules in force for one service, by kind and in the total order.
+    """The rules in force for one service, by kind, each kind sorted by `in_order`.
 
     Rules that are off or have ended are left out, so users of a set check neither. Alarms are left
     out too: collectors read them from the documents.

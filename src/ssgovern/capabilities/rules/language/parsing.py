@@ -1,8 +1,8 @@
 """The grammar of rule documents: converts plain data into the values of `model.py`.
 
 Nodes and commands call `parse_document`, which rejects unknown fields and values. Clients call
-`read_canonical`, which leaves out such rules, because a newer node may have accepted them. The
-checks that need more than one value at a time are in `checking/`.
+`read_canonical`, which only skips the rules that contain them, because a newer node may have
+accepted those rules. The checks that need more than one value at a time are in `checking/`.
 """
 
 from __future__ import annotations
@@ -103,7 +103,8 @@ def _pattern(value: object) -> str:
 
 
 def _check_compiles(expression: str) -> None:
-    # Python warns about these, because it reserves them for operations on sets.
+    # Inside [...], Python warns about `[`, `--`, `&&`, `||` and `~~`: it reserves them for set
+    # operations.
     sets = re.findall(r"\[\^?\]?[^\]]*", re.sub(r"(?s)\\.", "x", expression))
     if any(re.search(r".\[|--|&&|\|\||~~", each, re.DOTALL) for each in sets):
         raise RuleSyntaxError(
@@ -476,7 +477,10 @@ _DOCUMENT: Fields = {
 
 
 def _document(data: object) -> tuple[RuleDocument, list[RuleSyntaxError]]:
-    """Return a document without its faulty rules, and their faults. Raises for other faults."""
+    """Return a document without its faulty rules, and their faults.
+
+    Raises RuleSyntaxError for a fault outside the list of rules.
+    """
     if isinstance(data, dict) and str(data.get("kind")).strip().lower() == "lane":
         return _lane(data), []
     if isinstance(data, dict) and "kind" in data:

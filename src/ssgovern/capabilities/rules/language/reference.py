@@ -94,7 +94,7 @@ class Way:
     instances: tuple[Instance, ...]
     """Empty if these calls fail."""
     is_widened: bool = False
-    """Whether the route's instances were missing, so that other instances are used."""
+    """Whether no instance in scope has the labels in `to`, so that all of them are used."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
