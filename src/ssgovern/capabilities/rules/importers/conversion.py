@@ -69,7 +69,7 @@ class ForeignFields:
             self.take(name)
 
     def ignore_all(self, *names: str) -> None:
-        """Declare these fields, or all, as read, with everything in them."""
+        """Mark the named fields (by default, all) as read, including their nested fields."""
         names = names or tuple(self.raw)
         paths = {_plain(f"{self._path}{name}.") for name in names}
         self._children = [each for each in self._children if _plain(each._path) not in paths]
@@ -321,7 +321,7 @@ def put_condition(match: Plain, path: DataPath, patterns: object) -> None:
 
 
 def any_of(matches: Sequence[Plain]) -> Plain:
-    """Return a match for requests that fit any of these. An empty list matches all requests."""
+    """Return a match that holds if any of `matches` does; for an empty list, it always holds."""
     if not (matches and all(matches)):
         return {}
     return matches[0] if len(matches) == 1 else {"any": list(matches)}

@@ -144,7 +144,8 @@ def _balance(fields: ForeignFields) -> Plain:
 
 
 def _outliers(fields: ForeignFields, service: str, conversion: Conversion) -> None:
-    # Envoy ejects for consecutive errors at once, whatever the interval.
+    # `interval` does not matter: Envoy ejects an instance as soon as its consecutive errors reach
+    # the threshold.
     fields.ignore("interval")
     gateway = fields.number("consecutiveGatewayErrors") or fields.number("consecutiveErrors")
     any_5xx = fields.number("consecutive5xxErrors", 0 if gateway else 5)
@@ -193,7 +194,9 @@ def _virtual_service(
                     target = _target(fields, service, destination, conversion)
                     conversion.add(service, "route", head | target)
                 except NotCarriedError as error:
-                    # Flagger's routes lead to other services, but their retries still apply.
+                    # Still convert the time-out and retries below. For example, the canary tool
+                    # Flagger writes routes that lead to other services, but their retries apply all
+                    # the same.
                     conversion.note(f"left out its route: {error}")
                     fields.ignore_all("route", "redirect", "delegate")
                 call = _call(fields, conversion)

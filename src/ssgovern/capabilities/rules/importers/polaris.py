@@ -81,8 +81,9 @@ def _patterns(condition: ForeignFields) -> str | list[str]:
     if comparison == "REGEX":
         if value == ".+":
             return "~.+"
-        # Polaris searches the value, whereas our expressions fit all of it. A search ignores the
-        # last `+`, which before our `.*` would make the expression too slow.
+        # In Polaris an expression may match anywhere in the value, whereas ours must match the
+        # whole value, so add `.*` at both ends. Drop a final `+` first: it makes no difference to
+        # such a search, and followed by `.*` it would make the expression too slow.
         value = value if "|" in value else re.sub(r"(?<=[\w\].])\+$", "", value)
         start = "" if value[0] == "^" and "|" not in value else ".*"
         end = "" if re.search(r"(?<!\\)(\$|\.\*)$", value) and "|" not in value else ".*"
@@ -184,7 +185,7 @@ def _sources(rule: ForeignFields, caller: str, conversion: Conversion) -> Plain:
 
 
 def _alternatives(traffic: ForeignFields) -> list[list[ForeignFields]]:
-    """Return the groups of arguments of which one must hold."""
+    """Return groups of arguments. A request matches if it fits every argument of one group."""
     arguments = traffic.children("arguments")
     is_any = traffic.word("matchMode", ("AND", "OR")) == "OR"
     return [[each] for each in arguments] if is_any and arguments else [arguments]
@@ -347,7 +348,8 @@ def _failure(fields: ForeignFields, conversion: Conversion) -> Plain:
             continue
         statuses = _statuses(condition)
         if not statuses or {"2xx", "200"} & set(statuses):
-            # For example "not 0", which as a status would make every answer a failure.
+            # These return codes are not HTTP statuses. For example, "not 0" read as a status would
+            # make every answer a failure.
             conversion.note("its return codes are no HTTP statuses: 5xx counts as a failure")
             statuses = ["5xx"]
         failure.setdefault("status", []).extend(statuses)

@@ -1,7 +1,8 @@
 """Converts Sentinel's flow, degrade, parameter, system and authority rules.
 
-They are read as data sources, the dashboard's API and `getRules` write them: a JSON list whose
-entries do not name their type. Spring's `/actuator/sentinel` has several such lists.
+The input is a JSON list whose entries do not name their type. Sentinel's data sources, its
+dashboard's API and its `getRules` command all use this format. Spring's `/actuator/sentinel` has
+several such lists.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ class _Resource(NamedTuple):
 def carry_over(values: list[Any], conversion: Conversion) -> None:
     """Convert the rules of all files."""
     entries = [entry for value in values for entry in _entries_in(value) if isinstance(entry, dict)]
-    # The dashboard wraps parameter and authority rules.
+    # The dashboard nests parameter and authority rules in a field named `rule`.
     rules = [
         each | each["rule"] if isinstance(each.get("rule"), dict) else each for each in entries
     ]

@@ -1,8 +1,8 @@
 """Translates switches, routes, lanes and calls into Dubbo's condition, tag and override rules.
 
-A service is a Dubbo application. Condition and override rules are written for each interface,
-because Dubbo also applies an application's rules of these types to the calls that it makes.
-The contents are JSON, which Dubbo reads as YAML.
+A service is a Dubbo application. Condition and override rules are written per interface and not per
+application, because Dubbo would also apply application-level rules to that application's outgoing
+calls. The contents are JSON, which Dubbo reads as YAML.
 """
 
 from __future__ import annotations
@@ -151,7 +151,8 @@ def _parameter(label: str) -> str:
         _NAME.fullmatch(label) and not (_OWN_PARAMETERS.fullmatch(label) or _MISREAD.search(label)),
         f"the label {label!r} would mean something else there",
     )
-    # Dubbo's `version` is that of the interface, and a consumer sees only one.
+    # In Dubbo, `version` is the interface's version, and a consumer sees the providers of only one
+    # such version. Our label corresponds to `application.version`.
     return "application.version" if label == "version" else label
 
 

@@ -76,7 +76,7 @@ class Callee:
         ]
 
     def rules_for(self, caller: PlainRequest) -> list[SentinelRule | None]:
-        """Return the switches and limits that match a caller, and the first breaker that does."""
+        """Return the switches and limits that match a caller, and the first matching breaker."""
         breaker = next((found for fits, found in self._breakers if fits(caller)), None)
         return [*(found for fits, found in self._all if fits(caller)), breaker]
 
@@ -160,7 +160,8 @@ def _limit(rule: LimitRule, resource: str) -> SentinelRule:
         assert rule.concurrency is not None, "a limit has a rate, a concurrency or is adaptive"
         require(not rule.wait_s, "it cannot 'wait' for a free place")
         if not resource:
-            # Sentinel rejects a call only if more than `maxThread` are running already.
+            # Subtract one: Sentinel rejects a call only if more than `maxThread` calls are already
+            # running.
             return SentinelRule("system", {"maxThread": rule.concurrency - 1})
         return SentinelRule(
             "flow", {"resource": resource, "grade": _THREADS, "count": rule.concurrency}
@@ -199,7 +200,8 @@ def _per_key(rule: LimitRule, resource: str) -> SentinelRule:
 
 def _breakers(service: str, rules: RuleSet) -> Iterator[Expression[BreakerRule, SentinelRule]]:
     def conflict(earlier: Expression[BreakerRule, SentinelRule], *_: object) -> str:
-        # A caller's list holds only the first rule that fits all its calls.
+        # Breakers of other levels do not compete. Neither does one that matches only by caller,
+        # because `Callee.rules_for` gives each caller only the first such breaker.
         if earlier.rule.level != "service" or depends_only_on_caller(earlier.rule.match):
             return ""
         return "which comes first"

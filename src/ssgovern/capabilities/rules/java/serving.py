@@ -94,7 +94,7 @@ class JavaItems:
         context.start(self._update_stale(), "rules for java")
 
     def open(self, key: ServiceKey, on_change: Callable[[], None]) -> JavaItem | None:
-        """Return the item of a name, if Sentinel or Dubbo read rules from it."""
+        """Return the item for a key; None if neither Sentinel nor Dubbo reads rules from it."""
         name = JavaName.parse(key.group, key.service)
         return None if name is None else JavaItem(self, key.namespace, name, on_change)
 

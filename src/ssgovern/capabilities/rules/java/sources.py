@@ -1,6 +1,7 @@
 """A node's subscriptions to the stored rules, from which it derives the items for Java.
 
-They use present versions only, so every node computes the same content.
+The items are derived from present versions only, never from trials, so every node computes the same
+content.
 """
 
 from __future__ import annotations
