@@ -127,7 +127,7 @@ class RuleStore:
         publishable: Reach | None = None,
         worker_queue: WorkerQueue | None = None,
     ) -> None:
-        """The keywords are for a node that acts for a caller.
+        """The keyword arguments are for a node that acts on behalf of a caller.
 
         `publishable` holds the items for which that caller has the right `config-publish`, and
         `worker_queue` keeps long checks off the node's event loop.
@@ -362,7 +362,7 @@ class RuleStore:
         )
 
     async def unable(self, document: RuleDocument) -> list[UnableClient]:
-        """Name the live clients that would ignore rules of a document.
+        """List the live clients that would ignore some rules of a document.
 
         Clients that follow no rules at all are found only for a service's own documents, and only
         with the right to read that service.

@@ -182,7 +182,8 @@ async def apply(
                     comment=comment,
                     if_version=newest,
                     audience=audience,
-                    # The final state has been checked. Intermediate states might fail the check.
+                    # If several parts change, skip comparing them: `_plan` has checked the final
+                    # state, and an intermediate state might fail.
                     force=sum(each.name[:2] == name[:2] for each in changes) > 1,
                 )
             elif not dry_run:
@@ -194,7 +195,8 @@ async def apply(
                 _print_change(target, store, change)
         if not (changes or target.json):
             click.echo(f"nothing to change in {counted(len(local), 'document')}")
-        # A repeated apply waits too, so that a pipeline can be run again after a time-out.
+        # Wait for unchanged documents too, so that a pipeline that is run again after a time-out
+        # still waits for the clients.
         same = [name for name in local if all(name != each.name for each in changes)]
         return await _finish(target, store, changes, None if dry_run else wait_s, also=same)
 

@@ -1,7 +1,8 @@
-"""Changes rules: by a form or as YAML, always through a review, and by a switch's button.
+"""Changes rules by a form or as YAML, with a review before publishing, or by a switch's button.
 
 Invariants: only the reviewed text is published, and only over the version that it was compared
-with; a form applies to the present version, unless its own rule has changed meanwhile.
+with; a form's edit is applied to the document's present version, and is rejected if the edited rule
+has changed since the form was opened.
 """
 
 from __future__ import annotations
@@ -121,7 +122,7 @@ async def review(site: Site, call: ConsoleCall) -> Response:
             found = found._replace(text=texts.get("content", "").replace("\r\n", "\n"))
         checked = await store.check(found.text)
         if not is_form:
-            # The text says which document it is.
+            # Take the document's name from the YAML text, not from the URL.
             found = await compared_with(checked.name)
         if not is_form and "\r\n" in _text_of(found):
             found = found._replace(text=found.text.replace("\n", "\r\n"))

@@ -132,7 +132,10 @@ def _value(field: RuleField, given: str) -> Any:
 
 
 def _with(data: Any, path: DataPath, value: Any) -> Any:
-    """Return a copy with the value at a path. None removes it, and any emptied parent."""
+    """Return a copy with the value at a path.
+
+    A value of None removes the field, and any parent that becomes empty.
+    """
     if not path:
         return value
     step, rest = path[0], path[1:]
@@ -208,7 +211,10 @@ def sides_of(rule: RouteRule | None, running: Mapping[str, int]) -> list[CanaryS
 
 
 def with_weights(rule: Plain, texts: Mapping[str, str]) -> Plain:
-    """Return a route with the weights of its sliders. New sides come last, so few users move."""
+    """Return a route with the weights of its sliders.
+
+    New sides are appended, so that a sticky split moves few users to another side.
+    """
     split = _several(rule.get("split", [{"to": rule["to"]}] if "to" in rule else []))
     split = [{**each, "weight": _weight(texts, f"weight.{i}")} for i, each in enumerate(split)]
     for name in texts:

@@ -175,7 +175,10 @@ async def _followers(
 
 
 async def explanation(site: Site, call: ConsoleCall) -> Response:
-    """Explain the call that a form describes. It is posted, because headers may be secret."""
+    """Explain the call that a form describes.
+
+    The form uses POST, because the headers in it may be secret.
+    """
     key = key_of(call)
     if site.access is not None:
         site.access.check(call.who, "read", *key)

@@ -99,7 +99,7 @@ class RuleQueries:
     async def documents(self) -> list[StoredDocument] | SsGovernError:
         """Return the documents that apply to the service.
 
-        Their texts are cached under the versions of all of them.
+        Their texts are cached together, under a key that includes every document's version.
         """
 
         async def ask_names() -> list[ListedDocument]:

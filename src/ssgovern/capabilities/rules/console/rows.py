@@ -122,7 +122,7 @@ def canary_rows(
 def follower_rows(
     followers: Iterable[RuleFollower], documents: Sequence[StoredDocument]
 ) -> list[FollowerRow]:
-    """Return a row for each client. Clients that do not follow the rules come first."""
+    """Return a row for each client. Clients with a problem come first, then outdated ones."""
     present = {each.name.title: each.version.version for each in documents}
     needed = {name for each in documents if each.document for name in features_of(each.document)}
     rows = [

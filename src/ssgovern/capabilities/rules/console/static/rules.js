@@ -8,8 +8,8 @@
       el.nextElementSibling.textContent = `${Number((100 * el.value / el.max).toFixed(2))}%`;
     }
   }
-  // The other sliders divide the remainder as they did when the page was made, so a long drag adds no rounding errors.
-  // A slider that the user has set counts with that value.
+  // The other sliders divide the remainder in their initial proportions, so a long drag adds no rounding errors.
+  // For a slider that the user has moved, the chosen value replaces the initial one.
   function balance(moved) {
     moved.dataset.set = moved.value;
     const others = slidersOf(moved.form).filter((el) => el !== moved);
@@ -26,17 +26,17 @@
 
   document.addEventListener("input", (e) => {
     if (e.target.matches(".canary input[type=range]")) balance(e.target);
-    // The difference on show no longer matches the form.
+    // Disable publishing: the displayed diff no longer matches the form.
     if (e.target.closest("#rule-editor")) document.getElementById("publish")?.setAttribute("disabled", "");
   });
   document.addEventListener("reset", (e) => {
     for (const el of slidersOf(e.target)) delete el.dataset.set;
     setTimeout(() => showShares(e.target));
   });
-  // Sliders must not stay at weights that were not published; a live update brings those that were.
+  // Reset the sliders, so that they show no unpublished weights. A live update then brings the published weights.
   document.getElementById("sheet").addEventListener("close", () => {
     for (const form of document.querySelectorAll("form.canary")) form.reset();
-    // The focus in an input would hold that update back.
+    // Move the focus to a button: a focused input would delay that update.
     document.activeElement?.closest("form.canary")?.querySelector("button").focus();
   });
 
