@@ -6,6 +6,7 @@ Invariant: templates autoescape every value, so user-supplied names and metadata
 from __future__ import annotations
 
 import json
+import logging
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass, field
@@ -24,6 +25,8 @@ from ssgovern.api.http.console.texts import LANGUAGES, TEXTS, Language, say
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey, instance_id
 from ssgovern.transport.worker_queue import WorkerQueue
+
+log = logging.getLogger("ssgovern.http")
 
 
 @dataclass(slots=True)
@@ -67,10 +70,15 @@ async def compile_templates(worker_queue: WorkerQueue) -> None:
     """Compile the templates in the worker process, if they are not compiled yet.
 
     Compiling takes most of a second. In this process it would delay startup or stall the loop.
+    If the worker fails, this process compiles each template at its first use.
     """
-    if not _COMPILED.is_complete:
+    if _COMPILED.is_complete:
+        return
+    try:
         _COMPILED.by_key |= await worker_queue.do("templates", _bytecode)
-        _COMPILED.is_complete = True
+    except (SsGovernError, OSError) as error:
+        log.warning("the worker process could not compile the console's templates: %s", error)
+    _COMPILED.is_complete = True
 
 
 def _bytecode() -> dict[str, bytes]:
