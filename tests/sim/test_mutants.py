@@ -18,8 +18,9 @@ _LIKELIEST_WITH = {
     "refused_batch_stays": "disk_full",
     "expiry_ignores_stall": "pause_any",
     "protection_never_ends": "mass_kill",
+    "slow_subscriber_skips": "SEND_BUFFER_BYTES",
 }
-"""Seeds that draw this fault are tried first, because the other seeds rarely find the bug."""
+"""Seeds that draw this fault or knob are tried first, because other seeds rarely find the bug."""
 
 
 @pytest.mark.slow
@@ -30,10 +31,11 @@ def test_a_planted_bug_is_found_within_its_budget(name: str, search: SeedSearch)
     def violation_of(seed: int) -> str:
         return "\n".join(simulate_node(seed, mutant=NODE_MUTANTS[name], ends_early=True).violations)
 
-    seeds = sorted(
-        range(_SEEDS_OF_RARE_BUGS.get(name, _SEEDS)),
-        key=lambda seed: _LIKELIEST_WITH.get(name) not in draw_one_node(seed).faults,
-    )
+    def is_unlikely(seed: int) -> bool:
+        scenario = draw_one_node(seed)
+        return _LIKELIEST_WITH.get(name) not in (*scenario.faults, *scenario.knobs)
+
+    seeds = sorted(range(_SEEDS_OF_RARE_BUGS.get(name, _SEEDS)), key=is_unlikely)
     _, violation = search.find(seeds, violation_of)
     assert "AttributeError" not in violation
     assert "TypeError" not in violation
