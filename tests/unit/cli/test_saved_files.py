@@ -72,7 +72,7 @@ def test_xml_declares_its_encoding() -> None:
     assert read_saved(xml.format("Big5").encode("big5")) == (xml.format("UTF-8"), "BIG5")
 
 
-@pytest.mark.parametrize("name", ["klingon", "base64", "\0"])
+@pytest.mark.parametrize("name", ["klingon", "base64", "idna", "unicode_escape", "\0"])
 def test_an_unknown_encoding_is_named(name: str) -> None:
     """Only text encodings can be stated."""
     with pytest.raises(InvalidArgumentError, match="not a known encoding"):

@@ -23,6 +23,8 @@ _COMMON_SHARE_MIN = 0.8
 _HANGUL_LEAD_MAX = 0xC8
 _HANGUL_CHARS_MIN = 8
 _ACCENTS_IN_A_ROW_MAX = 3
+_ESCAPING = ("idna", "punycode", "raw-unicode-escape", "unicode-escape", "utf-7")
+"""Python codecs that no editor saves, and whose result may not be valid Unicode."""
 _NAMES = {"gb18030": "GBK", "cp1252": "Windows-1252", "iso8859-1": "Latin-1"}
 
 
@@ -63,12 +65,14 @@ def codec_of(encoding: str) -> str:
     """Return Python's name of a text encoding. Raises InvalidArgumentError."""
     try:
         b"\0\0\0\0".decode(encoding)
+        codec = codecs.lookup(encoding).name
     except (LookupError, ValueError):
+        codec = ""
+    if not codec or codec in _ESCAPING:
         raise InvalidArgumentError(
             f"{encoding!r} is not a known encoding: try gbk, big5, shift_jis or windows-1252",
             field="encoding",
-        ) from None
-    codec = codecs.lookup(encoding).name
+        )
     # Files labelled GB 2312 or GBK often use characters of GB 18030, which extends both.
     return "gb18030" if codec in ("gb2312", "gbk") else codec
 
