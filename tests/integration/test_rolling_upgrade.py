@@ -40,7 +40,8 @@ def test_a_cluster_upgrades_from_the_first_release(tmp_path: Path) -> None:
                         await registry.configuration.publish("orders.json", "0")
                     with pytest.raises(UnsupportedTypeError, match="supports checks"):
                         await registry.register("checked", port=1, checks=CHECKS)
-                    assert node.kill(signal.SIGTERM) == 0
+                    # In a thread, so that the load and its heartbeats go on while the node stops.
+                    assert await asyncio.to_thread(node.kill, signal.SIGTERM) == 0
                     await load.more(100)
                     node.launcher = ()
                     node.start()
