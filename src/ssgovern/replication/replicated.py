@@ -708,8 +708,8 @@ class ReplicatedPrimary:
     def _may_join(self, progress: ReplicaProgress) -> bool:
         """Whether a replica is live and has every entry that any primary may have committed.
 
-        The controller would reject a set with a fenced replica, yet commits would wait for that
-        replica until the row version changes.
+        A fenced replica must not be proposed. The controller would reject the proposal, but commits
+        would wait for that replica until the row version changes.
         """
         return (
             progress.confirmed

@@ -193,7 +193,7 @@ class KeyStore:
         if acquirer:
             if self._is_protected(key):
                 raise PermissionDeniedError(f"{key} cannot be locked: its changes need approval")
-            # Start the copy, because `free_abandoned` looks for held locks there.
+            # Load the local copy of the keys, because `free_abandoned` looks for held locks there.
             await self.copy.load()
         queue = self._writing.setdefault(key, asyncio.Lock())
         async with queue:

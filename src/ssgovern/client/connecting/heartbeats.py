@@ -116,8 +116,8 @@ class HeartbeatSchedule:
         """Handle an unanswered request; `received` is whether the node sent anything else."""
         self.silent = 0 if received else self.silent + 1
         if self.silent and self._until_overdue_s(last_packet_s) <= 0.0:
-            # Keepalive is unanswered too, so skip the second request. That request gives a stalled
-            # node more time, but a stalled node's kernel would have acknowledged.
+            # Give up at once instead of asking again. Asking again helps if the node is only
+            # stalled, but then its kernel would still answer TCP keepalive, and it does not.
             self.silent = SILENT_BEATS_MAX
         self.probe()
 

@@ -38,8 +38,8 @@ _RECENT_S, _USUAL_S = 0.3, 2.0
 _JUMP_DEVIATIONS = 4.0
 """The change of rate, in standard deviations, that counts as a jump in demand.
 
-It is high because a false jump just before the primary fails leaves a share wrong until the
-failover.
+It is high because a jump resizes this process's share. If noise is taken for a jump and the primary
+then fails, nothing corrects the share until the failover.
 """
 
 

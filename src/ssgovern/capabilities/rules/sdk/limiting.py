@@ -226,7 +226,8 @@ class Bulkhead:
     def _add(self, key: str, now_s: float) -> _Places:
         if len(self._places) >= self._sweep_at:
             self._places = {k: p for k, p in self._places.items() if p.in_use or p.queue}
-            # Keys in use are bounded by the calls in flight; do not scan them for every new key.
+            # The remaining keys have calls in flight and cannot be dropped. Sweep again only when
+            # their number has doubled, so that not every new key causes a scan.
             self._sweep_at = max(limits.LIMIT_KEYS_MAX, 2 * len(self._places))
         places = self._places[key] = _Places(self._bounded(ADAPTIVE_START), now_s)
         return places

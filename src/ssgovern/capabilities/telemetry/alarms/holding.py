@@ -31,7 +31,10 @@ def _alarm_of(switch: PlacedSwitch, rules: AlarmRules) -> tuple[str, str] | None
 
 
 def update_holds(ledger: AlarmLedger, rules: AlarmRules, now_ms: int) -> None:
-    """Bring the holds up to date. A switch that no longer has `auto` is left as it is."""
+    """Record in the ledger which switches the firing alarms hold on.
+
+    A switch whose rule no longer names an alarm in its field `auto` is left as it is.
+    """
     firing = {
         (each.namespace, service, each.name)
         for each in ledger.alarms

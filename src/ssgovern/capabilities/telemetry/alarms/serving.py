@@ -35,7 +35,7 @@ from ssgovern.errors import (
 from ssgovern.model import DEFAULT_GROUP, Reach, ServiceKey, check_name
 
 SILENCING = "write"
-"""The right that silences need."""
+"""The right needed to silence an alarm."""
 _PHASES = ("firing", "clearing", "pending", "no-data")
 _LEVELS = ("critical", "warning", "info")
 _WRITE_TRIES = 5

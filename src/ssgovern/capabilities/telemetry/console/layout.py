@@ -176,7 +176,7 @@ def _heights(
 ) -> dict[_Slot, float]:
     """Order each column, and move each slot towards its neighbours."""
     y: dict[_Slot, float] = {}
-    # A mostly new graph is better ordered afresh.
+    # Reuse the previous order, so that the picture stays stable, unless most nodes are new.
     nodes = [slot for column in columns for slot in column if slot[2] < 0]
     kept = before if 2 * sum(slot in before for slot in nodes) > len(nodes) else {}
     for column in [*columns, *(columns[-2::-1] + columns[1:]) * _SWEEPS]:
