@@ -121,6 +121,11 @@ class InstancePools(Generic[Pool]):
 
     def on_addresses(self, target: CallTarget, addresses: Container[str]) -> None:
         """Retire the pools of instances that are no longer listed, and close the unused ones."""
+        # Not at once: the caller may hold the governor's lock. A thread inside `lease` holds this
+        # object's lock, and needs the governor's if the garbage collector ends an abandoned call.
+        asyncio.get_running_loop().call_soon(self._retire_unlisted, target, addresses)
+
+    def _retire_unlisted(self, target: CallTarget, addresses: Container[str]) -> None:
         with self._lock:
             for origin, service in list(self._services.items()):
                 if service.target is target:
@@ -128,7 +133,7 @@ class InstancePools(Generic[Pool]):
                     if not service.by_address:
                         del self._services[origin]
         if self.retired:
-            asyncio.get_running_loop().call_soon(self._sweep)
+            self._sweep()
 
     def _sweep(self) -> None:
         if not self._is_async:

@@ -5,18 +5,22 @@ from __future__ import annotations
 import asyncio
 import pickle
 import sys
+import threading
 from types import SimpleNamespace
+from typing import Any
 from urllib.parse import parse_qsl, urlencode
 
 import pytest
 from callees import HttpCallee
 from hypothesis import given
 from hypothesis import strategies as st
+from ruled import Ruled
 from waiting import until
 
 import ssgovern
 from ssgovern.capabilities.rules.hooks.deadlines import TaskDeadlines
 from ssgovern.capabilities.rules.hooks.facts import LazyFacts, raw_header
+from ssgovern.capabilities.rules.hooks.pools import DEFAULT_POLICY, InstancePools
 from ssgovern.capabilities.rules.hooks.routes import wsgi_route
 
 
@@ -89,3 +93,38 @@ def test_a_session_of_requests_survives_pickling() -> None:
             assert second.get(f"http://127.0.0.1:{callee.port}/get").text == "a"
         finally:
             callee.stop()
+
+
+def test_a_new_list_does_not_wait_for_the_pools_under_the_lock() -> None:
+    """A thread inside `lease` can end an abandoned call while a list arrives."""
+    ruled = Ruled()
+    lock, upstreams = ruled.surroundings.lock, ruled.target.upstreams
+    is_leasing, is_listing = threading.Event(), threading.Event()
+    got_lock: list[bool] = []
+    closed: list[str] = []
+
+    def make(_origin: str, upstream: Any, _policy: object) -> str:
+        if upstream.id == "b":
+            is_leasing.set()
+            is_listing.wait(10.0)
+            got_lock.append(lock.acquire(timeout=10.0))
+            if got_lock[0]:
+                lock.release()
+        return upstream.id
+
+    pools = InstancePools(make, closed.append)
+    pools.lease("orders", ruled.target, upstreams["a"], DEFAULT_POLICY, None).users.clear()
+    arguments = ("orders", ruled.target, upstreams["b"], DEFAULT_POLICY, None)
+    thread = threading.Thread(target=pools.lease, args=arguments)
+    thread.start()
+    assert is_leasing.wait(10.0)
+
+    async def program() -> None:
+        with lock:
+            is_listing.set()
+            ruled.list("b")
+        thread.join()
+        assert got_lock == [True]
+        await until(lambda: closed == ["a"])
+
+    asyncio.run(program())
