@@ -5,6 +5,7 @@ alternate, and the figure is the median of their differences. OpenTelemetry is m
 because a governed call looks for its current span once it has been imported.
 """
 
+import asyncio
 import statistics
 import sys
 import time
@@ -110,6 +111,8 @@ async def _added(plain: Once, hooked: Once, batches: int) -> tuple[float, float]
     """Return the seconds that the hook adds to a call, and those of a call without it."""
     taken: dict[Once, list[float]] = {plain: [], hooked: []}
     for number in range(batches):
+        # Calls that never wait would keep the loop from sending the session's heartbeats.
+        await asyncio.sleep(0)
         for once in (plain, hooked) if number % 2 else (hooked, plain):
             began_s = time.process_time()
             for _ in range(_BATCH):
