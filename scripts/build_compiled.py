@@ -49,7 +49,7 @@ def compile_module(target: Path, *, flags: Sequence[str] = ()) -> None:
         *(*linking, "-isystem", str(headers), f'-DSOURCE_DIGEST="{source_digest()}"'),
         # Relative names keep the build directory out of the binary.
         *sorted(path.name for path in FOLDER.glob("[!.]*.c")),
-        *("-o", str(unfinished.absolute())),
+        *("-lm", "-o", str(unfinished.absolute())),
     ]
     try:
         done = subprocess.run(command, cwd=FOLDER, capture_output=True, text=True, check=False)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import inspect
 import sys
 import textwrap
@@ -115,10 +116,13 @@ class Ruled:
 
 def plant(monkeypatch: pytest.MonkeyPatch, owner: type, name: str, old: str, new: str) -> None:
     """Plant a bug: replace a piece of the source of one method."""
-    method = vars(owner)[name]
-    source = textwrap.dedent(
-        inspect.getsource(method.fget if isinstance(method, property) else method)
-    )
+    # Read the class's source, because a method with a compiled twin has none of its own.
+    text = inspect.getsource(owner)
+    (body,) = (each.body for each in ast.parse(text).body if isinstance(each, ast.ClassDef))
+    (method,) = (each for each in body if isinstance(each, ast.FunctionDef) and each.name == name)
+    source = textwrap.dedent("\n".join(text.splitlines()[method.lineno - 1 : method.end_lineno]))
+    if isinstance(vars(owner)[name], property):
+        source = f"@property\n{source}"
     assert old in source, f"{owner.__name__}.{name} has changed: plant the bug again"
     defined: dict[str, Any] = {}
     code = f"from __future__ import annotations\n{source.replace(old, new, 1)}"

@@ -1,19 +1,21 @@
-// Starts a request of a governed ASGI application: the twin of `admit_request` in
-// capabilities/rules/hooks/asgi_middleware.py, with the constructors of Admission and CallContext.
+// A request of a governed ASGI application: the twins of `admit_request` in
+// capabilities/rules/hooks/asgi_middleware.py, with the constructors of Admission and CallContext,
+// and of `Admission.end`.
 //
 // The usual request carries at most a trace, a caller and a time-out, and its service is no
-// entrance of a lane. The limiters decide in Python.
-#include "twins.h"
+// entrance of a lane.
+#include "passage.h"
 
 #include <math.h>
 
 enum { TRACEPARENT, CALLER, TIMEOUT, USUAL_HEADERS, RARE = USUAL_HEADERS, NOT_CARRIED };
-enum { SAMPLED_AT = 54, TIMEOUT_DIGITS_MAX = 9, SEED_BITS = 192 };
+enum { SAMPLED_AT = 54, TIMEOUT_DIGITS_MAX = 9, SEED_BITS = 192, CALLEE_SIDE = 2, NOT_FOUND = 404 };
 
 // `CARRIED` in sdk/context.py, with the usual headers first.
-static const char *const carried_names[] = {
-    "traceparent", "ssg-caller",   "ssg-timeout", "tracestate",
-    "baggage",     "service-lane", "ssg-labels",  "ssg-attempt",
+#define NAME(text) {(const uint8_t *)text, sizeof text - 1}
+static const Span carried_names[] = {
+    NAME("traceparent"), NAME("ssg-caller"),   NAME("ssg-timeout"), NAME("tracestate"),
+    NAME("baggage"),     NAME("service-lane"), NAME("ssg-labels"),  NAME("ssg-attempt"),
 };
 
 // The values of the usual headers, borrowed from the scope. `at` is NULL for an absent one.
@@ -24,8 +26,7 @@ typedef struct {
 
 static size_t kind_of(Span name) {
     for (size_t i = 0; i < sizeof carried_names / sizeof *carried_names; i++) {
-        Span known = {(const uint8_t *)carried_names[i], strlen(carried_names[i])};
-        if (span_equals(name, known)) return i < USUAL_HEADERS ? i : RARE;
+        if (span_equals(name, carried_names[i])) return i < USUAL_HEADERS ? i : RARE;
     }
     return NOT_CARRIED;
 }
@@ -67,87 +68,36 @@ static bool is_sampled_parent(Span traceparent) {
     return strchr("13579bdf", traceparent.at[SAMPLED_AT]) != NULL;
 }
 
-// Returns the dict of the headers, and in `caller` a borrowed value of it or NULL.
-static PyObject *new_carried(const UsualHeaders *headers, PyObject **caller) {
-    static PyObject *keys[USUAL_HEADERS];
-    OWNED carried = PyDict_New();
-    if (carried == NULL) return NULL;
-    for (size_t i = 0; i < USUAL_HEADERS; i++) {
-        Span value = headers->values[i];
-        if (value.at == NULL) continue;
-        if (keys[i] == NULL) keys[i] = PyUnicode_InternFromString(carried_names[i]);
-        OWNED text = PyUnicode_DecodeLatin1((const char *)value.at, (Py_ssize_t)value.size, NULL);
-        if (!keys[i] || !text || PyDict_SetItem(carried, keys[i], text) < 0) return NULL;
-        if (i == CALLER) *caller = text;
-    }
+static PyObject *new_latin1(Span value) {
+    return PyUnicode_DecodeLatin1((const char *)value.at, (Py_ssize_t)value.size, NULL);
+}
+
+// Returns the headers that `CallContext.span` reads later. Of the usual ones, that is the trace.
+static PyObject *new_carried(Span traceparent) {
+    if (traceparent.at == NULL) return PyDict_New();
+    OWNED text = new_latin1(traceparent);
+    OWNED carried = text == NULL ? NULL : PyDict_New();
+    if (carried == NULL || PyDict_SetItem(carried, names.traceparent, text) < 0) return NULL;
     return Py_NewRef(carried);
 }
 
-// Decides whether a request that starts a trace is sampled.
-static PyObject *draw_sample(PyObject *surroundings) {
-    OWNED drawn = CALL(get(surroundings, Surroundings.rng), names.random);
-    if (drawn == NULL) return NULL;
-    OWNED share = PyObject_GetAttr(get(surroundings, Surroundings.counts), names.sample_share);
-    return share == NULL ? NULL : PyObject_RichCompare(drawn, share, Py_LT);
-}
-
-static bool set_facts(PyObject *facts, PyObject *caller_header, PyObject *empty) {
-    OWNED caller = caller_header == NULL
-                       ? Py_NewRef(empty)
+static bool set_facts(PyObject *facts, PyObject *caller_header) {
+    OWNED caller = caller_header == Py_None
+                       ? Py_NewRef(shared.NO_TEXT)
                        : PyObject_CallFunctionObjArgs(shared.read_caller, caller_header, NULL);
     return caller != NULL && PyObject_SetAttr(facts, names.caller, caller) == 0 &&
            PyObject_SetAttr(facts, names.caller_labels, shared.NO_LABELS) == 0 &&
-           PyObject_SetAttr(facts, names.lane, empty) == 0;
+           PyObject_SetAttr(facts, names.lane, shared.NO_TEXT) == 0;
 }
 
-// One turn of the loop in `Passage._pass_limits`. `is_held_up` ends the loop.
-static bool pass_limit(PyObject *admission, PyObject *limit, PyObject *empty, bool *is_held_up) {
-    if (!is_a(limit, &LimitPlan.class)) return raise_unexpected(limit);
-    PyObject *facts = get(admission, Admission._facts), *now = get(admission, Admission._started_s);
-    OWNED matches = Py_NewRef(get(limit, LimitPlan.matches));
-    if (matches != shared.always) {
-        OWNED fits = PyObject_CallFunctionObjArgs(matches, facts, NULL);
-        int is_fitting = fits == NULL ? -1 : PyObject_IsTrue(fits);
-        if (is_fitting <= 0) return is_fitting == 0;
-    }
-    OWNED key_of = Py_NewRef(get(limit, LimitPlan.key_of));
-    OWNED key =
-        key_of == Py_None ? Py_NewRef(empty) : PyObject_CallFunctionObjArgs(key_of, facts, NULL);
-    OWNED verdict = key == NULL ? NULL : CALL(get(limit, LimitPlan.limiter), names.take, key, now);
-    if (verdict == NULL) return false;
-    if (verdict != Py_None) {
-        *is_held_up = true;
-        return PERFORM(admission, names._hold_up, limit, key, verdict, now);
-    }
-    OWNED taken = PyTuple_Pack(2, limit, key);
-    return taken != NULL && PyList_Append(get(admission, Admission._taken), taken) == 0;
-}
-
-static bool pass_limits(PyObject *admission, PyObject *guard, PyObject *empty) {
-    OWNED ahead = PyObject_GetIter(get(guard, ServiceGuard.limits));
-    if (ahead == NULL) return false;
-    set(admission, Admission._limits, ahead);
-    for (bool is_held_up = false; !is_held_up;) {
-        OWNED limit = PyIter_Next(ahead);
-        if (limit == NULL) return !PyErr_Occurred();
-        if (!pass_limit(admission, limit, empty, &is_held_up)) return false;
-    }
-    return true;
-}
-
-static bool pass_limits_locked(PyObject *admission, PyObject *guard, PyObject *empty) {
-    OWNED lock = Py_NewRef(get(get(admission, Admission._surroundings), Surroundings.lock));
-    if (!PERFORM(lock, names.acquire)) return false;
-    if (pass_limits(admission, guard, empty)) return PERFORM(lock, names.release);
-    PyObject *type, *error, *traceback;
-    PyErr_Fetch(&type, &error, &traceback);
-    (void)PERFORM(lock, names.release); // cannot fail: this thread holds the lock
-    PyErr_Restore(type, error, traceback);
-    return false;
+static PyObject *pass_limits_locked(PyObject *admission, PyObject *const *unused) {
+    PyObject *limits = get(get(admission, Admission._guard), ServiceGuard.limits);
+    bool is_held_up;
+    return pass_limits(admission, limits, &is_held_up) ? Py_NewRef(admission) : NULL;
 }
 
 PyObject *twin_admit_request(PyObject *unused, PyObject *const *arguments) {
-    PyObject *guard = arguments[0], *facts = arguments[1], *caller_header = NULL;
+    PyObject *guard = arguments[0], *facts = arguments[1];
     UsualHeaders headers = {0};
     if (!is_usual_guard(guard) || !as_usual_headers(arguments[2], &headers)) return DECLINED;
 
@@ -155,12 +105,13 @@ PyObject *twin_admit_request(PyObject *unused, PyObject *const *arguments) {
     bool has_parent = headers.values[TRACEPARENT].at != NULL;
     bool has_timeout = headers.values[TIMEOUT].at != NULL;
     bool is_parent_sampled = is_sampled_parent(headers.values[TRACEPARENT]);
-    OWNED carried = new_carried(&headers, &caller_header);
+    OWNED caller_header = headers.values[CALLER].at ? new_latin1(headers.values[CALLER]) : NONE;
+    OWNED carried = caller_header == NULL ? NULL : new_carried(headers.values[TRACEPARENT]);
     if (carried == NULL) return NULL;
 
     OWNED surroundings = Py_NewRef(get(guard, ServiceGuard.surroundings));
-    OWNED now = PyObject_CallNoArgs(get(surroundings, Surroundings.clock));
-    if (now == NULL || !PyFloat_Check(now)) return raise_unexpected(now), NULL;
+    OWNED now = read_clock(surroundings);
+    if (now == NULL) return NULL;
     OWNED bits = new_number(SEED_BITS);
     OWNED seed = bits ? CALL(get(surroundings, Surroundings.rng), names.getrandbits, bits) : NULL;
     if (seed == NULL) return NULL;
@@ -170,22 +121,77 @@ PyObject *twin_admit_request(PyObject *unused, PyObject *const *arguments) {
     double timeout_s = has_timeout ? (double)headers.timeout_ms / 1000.0 : (double)INFINITY;
     OWNED deadline_s = PyFloat_FromDouble(PyFloat_AsDouble(now) + timeout_s);
     OWNED deadline = has_timeout ? PyList_New(0) : NONE;
-    OWNED empty = PyUnicode_FromStringAndSize("", 0);
+    PyObject *empty = shared.NO_TEXT;
     OWNED first = new_number(1);
     OWNED calls = PyList_New(0);
     OWNED taken = PyList_New(0);
-    if (!deadline_s || !deadline || !empty || !first || !calls || !taken) return NULL;
+    if (!deadline_s || !deadline || !first || !calls || !taken) return NULL;
     if (has_timeout && PyList_Append(deadline, deadline_s) < 0) return NULL;
 
     OWNED context =
         NEW(CallContext, get(guard, ServiceGuard.identity), carried, seed, Py_None, sampled, empty,
             empty, first, calls, deadline);
-    if (context == NULL || !set_facts(facts, caller_header, empty)) return NULL;
+    if (context == NULL || !set_facts(facts, caller_header)) return NULL;
     OWNED admission =
         NEW(Admission, guard, surroundings, facts, now, Py_False, Py_False, taken, Py_None, Py_None,
             context, deadline_s, Py_None, now, Py_None);
     if (admission == NULL) return NULL;
-    bool has_limits = !is_tuple_of(get(guard, ServiceGuard.limits), 0);
-    if (has_limits && !pass_limits_locked(admission, guard, empty)) return NULL;
-    return Py_NewRef(admission);
+    if (is_tuple_of(get(guard, ServiceGuard.limits), 0)) return Py_NewRef(admission);
+    return under_lock(surroundings, pass_limits_locked, admission, NULL);
+}
+
+// --- end -------------------------------------------------------------------------------------
+
+static bool clear_list(PyObject *list) {
+    return list == Py_None || PyList_SetSlice(list, 0, PY_SSIZE_T_MAX, NULL) == 0;
+}
+
+// The arguments are the status and the route.
+static PyObject *end_locked(PyObject *admission, PyObject *const *arguments) {
+    PyObject *guard = get(admission, Admission._guard);
+    uint64_t status;
+    if (get(admission, Admission._is_ended) != Py_False ||
+        get(admission, Admission.ticket) != Py_None ||
+        get(admission, Admission.refusal) != Py_None || !as_status(arguments[0], &status) ||
+        (status == NOT_FOUND && is_empty_text(arguments[1]))) {
+        return DECLINED;
+    }
+    set(admission, Admission._is_ended, Py_True);
+    OWNED version = Py_NewRef(get(guard, ServiceGuard.version));
+    OWNED now = read_clock(get(admission, Admission._surroundings));
+    OWNED route = now == NULL ? NULL : route_of(arguments[1], get(admission, Admission._facts));
+    if (route == NULL) return NULL;
+    OWNED finished = finish((Answered){
+        .passage = admission,
+        .callee = get(guard, ServiceGuard.name),
+        .route = route,
+        .version = version,
+        .status = status,
+        .side = CALLEE_SIDE,
+        .started = get(admission, Admission._started_s),
+        .now = now,
+    });
+    if (finished == NULL || !clear_list(get(admission, Admission._taken))) return NULL;
+    return Py_NewRef(finished);
+}
+
+PyObject *twin_end_request(PyObject *admission, PyObject *const *arguments) {
+    if (!is_a(admission, &Admission.class) || !PyUnicode_CheckExact(arguments[1])) return DECLINED;
+    PyObject *surroundings = get(admission, Admission._surroundings);
+    OWNED context = Py_NewRef(get(admission, Admission.context));
+    if (!is_usual_surroundings(surroundings) || !is_a(context, &CallContext.class) ||
+        !is_a(get(admission, Admission._guard), &ServiceGuard.class)) {
+        return DECLINED;
+    }
+    OWNED finished = under_lock(surroundings, end_locked, admission, arguments);
+    if (finished == NULL || finished == Py_NotImplemented) return Py_XNewRef(finished);
+    if (!clear_list(get(context, CallContext.deadline))) return NULL;
+    if (!has_span_sink(surroundings)) return NONE;
+    bool is_sampled = get(context, CallContext.is_sampled) != Py_False;
+    if (is_empty_list(get(context, CallContext.calls)) &&
+        is_unremarkable(surroundings, finished, is_sampled)) {
+        return NONE;
+    }
+    PyObject *key = PyTuple_GetItem(finished, 0), *duration = PyTuple_GetItem(finished, 1);
+    return CALL(admission, names._maybe_send_span, key, arguments[0], duration);
 }

@@ -24,7 +24,7 @@ static inline void release(PyObject **object) {
 
 // --- values passed in by Python --------------------------------------------------------------
 
-enum { SLOTS_CAPACITY = 16 };
+enum { SLOTS_CAPACITY = 40 };
 
 // The offset of a slot in an instance.
 typedef Py_ssize_t Slot;
@@ -92,6 +92,9 @@ static inline void set(PyObject *object, Slot slot, PyObject *value) {
 // Creates an instance without calling `__init__`. The values are in the order of shared.h.
 #define NEW(name, ...) new_instance(&name.class, OBJECT_ARRAY(__VA_ARGS__))
 PyObject *new_instance(const Class *class, PyObject *const *values, size_t count);
+
+// Creates an instance without calling `__init__`, with None in every slot.
+PyObject *new_blank(const Class *class);
 
 // Creates a named tuple of numbers and bytes without its constructor, which is written in Python.
 #define NEW_TUPLE(type, ...) new_tuple(type, OBJECT_ARRAY(__VA_ARGS__))

@@ -13,20 +13,16 @@ from typing import Any, TypeAlias
 from ssgovern.capabilities.rules.hooks.facts import LazyFacts, raw_header
 from ssgovern.capabilities.rules.hooks.routes import asgi_route
 from ssgovern.capabilities.rules.hooks.serving import ServedService
-from ssgovern.capabilities.rules.language.matching import always
 from ssgovern.capabilities.rules.sdk.context import (
     CARRIED_RAW,
     CURRENT,
     NO_LABELS,
-    CallContext,
     note_raised,
     read_caller,
 )
 from ssgovern.capabilities.rules.sdk.guard import Admission, ServiceGuard
 from ssgovern.capabilities.rules.sdk.passage import GovernedFacts
-from ssgovern.capabilities.rules.sdk.plans import LimitPlan
 from ssgovern.capabilities.rules.sdk.refusal import CallRefusal
-from ssgovern.capabilities.rules.sdk.surroundings import Surroundings
 from ssgovern.capabilities.rules.sdk.waiting import wait
 from ssgovern.compiled import twin
 
@@ -96,16 +92,7 @@ class _AsgiRequest(LazyFacts):
             self.admission.end(status, asgi_route(self._scope, self._root_path))
 
 
-@twin(
-    Admission,
-    CallContext,
-    LimitPlan,
-    ServiceGuard,
-    Surroundings,
-    NO_LABELS=NO_LABELS,
-    always=always,
-    read_caller=read_caller,
-)
+@twin(NO_LABELS=NO_LABELS, read_caller=read_caller)
 def admit_request(
     guard: ServiceGuard, request: GovernedFacts, headers: Iterable[tuple[bytes, bytes]]
 ) -> Admission:

@@ -58,13 +58,8 @@ class AsyncAttempts:
             finally:
                 _count_external(exchange, began_s)
 
-        call = GovernedCall(
-            target,
-            exchange,
-            exchange.route,
-            exchange.timeout_s,
-            exchange.idempotent,
-            exchange.replayable,
+        call = target.begin(
+            exchange, exchange.route, exchange.timeout_s, exchange.idempotent, exchange.replayable
         )
         is_handed_over = False
         try:

@@ -52,6 +52,7 @@ from ssgovern.capabilities.rules.sdk.refusal import CallRefusal, refusal_by
 from ssgovern.capabilities.rules.sdk.routing import LaneMap, Selection
 from ssgovern.capabilities.rules.sdk.spans import RELATED_CALLS_MAX, span_of_call
 from ssgovern.capabilities.rules.sdk.surroundings import Surroundings
+from ssgovern.compiled import twin
 
 AttemptError = Literal["connect", "refused", "reset", "timeout"]
 """`connect`: no connection was made. `refused`: the server declined the stream without processing
@@ -64,9 +65,16 @@ FAIR_ATTEMPT_S = 0.25
 """A time-out is not blamed on the instance if an inherited deadline left less time than this."""
 _TIMER_SLACK_S = 0.01
 """Libraries round time-outs, so one may fire this much before the deadline."""
+_OPENTELEMETRY = "opentelemetry.trace"
 _TIMEOUT_MS_MAX = 999_999_999
 _ROUNDING_MS = 0.01
 """Keeps floating-point error from sending 800 ms as 799."""
+
+
+@lru_cache(maxsize=2048)
+def _timeout_header(left_ms: int) -> tuple[tuple[str, str], tuple[bytes, bytes]]:
+    value = str(max(1, min(left_ms, _TIMEOUT_MS_MAX)))
+    return ("ssg-timeout", value), (b"ssg-timeout", value.encode())
 
 
 class CalledService(Protocol):
@@ -367,6 +375,7 @@ class GovernedCall(Passage):
 
     # --- headers ---------------------------------------------------------------------------
 
+    @twin(OPENTELEMETRY=_OPENTELEMETRY, timeout_header=_timeout_header)
     def headers(self) -> list[tuple[str, str]]:
         """Return the headers of the present attempt, which replace any of the same name."""
         headers = [("traceparent", self._traceparent or self._start_trace())]
@@ -415,7 +424,7 @@ class GovernedCall(Passage):
 
     def _start_trace(self) -> str:
         context, surroundings = self._context, self._surroundings
-        parent = contexts.opentelemetry_parent() if "opentelemetry.trace" in sys.modules else None
+        parent = contexts.opentelemetry_parent() if _OPENTELEMETRY in sys.modules else None
         if (
             parent is None
             and context.identity is None
@@ -481,6 +490,7 @@ class GovernedCall(Passage):
                 target.pool_of(found, self._plan, now_s).pick(facts), NO_PERMIT, now_s
             )
 
+    @twin()
     def end(self) -> None:
         """Free the call's bulkhead places and count it.
 
@@ -700,9 +710,3 @@ class GovernedCall(Passage):
             if parent_id and not (calls and calls[0][0]):
                 calls.insert(0, ended)
             sink(span_of_call(ended, parent_id, surroundings.wall_s() - surroundings.clock()))
-
-
-@lru_cache(maxsize=2048)
-def _timeout_header(left_ms: int) -> tuple[tuple[str, str], tuple[bytes, bytes]]:
-    value = str(max(1, min(left_ms, _TIMEOUT_MS_MAX)))
-    return ("ssg-timeout", value), (b"ssg-timeout", value.encode())

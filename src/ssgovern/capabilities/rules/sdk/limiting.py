@@ -133,7 +133,7 @@ class RateLimiter:
         """Do nothing: delayed calls go on when their time has come."""
 
 
-class _Places:
+class BulkheadPlaces:
     """The bulkhead state of one key, including the current window of an adaptive limit."""
 
     __slots__ = ("calls", "in_use", "limit", "peak", "queue", "slow_calls", "window_s")
@@ -158,7 +158,7 @@ class Bulkhead:
     def __init__(self, rule: LimitRule, loop_lag_s: Callable[[], float]) -> None:
         self._rule = rule
         self._loop_lag_s = loop_lag_s
-        self._places: dict[str, _Places] = {}
+        self._places: dict[str, BulkheadPlaces] = {}
         self._sweep_at = limits.LIMIT_KEYS_MAX
 
     def __repr__(self) -> str:
@@ -223,23 +223,23 @@ class Bulkhead:
             return self._rule.concurrency or 0
         return max(adaptive.least, min(adaptive.most, limit))
 
-    def _add(self, key: str, now_s: float) -> _Places:
+    def _add(self, key: str, now_s: float) -> BulkheadPlaces:
         if len(self._places) >= self._sweep_at:
             self._places = {k: p for k, p in self._places.items() if p.in_use or p.queue}
             # The remaining keys have calls in flight and cannot be dropped. Sweep again only when
             # their number has doubled, so that not every new key causes a scan.
             self._sweep_at = max(limits.LIMIT_KEYS_MAX, 2 * len(self._places))
-        places = self._places[key] = _Places(self._bounded(ADAPTIVE_START), now_s)
+        places = self._places[key] = BulkheadPlaces(self._bounded(ADAPTIVE_START), now_s)
         return places
 
-    def _serve(self, places: _Places) -> None:
+    def _serve(self, places: BulkheadPlaces) -> None:
         while places.queue and places.in_use + 1 <= places.limit:
             places.in_use += 1
             places.peak = max(places.peak, places.in_use)
             places.queue.popitem(last=False)[0].settle(granted=True)
 
     def _adapt(
-        self, places: _Places, policy: AdaptivePolicy, now_s: float, duration_s: float
+        self, places: BulkheadPlaces, policy: AdaptivePolicy, now_s: float, duration_s: float
     ) -> None:
         places.calls += 1
         if duration_s > policy.median_s:

@@ -122,13 +122,25 @@ ANYWHERE = Destination(())
 class RoutePlan:
     """One route."""
 
-    __slots__ = ("_sides", "_sticky", "_sums", "fault_refusal", "matches", "mirror", "only", "rule")
+    __slots__ = (
+        "_sides",
+        "_sticky",
+        "_sums",
+        "fault_refusal",
+        "matches",
+        "mirror",
+        "only",
+        "plain",
+        "rule",
+    )
 
     def __init__(self, service: str, rule: model.RouteRule) -> None:
         self.rule = rule
         self.matches = compile_match(rule.match)
         refusal = refusal_by("route", service, rule, None) if rule.otherwise == "fail" else None
         self.only = None if rule.split else Destination(rule.to, refusal)
+        self.plain = None if rule.fault or rule.mirror else self.only
+        """The destination of a route that makes no random choice. The twin of `begin` reads it."""
         self._sides = [Destination(portion.to, refusal) for portion in rule.split]
         self._sums = list(accumulate(portion.weight for portion in rule.split))
         self._sticky = compile_key(rule.sticky) if rule.sticky else None
