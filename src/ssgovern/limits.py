@@ -841,6 +841,14 @@ If they average 17 bytes or more, a request reaches `TELEMETRY_BODY_BYTES_MAX` f
 """
 TELEMETRY_COMMIT_MS = 20
 """The least time between two commits, so that small requests share one."""
+TELEMETRY_GATHER_MS = 250
+"""The longest time between two commits while a loaded collector gathers a row group."""
+TELEMETRY_ROW_GROUP_ROWS = 8_192
+"""Spans or logs in a row group of DuckDB.
+
+A commit of at least a row group is compressed straight into the file. A smaller commit goes through
+DuckDB's log first, which writes five times the bytes. Smaller row groups make scans slower.
+"""
 TELEMETRY_NAME_CHARS_MAX = 256
 """Longer span names, routes and labels are cut."""
 TELEMETRY_VALUE_CHARS_MAX = 8 << 10

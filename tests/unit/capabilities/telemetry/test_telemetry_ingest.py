@@ -23,6 +23,7 @@ from telemetry import CLIENT, NOW_MS, SERVER, Stores, calls, report, span, spans
 
 from ssgovern import limits
 from ssgovern.capabilities.telemetry.child import is_wanted
+from ssgovern.capabilities.telemetry.collector import intake as intake_module
 from ssgovern.capabilities.telemetry.collector.grpc_port import OtlpGrpcPort
 from ssgovern.capabilities.telemetry.collector.intake import Intake
 from ssgovern.capabilities.telemetry.ingest.addresses import AddressBook
@@ -212,6 +213,40 @@ def test_a_full_queue_refuses_otlp_before_reports(tmp_path: Path) -> None:
         intake = Intake(stores.writer, thread, lambda: NOW_MS)
         asyncio.run(overload(intake))
         assert (intake.queued_bytes, stores.losses()) == (0, {("requests", "overload"): 1})
+
+
+def test_a_loaded_collector_gathers_a_row_group(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Only after a large commit do requests wait for others; their spans then bypass the log."""
+    monkeypatch.setattr(limits, "TELEMETRY_ROW_GROUP_ROWS", 2048)
+    monkeypatch.setattr(limits, "TELEMETRY_COMMIT_MS", 0)
+    monkeypatch.setattr(limits, "TELEMETRY_GATHER_MS", 60_000)
+    monkeypatch.setattr(intake_module, "_SILENCE_S", 60)
+
+    def send(intake: Intake, count: int) -> asyncio.Task[Any]:
+        body = spans_of("a", *(span() for _ in range(count)))
+        return asyncio.create_task(intake.store(TelemetryDelivery("traces", body)))
+
+    def logged_bytes() -> int:
+        return sum(each.stat().st_size for each in tmp_path.glob("records/*.wal"))
+
+    async def load(intake: Intake) -> None:
+        writing = asyncio.create_task(intake.run())
+        await send(intake, 1)
+        await send(intake, 1024)
+        small_bytes, waiting = logged_bytes(), send(intake, 1024)
+        assert not (await asyncio.wait([waiting], timeout=0.1))[0]
+        monkeypatch.setattr(intake_module, "_SILENCE_S", 0.01)
+        await asyncio.gather(waiting, send(intake, 1024))
+        assert logged_bytes() - small_bytes < small_bytes / 4
+        # A request that no other follows is stored too.
+        await send(intake, 1)
+        await cancelled(writing)
+
+    with closing(Stores(tmp_path)) as stores, ThreadPoolExecutor(1) as thread:
+        asyncio.run(asyncio.wait_for(load(Intake(stores.writer, thread, lambda: NOW_MS)), 30))
+        assert stores.writer.stored["spans"] == 3 * 1024 + 2
 
 
 def test_a_stalled_grpc_call_loses_its_place(

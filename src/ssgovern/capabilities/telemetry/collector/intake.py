@@ -1,7 +1,8 @@
 """The bounded queue between a collector's ports and its writer thread.
 
 A full queue refuses requests with a retryable error. OTLP is refused first, so that there is still
-room for the SDK's exact counts.
+room for the SDK's exact counts. Under load, requests are gathered into large commits, which leave
+more of the disk to a node on the same machine.
 """
 
 from __future__ import annotations
@@ -18,6 +19,12 @@ from ssgovern.capabilities.telemetry.ingest.deliveries import Signal, TelemetryD
 from ssgovern.errors import OverloadedError, SsGovernError
 
 _MAINTAIN_S = 2.0
+_LOADED_RECORDS = 1_000
+"""A commit with this many spans and logs shows load."""
+_SILENCE_S = 0.06
+"""Gathering ends when no request arrives for this long."""
+_GATHER_PAUSE_S = 1.0
+"""The time without gathering after an attempt that did not fill a row group."""
 
 
 class Intake:
@@ -35,6 +42,7 @@ class Intake:
         self._arrived = asyncio.Event()
         self._requests = 0
         self._refused = 0
+        self._gather_from_s = 0.0
         self.queued_bytes = 0
 
     @contextmanager
@@ -93,20 +101,40 @@ class Intake:
                 await loop.run_in_executor(self._thread, self._maintain, refused)
                 maintain_at_s = loop.time() + _MAINTAIN_S
             if self._queue:
-                await self._write_group()
+                requests, records = await self._write_group()
                 await asyncio.sleep(began_s + limits.TELEMETRY_COMMIT_MS / 1000.0 - loop.time())
+                if records >= _LOADED_RECORDS and loop.time() >= self._gather_from_s:
+                    # The next requests probably have as many records each as the last ones.
+                    wanted = limits.TELEMETRY_ROW_GROUP_ROWS * requests / records
+                    await self._gather(wanted, began_s + limits.TELEMETRY_GATHER_MS / 1000.0)
             else:
                 self._arrived.clear()
                 with suppress(TimeoutError):
                     async with asyncio.timeout_at(maintain_at_s):
                         await self._arrived.wait()
 
+    async def _gather(self, requests: float, due_s: float) -> None:
+        """Wait until that many requests are queued, requests stop arriving, or `due_s`."""
+        loop = asyncio.get_running_loop()
+        try:
+            while len(self._queue) < requests:
+                self._arrived.clear()
+                async with asyncio.timeout_at(min(due_s, loop.time() + _SILENCE_S)):
+                    await self._arrived.wait()
+        except TimeoutError:
+            # The load is too low, or the senders wait for their answers before they send more.
+            self._gather_from_s = loop.time() + _GATHER_PAUSE_S
+
     def _maintain(self, refused: int) -> None:
         self._writer.note_refused("overload", refused)
         self._writer.maintain(self._wall_ms() // 1000)
 
-    async def _write_group(self) -> None:
-        taken = list(self._queue)
+    def _stored_records(self) -> int:
+        return self._writer.stored["spans"] + self._writer.stored["logs"]
+
+    async def _write_group(self) -> tuple[int, int]:
+        """Commit queued requests; return their number, and the number of their spans and logs."""
+        taken, records_before = list(self._queue), self._stored_records()
         self._queue.clear()
         outcomes = await asyncio.get_running_loop().run_in_executor(
             self._thread, self._writer.write, [each for each, _ in taken], self._wall_ms()
@@ -116,3 +144,4 @@ class Intake:
                 future.set_result(outcome)
         left = [each for each in taken[len(outcomes) :] if not each[1].done()]
         self._queue.extendleft(reversed(left))
+        return len(outcomes), self._stored_records() - records_before

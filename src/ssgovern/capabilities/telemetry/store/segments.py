@@ -16,6 +16,7 @@ from typing import Any, get_args
 
 import duckdb
 
+from ssgovern import limits
 from ssgovern.capabilities.telemetry.ingest.batch import Emitter, LogRow, SpanRow, TelemetryBatch
 from ssgovern.capabilities.telemetry.ingest.logs import SEVERITIES
 from ssgovern.capabilities.telemetry.queries import LogsQuery, RecordsQuery, TracesQuery
@@ -53,8 +54,6 @@ _EMITTER = 5
 _FILES_BY_TIME, _FILES_BY_SIZE = 48, 8
 _EMITTERS_MAX = 100_000
 _WAL_BYTES = 32 << 20
-_GROUP_ROWS = 16_384
-"""Rows per row group. Each checkpoint recompresses the last group, so small groups cost less."""
 
 
 @dataclass(slots=True)
@@ -116,6 +115,9 @@ class DuckRecords:
 
     def _attach_all(self, connection: Connection) -> None:
         self._directory.mkdir(exist_ok=True)
+        # No row is ever deleted, so a vacuum would only merge partly filled row groups. That would
+        # rewrite much of a file at a checkpoint, and stop the writer for seconds.
+        connection.execute("set max_vacuum_tasks = 0")
         attached = []
         for file in self._on_disk():
             try:
@@ -136,7 +138,8 @@ class DuckRecords:
 
     def _attach(self, connection: Connection, file: RecordFile) -> None:
         quoted = str(file.path).replace("'", "''")
-        connection.execute(f"attach '{quoted}' as {file.alias} (row_group_size {_GROUP_ROWS})")
+        rows = limits.TELEMETRY_ROW_GROUP_ROWS
+        connection.execute(f"attach '{quoted}' as {file.alias} (row_group_size {rows})")
         connection.execute(f"use {file.alias}; {_SCHEMA}")
         for table in ("spans", "logs"):
             sql = f"select min(time_us), max(time_us) from {table}"
