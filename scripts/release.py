@@ -11,9 +11,11 @@ import hashlib
 import os
 import platform
 import re
+import shlex
 import shutil
 import subprocess
 import sys
+import sysconfig
 import tarfile
 import tempfile
 import venv
@@ -80,7 +82,13 @@ def build_compiled_wheel(source: Path, architecture: str, dist: Path) -> Path | 
         return None
     tag = f"manylinux_2_{GLIBC_MINOR}_{architecture}"
     build = (sys.executable, "-m", "build", "--no-isolation", "--wheel", "--outdir", dist, source)
-    run(*build, SOURCE_DATE_EPOCH=built_at(), CC=compiler, WHEEL_PLATFORM=tag)
+    with tempfile.TemporaryDirectory() as headers:
+        # Debian's pyconfig.h includes one file per architecture, and installs only this machine's.
+        # That one serves both architectures, because the stable ABI has the same types on them.
+        own = Path("/usr/include", sysconfig.get_config_var("MULTIARCH") or "")
+        Path(headers, f"{architecture}-linux-gnu").symlink_to(own)
+        compiler += f" -idirafter {shlex.quote(headers)}"
+        run(*build, SOURCE_DATE_EPOCH=built_at(), CC=compiler, WHEEL_PLATFORM=tag)
     (wheel,) = dist.glob(f"*-{tag}.whl")
     with zipfile.ZipFile(wheel) as contents:
         (binary,) = (contents.read(name) for name in contents.namelist() if name.endswith(".so"))
