@@ -134,8 +134,14 @@ def test_charts_mark_deployments_and_rule_changes(page: Page) -> None:
     expect(page.locator("#tm-chart-latency .mark.rule")).to_have_count(1)
     expect(page.locator("#tm-callees")).to_contain_text("payments")
     is_legible(page)
-    page.locator("#tm-plot-latency").press("ArrowLeft")
-    expect(page.locator(".tm-reading")).to_contain_text(re.compile(r"p99 [\d.]+ m?s"))
+
+    def shows_a_reading() -> bool:
+        # A live update redraws the chart and removes the reading, so the key is pressed again.
+        page.locator("#tm-plot-latency").press("ArrowLeft")
+        readings = page.locator(".tm-reading").all_text_contents()
+        return any(re.search(r"p99 [\d.]+ m?s", each) for each in readings)
+
+    wait_until(shows_a_reading)
     page.get_by_role("link", name="Version", exact=True).click()
     expect(page.locator("#tm-chart-rate .tm-key span")).to_have_text(["v1", "v2"])
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import http.client
 import json
 import shutil
+import time
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -13,6 +14,7 @@ from processes import NodeProcess, free_port
 from waiting import wait_until
 
 import ssgovern.blocking
+from ssgovern.controller.rows import first_epoch
 
 SERVICES = "/api/v1/namespaces/default"
 SHOP = f"{SERVICES}/services/default/shop"
@@ -71,6 +73,8 @@ def test_subscribers_of_an_earlier_registry_get_a_snapshot(tmp_path: Path) -> No
             assert len(subscription.instances) == 5
             node.kill()
             shutil.rmtree(node.data_dir)
+            # A forked node starts within the half second in which two new logs share an epoch.
+            wait_until(lambda: first_epoch(time.time_ns() // 1_000_000) > page["epoch"])
             node.start()
             wait_until(lambda: is_ready(port))
             # Write as many entries as before, so that the old revision numbers recur.
