@@ -2,6 +2,13 @@
 
 #include <math.h>
 
+// The Linux wheels must load with glibc 2.17, but the default version of log2 needs 2.29.
+#if defined(__GLIBC__) && defined(__x86_64__)
+__asm__(".symver log2, log2@GLIBC_2.2.5");
+#elif defined(__GLIBC__) && defined(__aarch64__)
+__asm__(".symver log2, log2@GLIBC_2.17");
+#endif
+
 enum { CELLS_PER_DOUBLING = 16, KEY_STATUS_CLASS = 4, SERVER_ERROR_CLASS = 5 };
 
 PyObject *
