@@ -84,7 +84,7 @@ def build_compiled_wheel(source: Path, architecture: str, dist: Path) -> Path | 
     build = (sys.executable, "-m", "build", "--no-isolation", "--wheel", "--outdir", dist, source)
     with tempfile.TemporaryDirectory() as headers:
         # Debian's pyconfig.h includes one file per architecture, and installs only this machine's.
-        # That one serves both architectures, because the stable ABI has the same types on them.
+        # The installed file serves both architectures: the stable ABI has the same types on them.
         own = Path("/usr/include", sysconfig.get_config_var("MULTIARCH") or "")
         Path(headers, f"{architecture}-linux-gnu").symlink_to(own)
         compiler += f" -idirafter {shlex.quote(headers)}"

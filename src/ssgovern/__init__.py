@@ -272,7 +272,7 @@ quickly.
 _MODULES = ("aiohttp", "asgi", "blocking", "grpc", "httpx", "httpx2", "requests", "wsgi")
 """The submodules that are imported on first use.
 
-Those that need a third-party library are left out of `__all__`, so that `import *` always works.
+`__all__` omits the submodules that need a third-party library, so that `import *` always works.
 """
 
 

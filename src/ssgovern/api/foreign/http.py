@@ -1,6 +1,6 @@
 """HTTP as the clients of other registries speak it: requests, responses and routes.
 
-Those clients vary, so this module accepts empty path segments, missing media types and unknown
+Foreign clients vary, so this module accepts empty path segments, missing media types and unknown
 parameters. Connection limits and deadlines are those of `api.http.port.server`.
 
 Invariants: a path segment is decoded exactly once; web pages of other origins can neither write nor

@@ -1,8 +1,8 @@
 """Lets another capability define the format of some items (`Capability.item_format`).
 
-That capability validates every version of those items, however the version is published. It also
-compiles the content, and the compiled form is stored and pushed with the version. Such items are
-never secret.
+The capability that claims an item validates each version, however it is published. The capability
+also compiles the content, and the compiled form is stored and pushed with the version. Claimed
+items are never secret.
 """
 
 from __future__ import annotations
