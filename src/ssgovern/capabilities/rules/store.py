@@ -110,7 +110,7 @@ class RuleFollower(NamedTuple):
 
     client: Subscriber
     versions: dict[str, int]
-    """The version in use by document title; 0 if it uses none."""
+    """For each document title, the version that the client uses, or 0 if it uses none."""
     problem: str
     """Why the client ignores rules; empty if it does not."""
 
@@ -145,7 +145,7 @@ class RuleStore:
         return item_group(name.service, self._group)
 
     def is_own(self, name: DocumentName) -> bool:
-        """Whether this group stores a document, rather than sharing it with all groups."""
+        """Whether a document is stored in this group. Lanes and `*` are in the default group."""
         return self.group_of(name) == self._group
 
     # --- reading ---------------------------------------------------------------------------
@@ -374,7 +374,8 @@ class RuleStore:
         found = [
             UnableClient(each, f"it does not know {', '.join(sorted(unknown))}")
             for each in following
-            # A client without features reads the item as text, or is connected to an older node.
+            # Skip a client that reports no features. It either reads the item as plain text, or is
+            # connected to an older node.
             if each.features and (unknown := needed - {*each.features})
         ]
         if not all(isinstance(each, LimitRule) and each.at != "caller" for each in document.rules):
@@ -412,7 +413,7 @@ class RuleStore:
         try:
             found = await self._registry.subscribers(service, group=self._group)
         except PermissionDeniedError:
-            # The right to publish does not include the right to see a service's clients.
+            # The user may publish rules but may not see the service's clients, so report none.
             return []
         return [each for each in found.subscribers if each.session_id not in governed]
 

@@ -72,7 +72,10 @@ def check_text(text: str, first_line: int = 1) -> CheckedDocument:
 
 
 def check_data(data: Any) -> None:
-    """Check a document's plain data, without the cost of YAML. Raises RuleSyntaxError."""
+    """Check a document that is already plain data, which saves parsing YAML.
+
+    Raises RuleSyntaxError.
+    """
     document = parse_document(data)
     _check_rules(document, data)
     for rule, before in hidden_rules([document]):
@@ -80,7 +83,11 @@ def check_data(data: Any) -> None:
 
 
 def check_beside(checked: CheckedDocument, others: Iterable[RuleDocument]) -> None:
-    """Raise if a rule can never match because of an earlier one, here or in another part."""
+    """Raise if an earlier rule keeps a later rule from ever matching.
+
+    One of the two rules is in `checked`. The other is there too, or in a document in `others` that
+    has the same service and kind.
+    """
     own = checked.document
     parts = [
         each
@@ -174,7 +181,8 @@ def _compile(key: ServiceKey, content: bytes, siblings: Sequence[bytes]) -> byte
 
 def _is_long(content: bytes, siblings: Sequence[bytes]) -> bool:
     texts = [content, *siblings]
-    # YAML aliases can expand a short text, and escapes can hide the `~` of a regular expression.
+    # Treat a text with these characters as slow to check, however short it is: `~` starts a regular
+    # expression, a backslash escape can hide a `~`, and `&` allows YAML aliases, which expand.
     is_tricky = any(mark in content for mark in (b"~", b"&", b"\\"))
     return is_tricky or sum(map(len, texts)) > limits.CONFIG_INLINE_BYTES_MAX
 

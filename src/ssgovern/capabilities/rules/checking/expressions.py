@@ -21,7 +21,10 @@ from ssgovern.capabilities.rules.language.matching import REGEX_INPUT_CHARS_MAX
 _sre = import_module("re._parser")
 
 _WAYS_MAX = 2 * REGEX_INPUT_CHARS_MAX
-"""Allows two overlapping repetitions, as in `.*word.*`, but not three."""
+"""The most ways in which a text may match an expression.
+
+This allows two overlapping repetitions, as in `.*word.*`, but not three.
+"""
 _PLACES_MAX = 1_000
 """The maximum length once counted repetitions are expanded. RE2 has the same bound."""
 _STEPS_MAX = 1_000_000
@@ -58,11 +61,15 @@ def why_unfit(expression: str) -> str:
 
 
 def _check_spelling(expression: str) -> None:
-    """Reject syntax that RE2 lacks or reads differently, and that the parse tree hides."""
+    """Reject syntax that RE2 lacks or interprets differently.
+
+    This check reads the text, because the parse tree does not show how things were spelled.
+    """
     for token in _TOKENS.findall(expression):
         if token[0] == "(":
             unknown = [] if _SHARED_GROUP.fullmatch(token) else [token[:4]]
-            # A group's name is followed by its content, which this token has swallowed.
+            # The token of a named group also includes the text after the name, so check that text
+            # too.
             _check_spelling(token.partition(">")[2])
         elif token[0] == "{":
             unknown = [token]
@@ -77,7 +84,7 @@ def _check_spelling(expression: str) -> None:
 
 
 class _Piece(NamedTuple):
-    """A part of an expression, with the number of ways to enter, leave and skip it."""
+    """A part of an expression, with the number of ways to start it, end it and match it empty."""
 
     first: Counter[int]
     last: Counter[int]
@@ -171,7 +178,7 @@ def _times(ways: Counter[int], factor: int) -> Counter[int]:
 
 
 def _most_ways(automaton: _Automaton, *, ignores_case: bool) -> int:
-    """Bound the ways in which any allowed text can reach the places of the expression.
+    """Return an upper bound on the number of ways in which a text can match the expression.
 
     Texts that reach the same set of places are merged, keeping the higher count for each place.
     """

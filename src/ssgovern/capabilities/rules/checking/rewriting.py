@@ -34,7 +34,8 @@ def rewritten(text: str, wanted: dict[str, Any]) -> str:
     if not text:
         return "\n".join(_block(wanted, is_document=True)) + "\n"
     newline, edited = "\r\n" if "\r\n" in text else "\n", text
-    # An edit in the wrong place may leave no valid YAML; the error below covers that case.
+    # A misplaced edit may produce invalid YAML. The error at the end of this function covers that
+    # case.
     with suppress(InvalidArgumentError):
         for _ in range(_EDITS_MAX):
             edit = next(_edits(edited, read_yaml(edited)[0], wanted), None)
@@ -57,7 +58,8 @@ def flow(value: Any) -> str:
         return "[" + ", ".join(map(flow, value)) + "]"
     if not isinstance(value, str):
         return json.dumps(value)
-    # Inside `json`, more spellings count as numbers and booleans than elsewhere.
+    # Leave a string unquoted only if it is read back as a string even inside a `json` field, where
+    # more spellings count as numbers and booleans than elsewhere.
     plain = SourceNode(_NOWHERE, _NOWHERE, value, is_plain=True)
     if _PLAIN.fullmatch(value) and plain.data(is_json=True) == value:
         return value
@@ -66,7 +68,10 @@ def flow(value: Any) -> str:
 
 
 def _block(fields: dict[str, Any], *, is_document: bool = False) -> Iterator[str]:
-    """Yield a mapping's YAML lines. Each mapping in a list gets one line; a rule gets several."""
+    """Yield the YAML lines of a mapping.
+
+    A mapping inside a list is written on one line, unless it is a rule.
+    """
     for name, value in fields.items():
         if _is_mappings(value):
             yield f"{flow(name)}:"
@@ -167,12 +172,12 @@ def _removed(text: str, node: SourceNode, name: str) -> _TextEdit:
         return _TextEdit(start, len(text) - len(after.lstrip()), "")
     if before.rstrip(" ").endswith("\n"):
         return _TextEdit(len(before.rstrip(" ").removesuffix("\n").removesuffix("\r")), end, "")
-    # The field follows a list's dash: the next one takes its place.
+    # The field is on the line of a list item's dash, so move the next field up into its place.
     return _TextEdit(start, len(text) - len(after.lstrip()), "")
 
 
 def _comments(text: str) -> list[str]:
-    """Return the comments, which are the only text between two tokens."""
+    """Return the comments, by searching the text between the YAML tokens."""
     found, at = [], 0
     for token in yaml.scan(text, yaml.SafeLoader):
         found += re.findall(r"#[^\r\n]*", text[at : token.start_mark.index])

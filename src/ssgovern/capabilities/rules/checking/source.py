@@ -41,7 +41,7 @@ class SourceNode:
     end: Spot
     scalar: str | None = None
     is_plain: bool = False
-    """Whether a scalar has no quotes, or a collection has no brackets."""
+    """True for a scalar without quotes, and for a collection without brackets."""
     entries: list[SourceNode] | None = None
     fields: dict[str, tuple[SourceNode, SourceNode]] | None = None
     """The nodes of each key and its value."""
@@ -66,7 +66,10 @@ class SourceNode:
         return _WORDS.get(self.scalar.lower() if is_json else self.scalar, self.scalar)
 
     def find(self, path: DataPath, *, name: bool = False) -> SourceNode:
-        """Return the node at a path (with `name`, its key), or else its nearest ancestor."""
+        """Return the node at a path, or its nearest ancestor if the path does not exist.
+
+        With `name`, return the node of the field's key instead of its value.
+        """
         key = node = self
         for step in path:
             if node.fields is not None and step in node.fields:

@@ -79,7 +79,8 @@ async def _plan(
         for name, (_, checked) in local.items()
         if name not in stored or stored[name].text.strip() != checked.text.strip()
     ]
-    # Lanes and `*` apply to all groups, so only the default group's files manage them.
+    # Lanes and the rules for `*` apply to all groups, so they are pruned only when files are
+    # applied to the default group.
     gone = [name for name in stored if prune and name not in local and store.is_own(name)]
     kept = [each.document for name, each in stored.items() if name not in (*local, *gone)]
     check_together(local.values(), list(filter(None, kept)))
@@ -182,8 +183,9 @@ async def apply(
                     comment=comment,
                     if_version=newest,
                     audience=audience,
-                    # If several parts change, skip comparing them: `_plan` has checked the final
-                    # state, and an intermediate state might fail.
+                    # If several documents of one service and kind change, skip checking them
+                    # against each other. `_plan` has checked the final state, and an intermediate
+                    # state might fail the check.
                     force=sum(each.name[:2] == name[:2] for each in changes) > 1,
                 )
             elif not dry_run:

@@ -83,13 +83,14 @@ def read_documents(paths: Sequence[str]) -> dict[DocumentName, LocalDocument]:
 
 
 def check_together(documents: Iterable[LocalDocument], others: list[RuleDocument]) -> None:
-    """Raise if a rule can never match because of an earlier rule in another part."""
+    """Raise if a rule can never match because of an earlier rule in another document."""
     faults: dict[str, str] = {}
     for file, checked in documents:
         try:
             check_beside(checked, others)
         except InvalidArgumentError as error:
-            # Both parts report the same pair of rules, each at its own line.
+            # Both documents report the same conflict, each with its own line number. Keep only the
+            # first report.
             faults.setdefault(error.message.partition(": ")[2], f"{file}: {error.message}")
     _raise_all(list(faults.values()))
 

@@ -196,7 +196,10 @@ def _done(
 
 
 def _name_in(queries: RuleQueries, query: Mapping[str, str]) -> DocumentName:
-    """Return the document that a URL names. Its service is the page's, or the one in `of`."""
+    """Return the name of the document that a URL refers to.
+
+    The service comes from the query parameter `of`, and defaults to the service of the page.
+    """
     kind = query.get("kind", "route")
     service = EVERY_SERVICE if kind == "lane" else query.get("of", queries.key.service)
     check_service(service)
@@ -254,7 +257,10 @@ async def _wanted(
     position: int,
     texts: Mapping[str, str],
 ) -> forms.Plain:
-    """Return the document's data with the form's rule replaced, or added if its position is 0."""
+    """Return the document's data with the form's changes applied.
+
+    The form replaces the rule at `position`, or adds a rule if `position` is 0.
+    """
     name, present = found.name, found.present
     if name.kind != "route" and name.kind not in forms.FORMS:
         raise InvalidArgumentError(f"there is no form for {name.kind}: edit the YAML", field="kind")

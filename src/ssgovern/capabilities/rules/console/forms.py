@@ -21,7 +21,7 @@ Plain = dict[str, Any]
 
 FIELD_CHARS_MAX = 2_000
 VERSIONS_MAX = 12
-"""The most running versions that a canary offers."""
+"""The maximum number of running versions for which a canary offers a slider."""
 _COMMA = re.compile("[,，、]")
 
 
@@ -166,7 +166,9 @@ class CanarySide(NamedTuple):
     """One slider of a canary."""
 
     input: str
-    """`weight.INDEX` for an existing side of the split, or `version.NAME` for a new one."""
+    """The form field's name: `weight.INDEX` for an existing side of the split, or `version.NAME`
+    for a new side.
+    """
     label: str
     weight: int
     instances: int | None

@@ -64,7 +64,7 @@ async def listing(site: Site, call: ConsoleCall) -> View:
 
 
 def of_listing(_site: Site, call: ConsoleCall) -> dict[str, object]:
-    """Return the extra template values of the list."""
+    """Return the extra template values for the page that lists all documents."""
     return {"key": _key_in_query(call, EVERY_SERVICE), "filters": table_query_of(call)}
 
 

@@ -75,7 +75,7 @@ def written_rules(document: forms.Plain) -> list[forms.Plain]:
 
 
 def rule_rows(documents: Sequence[StoredDocument], now_s: float) -> list[RuleRow]:
-    """Return all rules in the order in which a call meets them."""
+    """Return all rules in the order in which they are applied to a call."""
     readable = {each.name.title: each for each in documents if each.document is not None}
     written = {
         title: written_rules(json.loads(each.version.compiled)) for title, each in readable.items()
@@ -98,7 +98,10 @@ def canary_rows(
     rows: Iterable[RuleRow],
     running: Mapping[str, int],
 ) -> list[CanaryRow]:
-    """Return the service's canaries. Offer a new one if there is none and several versions run."""
+    """Return the service's canaries.
+
+    If the service has no canary but runs several versions, return a row for a new canary.
+    """
     found = [
         CanaryRow(
             stored.name,
@@ -128,7 +131,8 @@ def follower_rows(
     rows = [
         FollowerRow(
             each,
-            # A higher version is not outdated: it is on trial, or newer than this page's data.
+            # A client with a higher version is not outdated: that version is on trial, or was
+            # published after this page's data was read.
             [title for title, used in each.versions.items() if used < present.get(title, 0)],
             sorted(needed - {*each.client.features}) if each.client.features else [],
         )

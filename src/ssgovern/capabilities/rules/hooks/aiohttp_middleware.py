@@ -129,7 +129,8 @@ class _AiohttpExchange(AsyncExchange[ClientResponse]):
         merged.update(headers)
         merged.popall("transfer-encoding", None)
         body = request.body
-        # Use a separate request: the original's handler would apply the caller's time-out.
+        # Send the copy as a separate request, because the handler of the original request would
+        # apply the caller's time-out.
         async with request.session.request(
             request.method,
             _url_at(url.scheme, upstream.address, url.raw_path, url.raw_query_string),
@@ -153,7 +154,8 @@ class _AiohttpExchange(AsyncExchange[ClientResponse]):
         if isinstance(error, (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError)):
             return "connect"
         if isinstance(error, TimeoutError):
-            # A plain TimeoutError is the session's total time-out, which a retry would exceed.
+            # A plain TimeoutError means that the session's total time-out has expired, so no time
+            # is left for a retry.
             self.is_out_of_time = not isinstance(error, aiohttp.ServerTimeoutError)
             return "timeout"
         broken = aiohttp.ClientConnectionError, aiohttp.ClientPayloadError, ConnectionError

@@ -75,10 +75,12 @@ class _AsgiRequest(LazyFacts):
         kind = message["type"]
         if kind in _BODIES:
             if not message.get("more_body"):
-                # End the request before sending: the caller may start its next one immediately.
+                # Count the request as ended before sending the last bytes, because the caller may
+                # start its next request as soon as it has them.
                 self.end(self.status)
             elif self.admission.context.deadline:
-                # The caller's time-out covered only the head of a streamed response.
+                # The response is streamed, and the caller's time-out applies only until the headers
+                # are sent. So drop the deadline.
                 self.admission.context.deadline.clear()
         elif "status" in message:
             self.status = message["status"]

@@ -23,8 +23,8 @@ class TaskDeadlines:
         self.remove = self._at_s.pop
         """Removes a task's deadline.
 
-        If the task has no entry, its deadline has already cancelled it, and it must call
-        `uncancel`.
+        If the task has no entry, the deadline has passed and the task has been cancelled. The task
+        must then call `uncancel`.
         """
         self._timer: asyncio.TimerHandle | None = None
         self._timer_s = inf

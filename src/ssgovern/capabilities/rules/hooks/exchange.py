@@ -69,7 +69,7 @@ class Exchange(LazyFacts, Generic[Response]):
         raise NotImplementedError
 
     def hand_over(self, response: Response, call: GovernedCall) -> bool:
-        """If the body is still arriving, arrange to end the call after it, and return True."""
+        """If the body is still arriving, make its end also end the call, and return True."""
         raise NotImplementedError
 
 

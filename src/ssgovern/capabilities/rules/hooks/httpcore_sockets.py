@@ -131,7 +131,7 @@ class _AsyncioStream(asyncio.Protocol):
         self._wake("write")
 
     async def _wait(self, direction: str, timeout_s: float | None) -> bool:
-        """Return False if the time ran out."""
+        """Wait until this direction of the stream is ready. Return False on a time-out."""
         waiter: asyncio.Future[bool] = self._loop.create_future()
         self._waiters[direction] = waiter
         if timeout_s is None:

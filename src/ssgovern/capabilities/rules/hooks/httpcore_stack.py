@@ -34,8 +34,8 @@ class ConnectionStack:
             try:
                 response = connection.handle_request(request)
             except self._core.ConnectionNotAvailable:
-                # The server has closed the connection. httpcore2 notices that only here, before it
-                # sends anything.
+                # The server has closed the connection. httpcore2 detects this only now, but has
+                # sent nothing yet, so try another connection.
                 self._discard(connection)
                 continue
             except BaseException:

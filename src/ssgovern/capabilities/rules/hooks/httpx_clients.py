@@ -27,7 +27,10 @@ SERVICES = "ssgovern.services"
 """The request extension by which an `Api` maps its host to its service."""
 
 _OF_OTHER_HOSTS = ("http1", "http2", "limits", "mounts", "proxy", "transport")
-"""Options of httpx that configure connections; they go to the client for other hosts."""
+"""The httpx options that configure connections.
+
+They are passed to the plain client, which handles the hosts that are not services.
+"""
 
 
 def async_client(
@@ -74,7 +77,7 @@ def _setup(
     backends: tuple[Any, Any],
     options: dict[str, Any],
 ) -> HttpxSetup:
-    """Remove the options about connections from `options` and apply them.
+    """Remove the connection options from `options`, and build the client's shared state from them.
 
     `backends` holds two network backends: the first for plain connections, the second for TLS.
     """
@@ -84,7 +87,8 @@ def _setup(
     trust = {"verify": options.pop("verify", True), "cert": options.pop("cert", None)}
     tls = probe_tls = library.create_ssl_context(trust_env=trust_env, **trust)
     if options.get("http2"):
-        # httpcore makes its context offer HTTP/2, which probes do not speak.
+        # Probes need a separate TLS context. httpcore changes its context to offer HTTP/2, and
+        # probes do not support HTTP/2.
         probe_tls = library.create_ssl_context(trust_env=trust_env, **trust)
     connecting = {name: options.pop(name) for name in _OF_OTHER_HOSTS if name in options}
     plain = client_class(verify=tls, trust_env=trust_env, **connecting)
@@ -111,7 +115,10 @@ def _setup(
 
 
 def _name(request: Any) -> str:
-    """Return the name to look up. It includes any port, so a URL with one names no service."""
+    """Return the service name to look up.
+
+    The name includes the URL's port if there is one, so a URL with a port never names a service.
+    """
     url = request.url
     host: str = url.host if url.port is None else f"{url.host}:{url.port}"
     services = request.extensions.get(SERVICES)

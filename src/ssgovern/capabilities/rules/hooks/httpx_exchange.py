@@ -61,7 +61,7 @@ class HttpxFamily:
         self.core = core = import_module(library.__name__.replace("httpx", "httpcore"))
         self.errors = {getattr(core, name): getattr(library, name) for name in _FAILURES}
         self.core_errors = tuple(self.errors)
-        # The client checks that a body is of its own library's class.
+        # The client requires a body to be an instance of its library's stream class.
         self.async_body = type("Body", (_AsyncBody, library.AsyncByteStream), {})
         self.blocking_body = type("Body", (_BlockingBody, library.SyncByteStream), {})
 
@@ -76,7 +76,7 @@ family_of = functools.cache(HttpxFamily)
 
 
 class HttpxSetup:
-    """The shared state of one client's requests. `plain` is the client for all other hosts.
+    """The shared state of one client's requests. `plain` handles hosts that are not services.
 
     `unset` holds httpx's default time-outs if the user set none. A rule may lengthen them.
     """
@@ -175,7 +175,8 @@ class _HttpxExchange(Exchange[Any]):
     def _deadline(self, call: GovernedCall) -> _Deadline:
         if call.timeout_s is None:
             return _Deadline(self._timeouts, None)
-        # Only a rule may lengthen httpx's default: any sender can claim a long `ssg-timeout`.
+        # Override httpx's default time-outs only if a rule sets the time-out. An inherited deadline
+        # must not lengthen them, because any sender can put a long time in `ssg-timeout`.
         chosen = _NO_TIMEOUTS if self._is_unset and call.has_rule_timeout else self._timeouts
         return _Deadline(chosen, monotonic() + call.timeout_s)
 
@@ -194,7 +195,8 @@ class _HttpxExchange(Exchange[Any]):
             content=request.stream,
             extensions={**request.extensions, "timeout": deadline},
         )
-        # Assigned afterwards: the constructor would check every name and value again.
+        # Assign the headers after construction, because the constructor would validate every name
+        # and value again.
         replaced = dict(added)
         outgoing.headers = [each for each in self._headers if each[0].lower() not in replaced]
         outgoing.headers += added

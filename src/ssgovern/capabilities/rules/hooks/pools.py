@@ -121,8 +121,9 @@ class InstancePools(Generic[Pool]):
 
     def on_addresses(self, target: CallTarget, addresses: Container[str]) -> None:
         """Retire the pools of instances that are no longer listed, and close the unused ones."""
-        # Not at once: the caller may hold the governor's lock. A thread inside `lease` holds this
-        # object's lock, and needs the governor's if the garbage collector ends an abandoned call.
+        # Defer the work to avoid a deadlock. Our caller may hold the governor's lock, and the work
+        # needs this object's lock. A thread inside `lease` can take the two locks in the opposite
+        # order, if the garbage collector ends an abandoned call there.
         asyncio.get_running_loop().call_soon(self._retire_unlisted, target, addresses)
 
     def _retire_unlisted(self, target: CallTarget, addresses: Container[str]) -> None:
@@ -203,7 +204,8 @@ _all: weakref.WeakSet[InstancePools[Any]] = weakref.WeakSet()
 
 
 def _forget_inherited() -> None:
-    # A connection shared with the parent would mix up the responses of two processes.
+    # After a fork, drop the parent's connections. If both processes used a connection, they would
+    # receive each other's responses.
     for pools in _all:
         pools._forget()
 

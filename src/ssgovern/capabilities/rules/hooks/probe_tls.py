@@ -9,7 +9,11 @@ import ssl
 
 @functools.lru_cache(16)
 def probe_context(trust: bool | str, cert: str | tuple[str, str] | None = None) -> ssl.SSLContext:
-    """`trust` is True for the system's CAs, False for no check, or a file or folder of CAs."""
+    """Return a TLS context for probes.
+
+    `trust` is True to use the system's CAs, False to skip verification, or the path of a file or
+    folder of CAs.
+    """
     if isinstance(trust, bool):
         context = ssl.create_default_context()
         if not trust:

@@ -203,7 +203,8 @@ class _RequestsExchange(BlockingExchange[requests.Response]):
                 # Read within the attempt, so that a broken body is retried.
                 response.content  # noqa: B018
         finally:
-            # A stream survives the closing of its pool: urllib3 closes only idle connections.
+            # Release the pool even if the body is still streaming. Closing the pool does not break
+            # the stream, because urllib3 closes only idle connections.
             lease.users.discard(outgoing)
             if pools.retired:
                 for adapter in pools.take_unused():

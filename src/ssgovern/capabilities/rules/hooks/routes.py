@@ -27,7 +27,8 @@ def asgi_route(scope: Mapping[str, Any], root_path: str) -> str:
         has_django = "django.urls" in sys.modules
         return _django_route(scope["path"].removeprefix(root_path)) if has_django else ""
     if "fastapi" in scope:
-        # The route of an included router does not know the prefix under which it was included.
+        # If the route belongs to an included router, it lacks the router's prefix. So prefer
+        # FastAPI's route context, which has the full path.
         route = scope["fastapi"].get("effective_route_context") or route
     template: str = getattr(route, "path_format", None) or getattr(route, "path", "")
     mounted = scope.get("root_path", "")

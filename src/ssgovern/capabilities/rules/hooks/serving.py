@@ -25,7 +25,9 @@ class Connecting(TypedDict, total=False):
     tls: TlsOption
     token: TokenSource | None
     cache_dir: str
-    """Only for the connection that follows services and rules."""
+    """Applies only to the connection that follows services and rules, not to the connection that
+    registers.
+    """
 
 
 class Options(Connecting, Place, total=False):
@@ -52,14 +54,17 @@ class ServedService:
             self.governor.connect_with(**connecting)
         connecting.pop("cache_dir", None)
         self.connecting = cast("Connecting", connecting)
-        """The arguments for the connection that registers."""
+        """The arguments for the connection that registers this instance."""
 
     def guard(self) -> ServiceGuard:
         """Return the service's guard without waiting for its rules."""
         return self.governor.guard(self.name, group=self.group)
 
     def identify(self, port: int | None) -> None:
-        """Make this service the caller of the process's calls. Raises InvalidArgumentError."""
+        """Identify the process's outgoing calls as coming from this service.
+
+        Raises InvalidArgumentError.
+        """
         place = self.place
         own = {key: str(place.get(key) or "") for key in ("host", "version", "zone")}
         labels = {**(place.get("metadata") or {}), **{k: v for k, v in own.items() if v}}

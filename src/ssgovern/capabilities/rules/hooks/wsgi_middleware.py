@@ -85,7 +85,8 @@ class _WsgiBody:
         finally:
             CURRENT.reset(token)
         if context.deadline:
-            # The caller's time-out covered only the head of a streamed response.
+            # The response is streamed, and the caller's time-out applies only until the headers are
+            # sent. So drop the deadline.
             context.deadline.clear()
         return chunk
 

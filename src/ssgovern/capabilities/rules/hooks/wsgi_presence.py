@@ -43,7 +43,7 @@ its own handlers.
 
 
 class WsgiPresence:
-    """The registration of one process, started again in each worker that a master forks."""
+    """The registration of one process. It starts afresh in each worker that a master forks."""
 
     def __init__(
         self,
@@ -68,7 +68,8 @@ class WsgiPresence:
         atexit.register(self.close)
         self._start()
         if listening_at(listen) is not None:
-            # A worker that loads the application itself has already set its handler.
+            # The socket is already listening, so this may be a worker that loads the application
+            # after the fork. Such a worker has already set its signal handler.
             self._maybe_hold_signal()
 
     def on_request(self) -> None:
@@ -183,7 +184,8 @@ class WsgiPresence:
                 if self._signalled_s is not None and not self._is_drained:
                     await presence.drain(timeout=self._drain_s, grace=self._grace_s)
                     if presence.registration is None:
-                        # Another worker on this port may be registered, so requests may arrive.
+                        # This worker is not registered, but another worker on the same port may be.
+                        # Requests may then still arrive, so wait for the grace period.
                         await asyncio.sleep(self._grace_s)
                     self._pass_signal_on()
                 await woken.wait()

@@ -16,7 +16,7 @@ from ssgovern.service.access import Principal
 
 
 async def store_of(context: ApiContext, request: ApiRequest) -> RuleStore:
-    """Return the rules of a path's namespace and group, to be changed in the caller's name."""
+    """Return the rule store for the namespace and group in the URL, acting as the caller."""
     principal: Principal | None = request.scope.get(WHO)
     return RuleStore(
         await context.backend.gateway.registry(request.path["namespace"]),

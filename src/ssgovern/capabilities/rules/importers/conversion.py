@@ -100,7 +100,10 @@ class ForeignFields:
         return self.text(name, str(default)).lower() == "true"
 
     def word(self, name: str, words: Sequence[str]) -> str:
-        """Return an enumeration's value, given by name or number. The default is the first."""
+        """Return the value of an enumeration field, which may hold a name or an index into `words`.
+
+        The default is the first word.
+        """
         word = self.text(name, "0").upper()
         return words[int(word)] if word in map(str, range(len(words))) else word
 
@@ -150,7 +153,11 @@ class Conversion:
 
     @contextmanager
     def converting(self, origin: str, fields: ForeignFields | None = None) -> Iterator[None]:
-        """Attribute the block's notes to one foreign rule, and report its unread fields."""
+        """Wrap the conversion of one foreign rule.
+
+        Notes made inside the `with` block are attributed to `origin`. Fields that the block did not
+        read are reported at the end.
+        """
         outer, self._origin = self._origin, origin
         try:
             yield
@@ -163,7 +170,7 @@ class Conversion:
 
     @contextmanager
     def converting_part(self, number: int, fields: ForeignFields) -> Iterator[None]:
-        """Leave out only this part of the present rule if it has no counterpart."""
+        """Wrap the conversion of a part of a rule, so that a failure omits only that part."""
         try:
             yield
         except NotCarriedError as error:
@@ -185,7 +192,8 @@ class Conversion:
         key = service, kind
         earlier, size = self._checked.get(key) or ([], len(_yaml_of(head | {"rules": []}).encode()))
         with self._checking(kind):
-            # Pass only the new rule through YAML: the whole document each time would take minutes.
+            # Write and parse only the new rule as YAML. Doing so with the whole document for every
+            # rule would take minutes.
             alone = check_text(_yaml_of(head | {"rules": [rule]}))
             data = alone.source.data()
             data["rules"] = [*earlier, *data["rules"]]
@@ -238,7 +246,8 @@ def _values_in(file: str, text: str) -> list[Any]:
             try:
                 return [json.loads(text)]
             except json.JSONDecodeError:
-                # The YAML parser accepts JSON with trailing commas, and reports where an error is.
+                # Fall back to the YAML parser, which accepts JSON with trailing commas and reports
+                # the position of an error.
                 text = _STRING_OR_COMMENT.sub(_blank_comment, text).replace("\t", " ")
         return [each.data() for each in read_yaml(text, size_max=limits.RULE_FILE_BYTES_MAX)]
     except (SsGovernError, RecursionError, ValueError) as error:

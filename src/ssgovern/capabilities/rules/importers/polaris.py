@@ -104,7 +104,7 @@ def _labels(fields: ForeignFields, name: str) -> Plain:
 
 
 def _argument(fields: ForeignFields, types: tuple[str, ...]) -> tuple[tuple[str, ...], Any]:
-    """Return the place of an argument in a match, and its patterns."""
+    """Return the match field that an argument converts to, and the argument's patterns."""
     type_, key = fields.word("type", types), fields.text("key")
     patterns = _patterns(fields.child("value"))
     if type_ in _NAMED:
@@ -134,7 +134,7 @@ def _caller(fields: ForeignFields) -> str:
 def _interface(condition: ForeignFields) -> Plain:
     patterns = _patterns(condition)
     if isinstance(patterns, str) and re.fullmatch(r"\w+", patterns):
-        # A bare name is the method of an RPC, and would never fit a path.
+        # A bare name is the method of an RPC. It could never match a path.
         return {"rpc": f"*/{patterns}"}
     first = as_list(patterns)[0].lstrip("!~^.*(?:")
     is_rpc = bool(re.match(r"\w+(\\?\.\w+)+/", first))
@@ -166,7 +166,10 @@ def _routing(fields: ForeignFields, conversion: Conversion) -> None:
 
 
 def _sources(rule: ForeignFields, caller: str, conversion: Conversion) -> Plain:
-    """Return a route's match. Newer consoles keep its conditions beside `sources`."""
+    """Convert a route's sources to a match.
+
+    Newer Polaris consoles store the conditions in `arguments`, next to `sources`.
+    """
     traffic = rule.child("arguments")
     if 0 < traffic.number("randomPercent") < 100:
         raise NotCarriedError("it applies to a random share of the calls: write a split")

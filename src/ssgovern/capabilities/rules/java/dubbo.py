@@ -106,7 +106,7 @@ def _encoded(version: str, **members: object) -> bytes:
 
 
 def _is_only_http(match: Match) -> bool:
-    """Whether a match needs something that no Dubbo call has."""
+    """Whether a match requires an HTTP method, path, query or cookie, which Dubbo calls lack."""
     needs = (match.method, match.path, *(each for _, each in (*match.query, *match.cookies)))
     return any(pattern[:1] != "!" for patterns in needs for pattern in patterns)
 
@@ -232,7 +232,9 @@ def _route_conflict(earlier: Expression[RouteRule, _Condition], rule: RouteRule,
         return ""
     if earlier.translation is None:
         return "which is left out"
-    # Dubbo filters the providers that the earlier rule chose, and ignores an empty result.
+    # Dubbo applies both rules: the later rule filters the providers that the earlier rule chose.
+    # That is harmless if the filter keeps all of them, or if it keeps none and Dubbo ignores the
+    # empty result.
     harmless = all(
         {*later} <= {*chosen} or (rule.otherwise == "any" and are_disjoint(chosen, later))
         for chosen in _targets(earlier.rule)
@@ -286,7 +288,7 @@ def render_overrides(key: str, rules: RuleSet) -> bytes | None:
 
 
 def _methods(override: _Override, interface: str) -> list[str]:
-    """Return the methods that an override is limited to; none if it covers the interface."""
+    """Return the methods that an override applies to; an empty list means the whole interface."""
     methods = override.selection.methods.get(interface, [])
     return [] if "*" in methods else methods
 

@@ -81,7 +81,7 @@ def require_only(match: Match, *allowed: str) -> None:
 
 
 def depends_only_on_caller(match: Match) -> bool:
-    """Whether the name of the calling service decides a match."""
+    """Whether a match depends only on the name of the calling service."""
     inner = (*match.any, *([] if match.not_ is None else [match.not_]))
     own = {*conditions_of(match)} <= {"caller", "any", "not"}
     return own and all(map(depends_only_on_caller, inner))

@@ -183,7 +183,8 @@ def _limit(rule: LimitRule, resource: str) -> SentinelRule:
 def _per_key(rule: LimitRule, resource: str) -> SentinelRule:
     require(len(rule.by) == 1, "it counts by one key only")
     require(not rule.wait_s, "it cannot 'wait' in a limit with 'by'")
-    # A separate resource keeps the rule from counting an unrelated first argument.
+    # Give the rule a separate resource name. On the shared resource, Sentinel would count by the
+    # first argument of the call, which is unrelated to the rule's key.
     named = {"resource": f"{resource} by {rule.by[0]}".lstrip(), "paramIdx": 0}
     if rule.rate is None:
         return SentinelRule("param-flow", {**named, "grade": _THREADS, "count": rule.concurrency})
@@ -200,8 +201,9 @@ def _per_key(rule: LimitRule, resource: str) -> SentinelRule:
 
 def _breakers(service: str, rules: RuleSet) -> Iterator[Expression[BreakerRule, SentinelRule]]:
     def conflict(earlier: Expression[BreakerRule, SentinelRule], *_: object) -> str:
-        # Breakers of other levels do not compete. Neither does one that matches only by caller,
-        # because `Callee.rules_for` gives each caller only the first such breaker.
+        # An earlier breaker does not conflict if its level is not `service`. It also does not
+        # conflict if it matches only by caller, because `Callee.rules_for` gives each caller only
+        # the first such breaker.
         if earlier.rule.level != "service" or depends_only_on_caller(earlier.rule.match):
             return ""
         return "which comes first"

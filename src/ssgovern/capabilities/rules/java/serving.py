@@ -162,7 +162,10 @@ class JavaItems:
                 await asyncio.sleep(_RETRY_S)
 
     def _end_rules(self) -> float | None:
-        """Invalidate each `RuleBook` with an ended rule; return the time to the next check."""
+        """Invalidate each `RuleBook` in which a rule has ended.
+
+        Return the seconds until the next check, or None if no rule has an end time.
+        """
         now_s, waits = self._wall_ms() / 1000.0, []
         for source in self._sources.values():
             if (ends_s := source.ends_s) is not None:

@@ -28,7 +28,10 @@ REGEX_INPUT_CHARS_MAX = 1024
 
 
 def always(_: object) -> bool:
-    """The predicate of an empty match. Callers may compare with it to skip the call."""
+    """Return True. This is the predicate of an empty match.
+
+    Code may test for `predicate is always` to avoid calling it.
+    """
     return True
 
 
@@ -55,7 +58,7 @@ def compile_match(match: Match) -> Predicate:
 
 
 def compile_patterns(patterns: Patterns) -> ValueTest:
-    """Return a test of one value, which is None if it is absent."""
+    """Return a function that tests one value against the patterns. An absent value is None."""
     wanted, unwanted = split_negated(patterns)
     tests = [_one_of(wanted)] if wanted else []
     if unwanted:
@@ -192,7 +195,8 @@ def _on(read: Callable[[_T], _V], test: Callable[[_V], bool]) -> Callable[[_T], 
     return lambda subject: test(read(subject))
 
 
-# Pairs of closures cost less per call than `all` or `any` over a generator.
+# `_all_of` and `_any_of` nest closures in pairs, which is faster per call than `all` or `any` over
+# a generator.
 
 
 def _all_of(tests: Sequence[Callable[[_T], bool]]) -> Callable[[_T], bool]:

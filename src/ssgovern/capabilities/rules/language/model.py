@@ -294,7 +294,7 @@ class AlarmRule(Rule):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LaneEntrance:
-    """At which services, and on which conditions, a request without a lane enters the lane."""
+    """The services at which a request without a lane enters the lane, and the conditions for it."""
 
     at: Patterns
     """The names of the calling services that assign the lane, or `gateway`."""

@@ -48,7 +48,7 @@ _FRAMING = ("content-length", "transfer-encoding", "connection")
 
 
 class ReadDocument(NamedTuple):
-    """The part of a document that a client can read."""
+    """A document as a client has parsed it, without the rules that the client cannot read."""
 
     document: RuleDocument | None
     skipped: tuple[str, ...]
@@ -484,7 +484,8 @@ def _document(data: object) -> tuple[RuleDocument, list[RuleSyntaxError]]:
     if isinstance(data, dict) and str(data.get("kind")).strip().lower() == "lane":
         return _lane(data), []
     if isinstance(data, dict) and "kind" in data:
-        # An unknown kind explains the unknown fields beside it, so report it first.
+        # Check `kind` first. If the kind is unknown, its fields are unknown too, and an error about
+        # them would mislead.
         read_fields({"kind": data["kind"]}, _DOCUMENT)
     given = read_fields(data, _DOCUMENT, ("kind", "service", "rules"))
     empty = RuleDocument(

@@ -94,7 +94,7 @@ class Way:
     instances: tuple[Instance, ...]
     """Empty if these calls fail."""
     is_widened: bool = False
-    """Whether no instance in scope has the labels in `to`, so that all of them are used."""
+    """True if no instance in scope has the labels in `to`, so all instances in scope are used."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -105,11 +105,11 @@ class RuleDecision:
     entered: LaneRule | None
     """The lane that the request enters at this caller."""
     may_enter: tuple[tuple[LaneRule, float], ...]
-    """Lanes that such a request may enter instead, by random selection."""
+    """The lanes that the request may enter instead by random selection, each with its share."""
     switch: SwitchRule | None
     caller_limits: tuple[LimitRule, ...]
     breakers: Mapping[str, BreakerRule]
-    """By level."""
+    """The breaker that applies at each level."""
     scope: str
     """`lane`, `baseline` or `all`: the instances among which the route chooses."""
     in_scope: tuple[Instance, ...]

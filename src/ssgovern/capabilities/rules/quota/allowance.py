@@ -2,8 +2,9 @@
 
 Pure, and not thread-safe. No call waits for the primary. A client that has no share yet assumes
 that the limit is split equally among the clients that it last knew of. If the limit turns out to be
-contended (demand exceeds it), those calls are deducted from the client's first share. In the first
-second of a limit's use, a client admits no more than its shares earn in that second.
+contended (demand exceeds it), those calls are deducted from the client's first share. During the
+first second in which a limit is used, a client has no burst: it admits only as many calls as its
+shares allow in one second.
 """
 
 from __future__ import annotations
@@ -25,9 +26,12 @@ CROWDED_PER_S = 50.0
 Random variation in the calls then makes shares inexact.
 """
 COLD_PART = 0.9
-"""The part of the limit that a cold start admits. The rest covers calls before the first shares."""
+"""The fraction of the limit that is admitted during a cold start.
+
+The rest is a reserve for the calls that clients admit before they receive their first shares.
+"""
 _CROWDED_PART = 0.99
-"""The part of its share that a client uses while the limit is crowded and contended.
+"""The fraction of its share that a client uses while the limit is crowded and contended.
 
 The margin makes it rare for random variation to push the total above the limit.
 """
@@ -77,7 +81,8 @@ class _DemandMeter:
 
     def add(self, calls: int, seconds: float) -> None:
         self._recent_per_s += (calls / seconds - self._recent_per_s) * _weight(seconds, _RECENT_S)
-        # The period in which a jump was seen usually includes calls from before it.
+        # Be quicker to correct the estimate just after a jump. The period in which the jump was
+        # seen usually includes calls from before the jump, so its rate is inexact.
         is_fresh = self._age_s < 1.5 * limits.QUOTA_REPORT_MS / 1000.0
         if not self._age_s or self._differs(calls / seconds, seconds * (4 if is_fresh else 1)):
             self.per_s = self._recent_per_s = calls / seconds
@@ -110,7 +115,9 @@ class Allowance:
         """The highest recent share. It sets the bucket's size, so that batches of calls fit."""
         self._due = 0.0
         self._advance_until_s = 0.0
-        """After a jump in demand, the client may use its fair share early, until this time."""
+        """After a jump in demand, the client may use its fair share before the primary grants it.
+        This is the time at which that permission ends.
+        """
         self._tokens = 0.0
         self._borrowed = 0
         self._filled_s = self._reported_s = self._called_s = self._trusted_until_s = 0.0
@@ -118,7 +125,9 @@ class Allowance:
         self._meter = _DemandMeter()
         self._is_cut_off = self._is_contended = self._is_recovering = False
         self._cold_until_s = self._cold_calls = 0.0
-        """During a cold start, the calls that the shares have earned less those admitted."""
+        """`_cold_calls` is the number of calls that the shares have allowed so far in a cold start,
+        minus the number of calls admitted.
+        """
         self.configure(rule)
 
     def __repr__(self) -> str:
@@ -134,7 +143,7 @@ class Allowance:
 
     @property
     def is_hurried(self) -> bool:
-        """Whether to report early, to receive a fair share that other clients still hold."""
+        """Whether to report early, because other clients still hold much of this one's share."""
         return self._share < 0.75 * self._due
 
     @property
@@ -154,12 +163,12 @@ class Allowance:
 
     @property
     def may_ask(self) -> bool:
-        """Whether the primary knows all clients, so that one counter can decide for them."""
+        """Whether the primary knows all clients, so that its counter can decide their calls."""
         return self._held is not None and not (self._is_recovering or self._is_cut_off)
 
     @property
     def overload_share(self) -> float | None:
-        """This client's share if the limit is contended and past its cold start; else None."""
+        """This client's share if demand exceeds the limit and the cold start is over; else None."""
         return self._share if self._is_contended and not self.is_cold else None
 
     @property

@@ -1,9 +1,9 @@
 """The counters of limits that are too small to divide, on the primary of the service's shard.
 
 Pure. This is soft state: a primary that lacks a counter starts from the client's estimate, so that
-a failover does not give every key a new burst. For a while it then admits only the rate of the
-clients that have contacted it, because the other clients are still admitting their part of the rate
-locally.
+a failover does not give every key a new burst. For a while after that, the primary admits only the
+part of the rate that belongs to the clients that have contacted it. The other clients are still
+admitting their parts locally.
 """
 
 from __future__ import annotations
@@ -29,7 +29,8 @@ class Bucket(NamedTuple):
     wait_s: float = 0.0
     cold_calls: float = 0.0
     cold_s: float = 0.0
-    """For this long, a new counter admits `cold_calls` in total, with no burst on top."""
+    """For its first `cold_s` seconds, a new counter admits only `cold_calls` calls, with no burst.
+    """
 
     def has_room(self, used: float) -> bool:
         """Whether one more call is admitted, possibly after a delay."""
@@ -86,7 +87,11 @@ def _has_cooled(counter: _Counter, bucket: Bucket, now_s: float) -> bool:
 
 
 class CounterTable:
-    """The counters of one node. Eviction is per owner: a service's caller or callee side."""
+    """The counters of one node.
+
+    Counters are grouped by owner, which is the caller side or the callee side of a service.
+    Eviction works on one owner at a time.
+    """
 
     def __init__(self) -> None:
         self._owners: OrderedDict[Hashable, OrderedDict[bytes, _Counter]] = OrderedDict()
@@ -131,7 +136,8 @@ class CounterTable:
         if recovery is not None:
             if claim.session not in recovery.shares:
                 recovery.shares[claim.session] = claim.share
-                # A client with few calls underestimates the level, and may be the first to ask.
+                # Take the highest estimate of any client. The first client to ask may be one with
+                # few calls, whose estimate is too low.
                 used = max(used, min(claim.reading.used, bucket.burst))
             if now_s >= recovery.until_s or len(recovery.shares) > _RECOVERING_CLIENTS_MAX:
                 recovery = None

@@ -37,14 +37,17 @@ class Estimate:
     asked: float = 0.0
     asked_here: float = 0.0
     share: float = 1.0
-    """This client's part of the recent requests."""
+    """The fraction of the counter's recent requests that came from this client."""
 
 
 class Estimates:
     """The most recently used counters of one rule."""
 
     def __init__(self, rule: LimitRule, *, is_divided: bool = False) -> None:
-        """`is_divided` marks a divided limit, which uses a counter only with many clients."""
+        """`is_divided` is True for a limit that is normally divided into shares.
+
+        Such a limit uses a counter only while it has many clients.
+        """
         self._is_divided = is_divided
         self._known: OrderedDict[bytes, Estimate] = OrderedDict()
         self.configure(rule)
@@ -92,11 +95,12 @@ class Estimates:
     def take_alone(self, estimate: Estimate) -> CallVerdict:
         """Decide a call locally, by the rule's `alone` setting.
 
-        The next answer replaces this count.
+        The primary's next answer overwrites the local count.
         """
         if self._alone != "last-share":
             return ADMITTED if self._alone == "open" else CLOSED
-        # Require room for one call per client, or all clients would admit one at the same moment.
+        # Require room for one call from every client. Otherwise all clients would see the same free
+        # place and admit a call at the same moment.
         before = estimate.used_alone + min(1.0 / estimate.share, self.bucket.burst) - 1.0
         if not self.bucket.has_room(before):
             return self._rejection(before)
@@ -108,7 +112,8 @@ class Estimates:
         estimate = self.of(counter, now_s)
         estimate.used = estimate.used_alone = reading.used
         estimate.asked = max(reading.asked, 1.0)
-        # Leave this request out: counting it would raise the share of every client.
+        # Compute the share from the earlier requests only. The current request is always this
+        # client's own, so counting it would make every client overestimate its share.
         earlier = estimate.asked - 1.0
         estimate.share = min(1.0, max(estimate.asked_here, 0.5) / earlier) if earlier > 0.5 else 1.0
         estimate.asked_here += 1.0

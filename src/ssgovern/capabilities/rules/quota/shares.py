@@ -24,7 +24,9 @@ COLD_S = 1.0
 During a cold start, the burst counts towards the rate instead of being allowed on top of it.
 """
 _UNCLAIMED = WHOLE // 10
-"""The part of the limit that a new primary may grant until a client reports an old share."""
+"""The most that a new primary may grant before any client has reported a share from the old
+primary.
+"""
 
 
 class GrantedShare(NamedTuple):
@@ -49,7 +51,7 @@ class _Division:
     recovers_until_s: float
     cold_until_s: float
     claimed: int = 0
-    """The shares that holders brought from an earlier primary."""
+    """The sum of the shares that clients report having received from an earlier primary."""
     holders: int = 0
     demand: int = 0
     granted: int = 0
@@ -57,7 +59,8 @@ class _Division:
     def capacity(self, now_s: float) -> int:
         if now_s >= self.recovers_until_s:
             return WHOLE
-        # Clients that have not reported yet still use their last shares.
+        # During recovery, do not hand out the whole limit: clients that have not reported yet are
+        # still using their old shares.
         return min(WHOLE, max(self.claimed or _UNCLAIMED, self.granted))
 
     def due(self, demand: int, capacity: int) -> int:
@@ -130,7 +133,8 @@ class ShareTable:
         due = division.due(demand, capacity)
         others = division.granted - holding.share
         share = min(due, capacity - others)
-        # A client that missed the last answer may miss this one too, and keep its old share.
+        # A client that missed the last answer may miss this answer too and go on using its old
+        # share, so keep that share reserved.
         kept = 0 if held == holding.sent else min(held, capacity - others)
         holding.share, holding.sent = max(share, kept), share
         holding.reported_s, holding.demand = now_s, demand

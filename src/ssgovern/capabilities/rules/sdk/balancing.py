@@ -77,7 +77,8 @@ class UpstreamPool:
         self._random = rng.random
         self._weights = [each.instance.weight for each in upstreams]
         self.fresh_until_s = inf
-        """While an instance warms up, the time at which the weights must be computed again."""
+        """The time at which the weights must be recomputed; infinite unless an instance warms up.
+        """
         for index, upstream in enumerate(upstreams if balance.warmup_s else ()):
             if (warmth := (now_s - upstream.since_s) / balance.warmup_s) < 1.0:
                 self._weights[index] *= max(WARMUP_FLOOR, warmth)

@@ -81,7 +81,7 @@ class Circuit:
         self.window = SlidingCount(group.rule.open_when.within_s)
         self._issued = 1
         self.permit = 1
-        """The permit of all calls while the circuit is closed; `NO_PERMIT` while it is not."""
+        """While the circuit is closed, every call gets this permit. Otherwise it is `NO_PERMIT`."""
         self.opened_at_s = self._closed_at_s = -inf
         self._in_a_row = self._openings = self._passed = 0
         self._probes: dict[int, float] = {}
@@ -247,7 +247,7 @@ class BreakerGroup:
     def on_transition(self, circuit: Circuit, reason: str) -> None:
         """Note that a circuit opened or closed."""
         if self.circuits.get(circuit.key) is not circuit:
-            # A late outcome for a circuit that was dropped.
+            # The circuit has been dropped, and a late outcome changed its state. Ignore that.
             return
         if circuit.permit:
             del self.opened[circuit.key]

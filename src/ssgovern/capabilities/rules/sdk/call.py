@@ -107,7 +107,11 @@ class CalledService(Protocol):
 
 
 class GovernedCall(Passage):
-    """Check `ticket`, then `refusal`; send to `upstream`; report the outcome; always call `end`."""
+    """One call, as a hook drives it.
+
+    The hook waits for `ticket` if it is set, and stops if `refusal` is set. Otherwise it sends the
+    request to `upstream` and reports the outcome. It must always call `end`.
+    """
 
     __slots__ = (
         "_attempt_s",
@@ -147,12 +151,14 @@ class GovernedCall(Passage):
     mirror: Upstream | None
     """The instance that gets a copy of the first attempt."""
     _circuit: Circuit | None
-    """The instance's breaker, until the attempt has an outcome."""
+    """The breaker of the attempt's instance. It is kept until the attempt has an outcome."""
     _permit: int
     _permits: tuple[tuple[Circuit, int], ...]
-    """The breakers of the service and the method, until the call has an outcome."""
+    """The breakers of the service and the method, each with this call's permit. They are kept until
+    the call has an outcome.
+    """
     _stalled: RoutePlan | None
-    """The route whose injected delay is holding the call."""
+    """The route that has injected a delay, while the call waits for that delay."""
     _tried: tuple[str, ...]
     """The instances of earlier attempts."""
     _parent: TraceParent | None
@@ -288,7 +294,7 @@ class GovernedCall(Passage):
             self._maybe_mirror(route, route.mirror, now_s)
 
     def _present_route(self) -> RoutePlan | None:
-        """Match the routes again, so that a call does not reach new instances by an old route."""
+        """Match the routes again, so that an outdated route is not applied to new instances."""
         self._routes = routes = self._target.routes
         return next((each for each in routes if each.matches(self._facts)), None)
 
@@ -314,7 +320,8 @@ class GovernedCall(Passage):
         return True
 
     def _patience_s(self, now_s: float) -> float:
-        # Slightly longer than the time-out, so that a probe that times out still counts as failed.
+        # Wait slightly longer than the call's time-out, so that a probe that times out is still
+        # counted as failed.
         return PROBE_PATIENCE_S if self._deadline_s == inf else self._deadline_s - now_s + 1.0
 
     def _maybe_inject(self, route: RoutePlan, now_s: float) -> bool:
@@ -456,7 +463,10 @@ class GovernedCall(Passage):
     # --- after an attempt ------------------------------------------------------------------
 
     def answered(self, status: int) -> float | None:
-        """Report the head of a response. Return the pause before `retry`, or None for no retry."""
+        """Report the status of a response.
+
+        Return the seconds to wait before calling `retry`, or None if the call is not retried.
+        """
         if status in self._target.plain_statuses:
             # Breakers and retries ignore this status, so skip the lock and let `end` record it.
             self._status = status
@@ -464,7 +474,7 @@ class GovernedCall(Passage):
         return self._on_outcome(status, "")
 
     def failed(self, error: AttemptError) -> float | None:
-        """Report an attempt without a response, and return as `answered` does.
+        """Report an attempt that got no response. The result is the same as for `answered`.
 
         If called after the final response, it reports that reading the body failed, which is never
         retried.
@@ -618,7 +628,8 @@ class GovernedCall(Passage):
             return None
 
         if error == "connect" and now_s < self._deadline_s and self._has_untried(now_s):
-            # No request reached the service, so this retry adds no load and needs no budget.
+            # The request never reached the service, so a retry adds no load. It needs no pause and
+            # does not use the retry budget.
             pause_s = 0.0
         else:
             jitter = self._surroundings.rng.uniform(0.5, 1.5)

@@ -103,7 +103,10 @@ class CallContext:
     def __init__(
         self, identity: CallerIdentity | None, carried: Mapping[str, str], now_s: float, seed: int
     ) -> None:
-        """`carried` holds the request's `CARRIED` headers, and `seed` is 192 random bits."""
+        """`carried` holds the request's headers that are in `CARRIED`.
+
+        `seed` is 192 random bits.
+        """
         self.identity = identity
         """The service that serves the request; None outside a request."""
         self._carried = carried
@@ -116,8 +119,8 @@ class CallContext:
         self.calls: list[EndedCall] = []
         """The request's first calls, kept in case the request turns out slow or fails.
 
-        If any call's span was already sent to the sink, the first entry is such a call. Copies of
-        the context share the list.
+        If the span of any call has already been sent to the sink, the first entry is one of the
+        calls that were sent. Copies of the context share the list.
         """
         self.deadline: list[float] | None = None
         """A list with at most one monotonic time.
@@ -282,7 +285,7 @@ def join_baggage(lane_name: str, inherited: str, own: str | None) -> str:
         return inherited
     joined = f"{_LANE_MEMBER}={lane_name},{inherited}"
     if len(joined) > limits.BAGGAGE_CHARS_MAX:
-        # The callee would ignore the whole header, so drop the members that do not fit.
+        # The callee ignores a header that is too long, so drop the members that do not fit.
         return joined[: joined.rindex(",", 0, limits.BAGGAGE_CHARS_MAX + 1)]
     return joined.removesuffix(",")
 
@@ -314,7 +317,7 @@ def write_labels(labels: Mapping[str, str], names: tuple[str, ...]) -> str:
 
 
 def _passable(header: str, chars_max: int) -> str:
-    """Return a header if every HTTP and gRPC library can send it on; else ""."""
+    """Return the header's value if every HTTP and gRPC library can forward it; else ""."""
     if len(header) > chars_max or not header.isascii():
         return ""
     header = header.replace("\t", " ").strip(" ")

@@ -27,8 +27,8 @@ REFUSED = 6
 SWITCHED = 7
 """Status classes besides 1 to 5 (1xx to 5xx).
 
-`NO_ANSWER` is an error or a cancellation. A rule answered a `REFUSED` call, and a switch a
-`SWITCHED` one.
+`NO_ANSWER` means an error or a cancellation. `SWITCHED` means that a switch answered the call, and
+`REFUSED` that another rule did.
 """
 STATUS_CLASSES = {status: status // 100 for status in range(100, 600)}
 
@@ -36,7 +36,7 @@ OTHER = "{other}"
 CELLS_PER_DOUBLING = 16
 SHORTEST_S = 1e-6
 SLOW_FACTOR = 5.0
-"""A call is slow if it takes this many times the p99 that its series had at the last drain."""
+"""A call is slow if it takes this many times its series' p99, as measured at the last `drain`."""
 SLOW_CALLS_MIN = 100
 """With fewer calls there is no p99, and `SLOW_DEFAULT_S` applies."""
 SLOW_DEFAULT_S = 1.0
@@ -47,7 +47,7 @@ _TEMPLATES_MAX = 4096
 _without_ids = re.compile(r"/(?![A-Za-z]+[0-9]{1,2}(?:/|\Z))[^/0-9]*+[0-9][^/]*").sub
 _templates: dict[str, str] = {}
 known_template = _templates.get
-"""Returns the result of an earlier `template_of`, or None."""
+"""Returns the cached result of `template_of` for a path, or None."""
 
 SeriesKey = tuple[str, str, str, str, int, str, str, int]
 """The first eight fields of `CallSeries`."""

@@ -38,7 +38,7 @@ FIRST_LIST_S = 5.0
 FIRST_LIST_DOTTED_S = 1.0
 """Replaces `FIRST_LIST_S` for a name with a dot, which is most likely a host on the internet."""
 SILENCE_S = 10.0
-"""After a lookup times out, names with a dot skip the wait for this long.
+"""After a lookup has timed out, calls to names with a dot do not wait for a node for this long.
 
 The period ends early if that lookup is answered.
 """
@@ -64,7 +64,7 @@ class ServiceFollower:
         self.subject = subject
         self.ready: Future[None] = Future()
         """Done when calls need not wait any longer, with or without a list."""
-        # A running future cannot be cancelled by one of the calls that wait for it.
+        # Mark the future as running, so that a call that waits for it cannot cancel it.
         self.ready.set_running_or_notify_cancel()
         self._link = link
         self._registry = registry
@@ -120,13 +120,15 @@ class ServiceFollower:
 
     def _on_rules(self, rules: RuleSet) -> None:
         subject = self.subject
-        # One lock for both, so that no thread's call sees only one of the two changes.
+        # Hold the lock across both changes, so that no call in another thread sees only one of
+        # them.
         with subject.surroundings.lock:
             subject.set_rules(rules, self._limiter_for)
             if self._pairing is not None:
                 self._pairing.pass_list()
         if isinstance(subject, CallTarget) and _has_own(rules, self.key.service):
-            # A switch or a fallback must work while the service has no instance.
+            # A name with its own rules is a service even if it has no instances, so that its
+            # switches and fallbacks still work.
             subject.is_external = False
 
     def _limiter_for(self, rule: LimitRule) -> Limiter:
@@ -150,7 +152,8 @@ class ServiceFollower:
         watch = self._subscribe(target, feed)
         await self._await_first_list(watch, is_dotted)
         if not watch.views[self.key].instances and (is_dotted or not watch.is_current):
-            # Probably an external host: follow no rules, and keep no file, until it has instances.
+            # The name is probably an external host. Do not follow its rules or keep a cache file
+            # for it until it has instances.
             self._set_ready()
             if is_dotted and watches.cache is not None and len(watch.readers) == 1:
                 watches.cache.forget(self.key)

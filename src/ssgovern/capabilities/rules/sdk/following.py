@@ -55,7 +55,10 @@ class RuleFeed:
         self.versions: Mapping[str, ConfigVersion] = {}
         """The versions that `rules` come from, by item name."""
         self.on_received: Callable[[], object] = self.apply
-        """Called when versions arrive or the subscription is rejected. It must lead to `apply`."""
+        """Called when versions arrive or the subscription is rejected.
+
+        A replacement for this callback must make sure that `apply` is called eventually.
+        """
         self.has_unapplied = False
         self._registry = registry
         self._client = CapabilityClient("config", registry)
@@ -167,7 +170,8 @@ class RuleFeed:
         follower = self._followers.get(self.service.service)
         if follower is None:
             return 0
-        # An older node sends no related revisions, and a deletion has no version.
+        # Use both sources of revisions: an older node sends no companions, and a deleted document
+        # has no version.
         needed = [each.service_revision for each in follower.versions.values()]
         for view in follower.views:
             needed += () if view.companions is None else view.companions.needed.values()
@@ -189,7 +193,7 @@ class RuleFeed:
         return [name for name, revision in needed.items() if follower.revision_of(name) < revision]
 
     async def look_for(self, names: list[str]) -> None:
-        """Ask whether missing items have been deleted since. Raises SsGovernError."""
+        """Ask a node whether the missing items have been deleted. Raises SsGovernError."""
         if (follower := self._followers.get(self.service.service)) is not None:
             for name in names:
                 await follower.look_for(name)

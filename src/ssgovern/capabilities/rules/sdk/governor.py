@@ -156,7 +156,8 @@ class Governor:
                 return follower.subject, follower
             target = CallTarget(name, self._surroundings)
             if link is not self._link:
-                # The governor was closed meanwhile; this call alone uses the old client.
+                # The governor was closed in the meantime. Return a target for this call only, and
+                # do not store it.
                 return target, None
             self._make_room()
             if registry is not None:
@@ -207,7 +208,7 @@ class Governor:
         return guard
 
     def load_guard_blocking(self, service: str, *, group: str = DEFAULT_GROUP) -> ServiceGuard:
-        """The form of `load_guard` for threads."""
+        """The blocking version of `load_guard`."""
         guard = self.guard(service, group=group)
         if (follower := self._guard_followers.get((service, group))) is not None:
             self._block_until_ready(follower)
@@ -310,7 +311,7 @@ def governor_of(registry: Registry | blocking.Registry | None = None) -> Governo
     """Return the governor of a client, or the default one. It stays valid in a forked child."""
     if registry is None:
         return _default
-    # Kept on the client, so that the two are collected together.
+    # Store the governor on the client, so that the two are garbage-collected together.
     governor: Governor | None = vars(registry).get("_governor")
     if governor is None:
         governor = Governor(registry)

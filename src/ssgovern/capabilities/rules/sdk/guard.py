@@ -91,7 +91,11 @@ class ServiceGuard:
 
 
 class Admission(Passage):
-    """One request at the callee. Check `ticket`, then `refusal`, and always call `end`."""
+    """One request at the callee.
+
+    The middleware waits for `ticket` if it is set, and rejects the request if `refusal` is set. It
+    must always call `end`.
+    """
 
     __slots__ = ("_guard", "_is_ended", "_started_s", "context", "has_other_span")
 

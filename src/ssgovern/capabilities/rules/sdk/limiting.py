@@ -40,7 +40,9 @@ class Ticket:
         self.granted = granted
         self.is_settled = False
         self.wake: Callable[[], object] | None = None
-        """Set by the waiter, which must then check `is_settled` before it sleeps."""
+        """The callback that wakes the waiter. After setting it, the waiter must check `is_settled`
+        before it sleeps.
+        """
 
     def __repr__(self) -> str:
         return f"<Ticket {self.wait_s:g} s granted={self.granted} settled={self.is_settled}>"
@@ -71,7 +73,10 @@ class Limiter(Protocol):
 
 
 class RateLimiter:
-    """The generic cell rate algorithm: per key, the time at which its bucket is full again."""
+    """Limits a rate with the generic cell rate algorithm.
+
+    For each key, it stores only the time at which the key's bucket will be full again.
+    """
 
     __slots__ = ("_burst", "_full_at", "_interval_s", "_last_s", "_room_s", "_rule")
 
@@ -248,7 +253,8 @@ class Bulkhead:
             return
         lags = policy.loop_lag_s is not None and self._loop_lag_s() > policy.loop_lag_s
         if lags or 2 * places.slow_calls >= places.calls:
-            # Start from the peak: lowering a limit that was never reached would change nothing.
+            # Decrease from the peak concurrency if that is below the limit. Lowering a limit that
+            # was never reached would have no effect.
             places.limit = self._bounded(min(places.limit, places.peak) * ADAPTIVE_DECREASE)
         elif 2 * places.peak >= places.limit:
             places.limit = self._bounded(places.limit + max(1.0, places.limit * ADAPTIVE_INCREASE))

@@ -67,7 +67,7 @@ class RegistryLink:
 
     @property
     def is_closed(self) -> bool:
-        """Whether the client was opened, and since then it, its loop or this link was closed."""
+        """Whether this link, its client or the client's loop was closed after being opened."""
         if self._opened is None:
             return False
         return self._is_left or self._opened[0]._closed is not None or self._opened[1].is_closed()
@@ -81,11 +81,15 @@ class RegistryLink:
         """Schedule a function on the client's loop; do nothing if the loop is gone."""
         if self._opened is not None:
             with contextlib.suppress(RuntimeError):
-                # A fresh context, or every task would keep the trace of the first request.
+                # Use a fresh context. Otherwise every task would inherit the trace of the first
+                # request.
                 self._opened[1].call_soon_threadsafe(function, *arguments, context=Context())
 
     def spawn(self, work: Callable[[], Coroutine[Any, Any, None]], name: str) -> asyncio.Task[None]:
-        """On the client's loop: run a task once the client is open, until it is closed."""
+        """Start a task that waits for the client to open, and runs until the client is closed.
+
+        Call this on the client's loop.
+        """
         assert self._opened is not None, "tasks are spawned on the client's loop"
         registry = self._opened[0]
 

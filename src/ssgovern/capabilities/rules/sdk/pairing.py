@@ -39,7 +39,7 @@ class RulePairing:
         feed: RuleFeed,
         on_list: Callable[[tuple[Instance, ...]], object],
     ) -> None:
-        """The feed's `on_rules` must call `pass_list`, under the same lock as it sets the rules."""
+        """The feed's `on_rules` must set the rules and call `pass_list` while holding one lock."""
         self.has_passed = asyncio.Event()
         """Set once a whole list has taken effect."""
         self._watches = watches
@@ -53,8 +53,8 @@ class RulePairing:
         self._overdue: asyncio.TimerHandle | None = None
         self._is_overdue = False
         self._is_holding = False
-        """Whether the disk cache is kept from writing the service."""
-        # The first list arrives before its rules are requested.
+        """True while the disk cache must not store this service's instance list."""
+        # Start by holding, because the first instance list arrives before its rules are requested.
         self._set_holding(is_holding=True)
         view.users += (self._usage,)
         feed.on_received = self.step
@@ -118,7 +118,8 @@ class RulePairing:
         return self._feed.missing(view.companions)
 
     def _usage(self, _name: str) -> Usage | None:
-        # Returning None delays the acknowledgement of a held list, which would end a drain early.
+        # While a list is held, return None so that the client does not acknowledge it. An
+        # acknowledgement would end a drain too early.
         return None if self._waiting is not None and not self._is_overdue else UNVERSIONED
 
     def _set_holding(self, *, is_holding: bool, agrees: bool = True) -> None:

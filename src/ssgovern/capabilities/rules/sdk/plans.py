@@ -144,7 +144,8 @@ class RoutePlan:
         self._sides = [Destination(portion.to, refusal) for portion in rule.split]
         self._sums = list(accumulate(portion.weight for portion in rule.split))
         self._sticky = compile_key(rule.sticky) if rule.sticky else None
-        # The refusal keeps copies from falling back to the instances that serve real calls.
+        # Give the mirror's destination a refusal. Without one, the copies would fall back to the
+        # instances that serve real calls when the mirror has no instance.
         self.mirror = (
             Destination(rule.mirror.to, CallRefusal("route", service), crosses_lanes=True)
             if rule.mirror

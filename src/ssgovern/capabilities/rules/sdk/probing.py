@@ -40,7 +40,7 @@ async def probe_until_closed(target: CallTarget, circuit: Circuit) -> None:
             probe, left_s = group.rule.probe, circuit.probe_at_s - surroundings.clock()
             upstream = _probed(target, circuit)
         if left_s > 0.0:
-            # In steps, because a new version of the rule may shorten the pause.
+            # Sleep in short steps, because a new version of the rule may shorten the pause.
             await asyncio.sleep(min(left_s, probe.every_s))
             continue
         is_well = upstream is not None and await _responds(
@@ -77,7 +77,8 @@ async def _responds(upstream: Upstream, service: str, path: str, tls: SSLContext
             finally:
                 writer.transport.abort()
     except (OSError, EOFError, UnicodeError):
-        # Time-outs and TLS errors are OSErrors; UnicodeError is a host that DNS cannot encode.
+        # `OSError` covers time-outs and TLS errors. `UnicodeError` means that the host name cannot
+        # be encoded for DNS.
         return False
 
 

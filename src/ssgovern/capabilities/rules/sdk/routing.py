@@ -24,14 +24,14 @@ class Selection:
 
     pool: ZonedPool | CallRefusal
     ejected: Sequence[Upstream]
-    """The ejected instances that would otherwise be selected. These calls may probe them."""
+    """The instances that would be selected if they were not ejected. Calls may probe them."""
     owner_of: Callable[[RequestFacts], Upstream] | None
     """For balancing by hash: returns the instance that a call would get if none were ejected."""
     fresh_until_s: float
 
 
 class LaneMap:
-    """The instances of one service, sorted into lanes."""
+    """The instances of one service, grouped by lane."""
 
     __slots__ = ("_baseline", "_callable", "_service", "_strict", "members")
 
@@ -42,7 +42,7 @@ class LaneMap:
         self._callable = [each for each in upstreams if lacks_only_health(each.instance)]
         self._strict = {lane.name: lane for lane in lanes if lane.otherwise == "fail"}
         self.members: dict[str, list[Upstream]] = {}
-        """By lane.
+        """The instances of each lane.
 
         A lane without a rule consists of the instances whose `lane` label is the lane's name.
         """

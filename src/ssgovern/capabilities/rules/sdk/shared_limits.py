@@ -58,7 +58,7 @@ _REJECTED_S = 5.0
 
 
 def _kind_of(rule: LimitRule) -> type[Allowance | Estimates | RateLimiter]:
-    """Return how a limit is shared. It depends on the rule only, so that all clients agree."""
+    """Return how a limit is shared. This depends only on the rule, so all clients agree."""
     assert rule.rate is not None, "only rate limits are shared"
     calls, per_s = rule.rate
     if not calls:
@@ -67,18 +67,24 @@ def _kind_of(rule: LimitRule) -> type[Allowance | Estimates | RateLimiter]:
 
 
 class _Crowd:
-    """The state of a divided limit for asking the primary per call while it has many clients."""
+    """The state that a divided limit needs in order to ask the primary about each call.
+
+    The limit does so while it has too many clients to be divided exactly.
+    """
 
     def __init__(self, rule: LimitRule, allowance: Allowance) -> None:
         self._allowance = allowance
         self.estimates = Estimates(rule, is_divided=True)
         self.by_share = ADMITTED
-        """The share's verdict on the present call."""
+        """The verdict that the local share gave for the current call."""
         self.taken = 0
         """The calls that the share has admitted since the last request."""
 
     def claim(self, request: quota_pb2.TakeRequest, *, is_sent: bool) -> None:
-        """Describe this client's use of its share, so that the counter continues from it."""
+        """Add this client's use of its share to a request.
+
+        The primary's counter then starts from that state instead of from zero.
+        """
         share = self._allowance.overload_share
         request.used, request.share = (0.0, 1.0) if share is None else (request.burst, share)
         if not self._allowance.is_cold:
@@ -99,7 +105,7 @@ class SharedLimits:
         self._client = CapabilityClient("rules", registry)
         self._side = side
         self._home = service._replace(service=f"@{service.service}/")
-        """A name that routes requests to the shard of the service."""
+        """A key that is used only to route requests to the service's shard."""
         self._loop = asyncio.get_running_loop()
         self.now_s = self._loop.time
         self._tasks: dict[asyncio.Task[None], None] = {}
@@ -109,7 +115,8 @@ class SharedLimits:
         self._awaited_since_s: float | None = None
         """When the current wait for the primary began; None if it has answered every request.
 
-        An answer restarts the wait. A failed request backdates it, so the primary counts as silent.
+        An answer restarts the wait. A failed request moves this time into the past, so that the
+        primary is treated as not responding.
         """
         self._paused_until_s = 0.0
         self._fault = ""
@@ -141,7 +148,8 @@ class SharedLimits:
 
         # Calls may outlive the registry's loop. The rule's `alone` setting then applies.
         with suppress(RuntimeError):
-            # A fresh context, or the task would keep the trace of the call that started it.
+            # Use a fresh context. Otherwise the task would inherit the trace of the call that
+            # started it.
             self._loop.call_soon_threadsafe(start, context=Context())
 
     async def _request(self, verb: str, request: Message, answer: type[M]) -> M | None:
@@ -152,7 +160,8 @@ class SharedLimits:
                 request,
                 answer,
                 key=self._home,
-                # Counting a call twice only errs towards rejecting.
+                # The request is safe to repeat: a call that is counted twice can only make the
+                # limit stricter.
                 repeatable=True,
                 timeout=_REQUEST_S,
             )
@@ -261,8 +270,8 @@ class SharedLimits:
         ticket: Ticket | None,
         alone: CallVerdict,
     ) -> None:
-        # The ticket's wait includes the rule's delay, so a separate timer limits the wait for the
-        # primary.
+        # The ticket's time-out includes the rule's `wait`, so it is too long for the primary's
+        # answer. Limit the wait for that answer with a separate timer.
         timer = None
         if ticket is not None and request.wait_s:
             timer = self._loop.call_later(_ASK_S, self._settle, ticket, alone)
@@ -321,7 +330,8 @@ class SharedLimiter:
                     shared.activate(self._name, state)
                 found: CallVerdict | Ticket = self._take_divided(state)
             else:
-                # Keys may be credentials, and of any length.
+                # Send only a hash of the key, because a key may be a credential and may have any
+                # length.
                 text = key.encode(errors="replace")
                 found = shared.ask(state, blake2b(text, digest_size=16, salt=self._name).digest())
         if isinstance(found, Ticket):

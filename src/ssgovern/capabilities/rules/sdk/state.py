@@ -11,7 +11,7 @@ from ssgovern.capabilities.rules.sdk.target import CallTarget
 
 @dataclass(frozen=True, slots=True)
 class ServedPlace:
-    """How a served service is registered, as far as the program has stated it."""
+    """The instance id and address of a served service, if the program has given them."""
 
     instance_id: str = ""
     host: str = ""
@@ -60,7 +60,7 @@ def loads_of(guards: Iterable[ServiceGuard]) -> dict[str, float]:
     loads: dict[str, float] = {}
     for guard in guards:
         for limit in guard.limits:
-            # A limit with `by` measures its keys, not the service.
+            # Skip limits with `by`: they show the load of single keys, not of the whole service.
             if limit.bulkhead is not None and limit.key_of is None:
                 in_use, waiting, places = limit.bulkhead.usage()
                 load = (in_use + waiting) / max(1, places)

@@ -36,5 +36,5 @@ class Surroundings:
     cannot leave the lock held.
     """
     identity: CallerIdentity = ANONYMOUS
-    """The caller of calls that are made outside any request."""
+    """The identity used for calls that are made while no request is being served."""
     zone: str = ""

@@ -79,7 +79,7 @@ class CallTarget:
         self.name = name
         self.surroundings = surroundings
         self.is_external = True
-        """True until the name has had an instance or a rule of its own."""
+        """True until this host name has had an instance, or a rule written for that name."""
         self.instances: tuple[Instance, ...] = ()
         self.upstreams: dict[str, Upstream] = {}
         self.probe_tls: SSLContext | None = None
@@ -176,7 +176,7 @@ class CallTarget:
         self.announce({instance.address for instance in instances})
 
     def announce(self, addresses: Container[str]) -> None:
-        """Send the addresses that are still called to the listeners."""
+        """Tell the listeners which addresses may still be called."""
         # `valuerefs` is a copy, so other threads may add listeners meanwhile.
         for reference in self.listeners.valuerefs():
             if (listener := reference()) is not None:
@@ -259,7 +259,8 @@ class CallTarget:
         self, lane: str, destination: Destination, plan: CallPlan, group: BreakerGroup, now_s: float
     ) -> Selection:
         """Return the instances for one kind of call, from the cache if possible."""
-        # Lanes come from headers, so all unknown lanes must share one entry.
+        # Lane names come from request headers and are unbounded, so all unknown lanes share one
+        # cache entry.
         key = (lane if lane and lane in self.lanes.members else "", destination, plan, group)
         selection = self.selections.get(key)
         if selection is None or now_s >= selection.fresh_until_s:

@@ -35,13 +35,15 @@ async def _settled(ticket: Ticket) -> None:
     settled = asyncio.Event()
 
     def wake() -> None:
-        # The waiter's loop may have been closed, which must not fail the call that frees a place.
+        # The waiter's loop may have been closed. That error must not reach the other call, which is
+        # waking this one after freeing a place.
         with contextlib.suppress(RuntimeError):
             loop.call_soon_threadsafe(settled.set)
 
     ticket.wake = wake
     if ticket.is_settled:
-        # `Admission._yield_once` relies on a turn of the loop.
+        # Yield once even though the ticket is settled, because `Admission._yield_once` needs the
+        # loop to run other tasks.
         await asyncio.sleep(0)
         return
     timer = loop.call_later(ticket.wait_s, settled.set)

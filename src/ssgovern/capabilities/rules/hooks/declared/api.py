@@ -72,7 +72,7 @@ class Api:
         self._registry = registry
         self._given = client
         self._owned: dict[bool, Any] = {}
-        """Clients by whether they are asynchronous."""
+        """The clients that this object created. The key is True for the asynchronous client."""
         if client is None:
             self._library = require("httpx", "httpx2", needed_by="ssgovern.Api")
         else:
@@ -143,7 +143,7 @@ class Api:
         return self._owned[is_async]
 
     def _may_fall_back(self, operation: DeclaredOperation, error: Exception) -> bool:
-        """Whether a fallback exists and the error is an outage rather than a wrong request."""
+        """Whether there is a fallback, and the error indicates an outage, not a bad request."""
         if operation.declaration.fallback is None:
             return False
         if isinstance(error, self._library.HTTPStatusError):

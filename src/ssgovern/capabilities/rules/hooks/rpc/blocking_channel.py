@@ -146,7 +146,8 @@ class _RpcCallable:
         try:
             return self._attempts.run(self._channels.service, exchange)
         except grpc.RpcError as error:
-            # The library's errors are call objects too, and raise when they are read.
+            # Return the error as the call object. A gRPC error is also a call object, and raises
+            # when the application reads its result.
             return error
 
 
@@ -225,7 +226,8 @@ class _BlockingRpcExchange(RpcExchange, BlockingExchange[Any]):
 
 
 def _connected(channel: Any, timeout_s: float | None) -> bool:
-    # The public `subscribe` would poll from one more thread for each instance.
+    # Use gRPC's private channel object, because the public `subscribe` would start a polling thread
+    # for each instance.
     core = channel._channel
     state = core.check_connectivity_state(True)  # noqa: FBT003
     if state != _READY:

@@ -106,7 +106,10 @@ class RpcChannels:
 
 
 class RpcExchange(Exchange[Any]):
-    """One RPC. Its response is the library's call object, or one that is already settled."""
+    """One RPC.
+
+    Its response is the library's call object, or a finished stand-in if no instance was called.
+    """
 
     method = "POST"
 

@@ -175,7 +175,8 @@ def _enter_blocking(admission: Admission, context: Any) -> bool:
     if admission.ticket is not None:
         wait_blocking(admission)
     if admission.refusal is not None:
-        # This raises in a blocking server, but returns in a thread of an asynchronous one.
+        # `abort` raises in a blocking server. In a worker thread of an asynchronous server, it
+        # returns instead.
         context.abort(*_abort_with(admission))
     return admission.refusal is None
 
