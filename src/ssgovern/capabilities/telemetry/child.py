@@ -28,7 +28,9 @@ _PROGRAM = (
     "import os, sys; os.nice(5); sys.path[:] = sys.argv[1:]; "
     "from ssgovern.capabilities.telemetry.collector.as_child import main; main()"
 )
-"""Runs at a lower priority, so that the node wins when both need the same core."""
+"""The child's program. It lowers its own priority, so that the node runs first when both need the
+same core.
+"""
 _POLL_S = 0.25
 _STOP_S = 5.0
 _PAUSE_S_MIN, _PAUSE_S_MAX = 0.5, 60.0
@@ -90,8 +92,8 @@ async def _run_once(node: Node, config: ServerConfig) -> str:
     nodes = node.access.nodes
     assert nodes is not None, "`open_access` gives them to every node"
     keys = nodes.keys()
-    # Popen does not copy the node's memory, unlike the event loop's own way to start a process. The
-    # new session keeps Ctrl-C from reaching the child; the node stops the child instead.
+    # Use Popen, because the event loop's way of starting a process would copy the node's memory.
+    # The new session keeps Ctrl-C from reaching the child; the node stops the child instead.
     child = subprocess.Popen(
         [sys.executable, "-P", "-c", _PROGRAM, *sys.path],
         stdin=subprocess.PIPE,

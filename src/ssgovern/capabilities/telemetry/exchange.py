@@ -21,17 +21,17 @@ from ssgovern.transport.tls import Trust
 from ssgovern.wire.pb.telemetry_pb2 import CollectorAddress
 
 QUERY_PATH = "/ssg/v1/query"
-"""Answered for all collectors."""
+"""A query to this path is answered with the data of all collectors."""
 PART_PATH = "/ssg/v1/part"
-"""Answered from one collector's own store."""
+"""A query to this path is answered from one collector's own store."""
 TEST_RECEIVER_PATH = "/ssg/v1/test-receiver"
-"""Sends a test message to the receiver of alarms that the body names."""
+"""A request to this path sends a test message to the alarm receiver named in its body."""
 
 _HEAD = re.compile(rb"HTTP/1\.1 ([0-9]{3}) .*?\r\ncontent-length: ([0-9]{1,10})\r\n", re.S | re.I)
 
 
 class AnswerBytes:
-    """Bounds the bytes of collectors' answers that the queries of one process hold together."""
+    """Limits the total size of the collectors' answers that this process holds in memory."""
 
     def __init__(self) -> None:
         self._used = 0

@@ -40,7 +40,10 @@ _UNIT_MS = {"ns": 1e-6, "us": 1e-3, "µs": 1e-3, "ms": 1.0, "s": 1e3, "m": 6e4, 
 _PART = r"([0-9]+(?:\.[0-9]+)?) ?(ns|us|µs|ms|s|m|h)"
 _HOUR_MS, _DAY_MS = 3_600_000, 86_400_000
 _MICROSECONDS_MIN = 10**13
-"""Smaller times are read as milliseconds. This one is in 2286 as ms, and in 1970 as µs."""
+"""A time below this value is read as milliseconds instead of microseconds.
+
+The value is in the year 2286 as milliseconds, and in 1970 as microseconds.
+"""
 _TRACES_MAX = 100
 _SPANS_MAX = 10_000
 """Once a search has read this many spans, further traces have only their matching span."""
@@ -212,7 +215,8 @@ def _trace_of(trace: answers.WholeTrace) -> JaegerTrace:
     services = {span.resource: span.service for span in trace.spans}
     return JaegerTrace(
         trace_id=trace.trace_id,
-        # Grafana shows the warnings of spans only.
+        # Attach the trace's warnings to its first span, because Grafana shows warnings only on
+        # spans.
         spans=[
             _span_of(span, lines.pop(span.span_id, []), None if index else warnings or None)
             for index, span in enumerate(trace.spans)
@@ -256,12 +260,15 @@ def _answer(body: JaegerBody) -> Answer:
 def _range(since_ms: int, until_ms: int) -> dict[str, str]:
     """Return a query's time range fields, omitting an end that is 0."""
     ends = {"since": since_ms, "until": until_ms and until_ms + 1}
-    # With fewer digits, a time would be read as seconds.
+    # Pad to 13 digits, or the time would be read as seconds instead of milliseconds.
     return {name: f"{time_ms:013}" for name, time_ms in ends.items() if time_ms > 0}
 
 
 def _time_ms(given: int) -> int:
-    """Convert microseconds. Grafana's backend sends milliseconds when it fetches a trace by id."""
+    """Convert a time in microseconds, or already in milliseconds, to milliseconds.
+
+    Grafana's backend sends milliseconds when it fetches a trace by id.
+    """
     return given // 1000 if given >= _MICROSECONDS_MIN else given
 
 
@@ -318,7 +325,7 @@ async def _search(context: ApiContext, request: ApiRequest) -> Answer:
                     context, request, queries.TraceQuery, trace_id=hit.trace_id, **around
                 )
             except NotFoundError:
-                continue  # It expired since the search.
+                continue  # The trace has expired since the search found it.
             trace = whole if whole.spans else trace
         encoded.append(_trace_of(trace).model_dump_json(by_alias=True).encode())
         spans, size_bytes = spans + len(trace.spans), size_bytes + len(encoded[-1])
@@ -328,7 +335,7 @@ async def _search(context: ApiContext, request: ApiRequest) -> Answer:
 async def _trace(context: ApiContext, request: ApiRequest) -> Answer:
     when = request.query
     assert isinstance(when, JaegerRange), "the operation declares this type"
-    # Jaeger's own ids have no leading zeros.
+    # Restore the leading zeros, which Jaeger omits from its ids.
     trace_id = request.path["trace"].strip().zfill(32)
     during = _range(_time_ms(when.start), _time_ms(when.end))
     trace = await _ask(context, request, queries.TraceQuery, trace_id=trace_id, **during)

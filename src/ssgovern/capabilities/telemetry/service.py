@@ -54,7 +54,10 @@ def child_id(node_id: int) -> str:
 
 @contextmanager
 def as_final() -> Iterator[None]:
-    """Mark an UnavailableError as final, or a native client would blame the node and reconnect."""
+    """Mark an UnavailableError as final.
+
+    Otherwise a native client would blame the node for the error and reconnect.
+    """
     try:
         yield
     except UnavailableError as error:
@@ -121,8 +124,8 @@ class TelemetryService:
 
     def _sign(self, text: str) -> list[str]:
         assert self.access.nodes is not None, "`open_access` gives them to every node"
-        # Without access control any client can obtain a signature. Sign those with another purpose,
-        # so that they become invalid when access control is turned on.
+        # Without access control any client can obtain a signature. So sign with a different purpose
+        # string in that case, to make the signatures invalid when access control is turned on.
         purpose = "telemetry" if self.access.enforced else "open telemetry"
         return self.access.nodes.sign(f"ss-govern {purpose} {text}".encode())
 
@@ -160,7 +163,8 @@ class TelemetryService:
             else NO_COLLECTOR
         )
         available = [each for each in collectors if each.is_available]
-        # Start at a random collector, to spread the load and not always wait for one that hangs.
+        # Start at a random collector. That spreads the load, and a collector that hangs does not
+        # delay every query.
         first = self.runtime.rng.randrange(len(available) or 1)
         for each in available[first:] + available[:first]:
             try:

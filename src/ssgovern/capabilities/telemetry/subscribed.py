@@ -1,4 +1,4 @@
-"""Which services subscribe to which: the edges that the registry knows before the first call.
+"""Finds which services subscribe to which. These edges are known before the first call.
 
 A client named after a service belongs to that service; governed servers name their clients this
 way. Any other client belongs to the services that it registers. Its subscriptions and its instances

@@ -66,7 +66,8 @@ class RealAlarmCluster:
         return await measure(self._ask, lambda name: self._in(name).services(), rules, starts_ms)
 
     def _in(self, namespace: str) -> Registry:
-        # Other namespaces share the session, as in a node's gateway.
+        # The clients for other namespaces share this client's session, as they do in a node's
+        # gateway.
         return self._registry._scoped(namespace, None)
 
     # --- rules -----------------------------------------------------------------------------

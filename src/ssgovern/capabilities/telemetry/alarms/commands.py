@@ -65,7 +65,7 @@ def _note(text: str) -> None:
 @client_command
 async def list_(target: Target, /, service: str) -> None:
     """Show the alarms that are not ok, the silences, and any problems."""
-    # Imported here, because `--help` should not load pydantic.
+    # Import here, so that `--help` does not load pydantic.
     from ssgovern.capabilities.telemetry.alarms.ledger import AlarmFacts
     from ssgovern.capabilities.telemetry.alarms.wording import place_text, reading_text
 

@@ -175,8 +175,8 @@ class AlarmEvaluator:
             return
         rules = await self._cluster.rules()
         if is_far or not self._is_contiguous:
-            # Skip the earlier intervals: the data that the dead evaluator collected for them is
-            # missing.
+            # Skip the earlier intervals. The previous evaluator collected some of their data, and
+            # that data is missing now that it has died.
             since_ms = until_ms - _STEP_MS
         starts_ms = range(since_ms, until_ms, _STEP_MS)
         found = await self._cluster.measure(rules, starts_ms)
@@ -294,7 +294,10 @@ def _urgent_part(ledger: AlarmLedger) -> object:
 
 
 def _lasting_part(ledger: AlarmLedger) -> bytes:
-    """Return the state whose changes need a checkpoint; it is constant while all is calm."""
+    """Return the part of the ledger whose changes need a checkpoint.
+
+    This part rarely changes while all alarms are `ok`.
+    """
     alarms = [
         (each.key, each.progress.phase, each.progress.streak_s, each.value)
         for each in ledger.stored().alarms

@@ -42,7 +42,8 @@ def update_holds(ledger: AlarmLedger, rules: AlarmRules, now_ms: int) -> None:
         for service in (each.service, EVERY)
     }
     before = {(each.namespace, each.group, each.rule_id): each for each in ledger.holds}
-    # Never evict an old hold for a new one: its switch would stay on.
+    # Reserve room for the existing holds. If a new hold evicted an old one, the old hold's switch
+    # would never be turned off.
     ledger.holds, room = [], limits.ALARMS_HOLDS_MAX - len(before)
     for switch in rules.switches:
         namespace, group, service, rule = switch

@@ -63,7 +63,7 @@ class AlarmProgress(AlarmRecord):
     unseen_s: int = 0
     """How long nothing has been reported for the alarm's service, instance or machine."""
     has_lost_data: bool = False
-    """Whether `no-data` was announced since it fired."""
+    """Whether `no-data` has been announced since the alarm fired."""
 
 
 class TrackedAlarm(AlarmFacts):

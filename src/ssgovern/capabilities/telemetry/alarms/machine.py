@@ -3,7 +3,7 @@
     ok -> pending -> firing <-> clearing -> ok          any phase <-> no-data
 
 Invariants: an alarm fires only after all readings have met the condition for the time `for`, and is
-resolved only after none has met it for the time `clear-after`; an interval without a reading
+resolved only after no reading has met it for the time `clear-after`; an interval without a reading
 neither meets nor fails the condition; an alarm's changes repeat in this order: `firing`, at most
 one `no-data`, `resolved`.
 """
@@ -25,7 +25,8 @@ def advance(
     """
     if is_met is None:
         return _without_reading(alarm)
-    # A sparse reading, such as one a minute, also counts for the intervals since the last one.
+    # If readings are sparse, such as one a minute, each reading also counts for the empty intervals
+    # since the previous reading.
     spanned_s = STEP_S + alarm.quiet_s if alarm.streak_s else STEP_S
     alarm.streak_s = 0 if is_met == alarm.is_open else alarm.streak_s + spanned_s
     alarm.quiet_s = 0

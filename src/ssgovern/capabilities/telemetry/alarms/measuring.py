@@ -21,7 +21,7 @@ A = TypeVar("A", bound=TelemetryAnswer)
 ListServices = Callable[[str], Awaitable[Sequence[ServiceSummary]]]
 
 _SERVICES_MAX, _SERIES_MAX, _POINTS_MAX = 1_000, 2_000, 1_000
-"""The highest limits that the queries allow."""
+"""The highest values that the queries accept for their limits."""
 _PLACEMENT_MS = 120_000
 """A service counts as running on a machine for this long after its last sample."""
 
@@ -68,7 +68,7 @@ class _NamespaceMeasurer:
         available: Counter[str] = Counter()
         for each in services:
             available[each.service] += each.available
-        # The registry has only the current state, so use it for one interval, not for all.
+        # The registry knows only the current instances, so use them for the latest interval only.
         self._intervals[max(self._intervals)].instances = available
 
     async def add_telemetry(self, needed: Collection[AlarmCondition]) -> None:

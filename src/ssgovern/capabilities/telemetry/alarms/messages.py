@@ -98,7 +98,7 @@ def text_of(events: Sequence[AlarmEvent]) -> str:
 
 
 def _chat_text(receiver: AlarmReceiver, events: Sequence[AlarmEvent]) -> str:
-    """Return as many lines as fit, and the number of omitted lines."""
+    """Return the lines that fit into a chat message, followed by a count of the other events."""
     room = _TEXT_BYTES_MAX[receiver.type] - 100
     shown: list[str] = []
     for line in _lines(events):

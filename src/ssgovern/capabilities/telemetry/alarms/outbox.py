@@ -107,7 +107,10 @@ def still_open(ledger: AlarmLedger, receiver: str) -> list[AlarmEvent]:
 
 
 def trim(ledger: AlarmLedger, events_max: int) -> None:
-    """Drop the oldest events, unsent ones last. The start of an open episode always stays."""
+    """Drop the oldest events, beginning with the events that have no unsent message.
+
+    The first event of an open episode is never dropped.
+    """
     open_episodes = {each.episode for each in ledger.alarms}
     droppable = sorted(
         (any(each.status in ("waiting", "sending") for each in event.messages), event.id)

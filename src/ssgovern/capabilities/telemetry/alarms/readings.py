@@ -25,13 +25,14 @@ OF_MACHINES: Mapping[str, Sequence[str]] = {
     "memory": ("container.memory.utilization", "system.memory.utilization"),
     "disk": ("system.filesystem.utilization",),
 }
-"""The names of each metric's samples. The first name that a sender reports is used."""
+"""For each metric, the possible names of its samples. The first name that a sender reports is used.
+"""
 OF_RULES: Mapping[str, Sequence[str]] = {
     "refused-ratio": ("process.calls.refused",),
     "open-breakers": ("process.breakers.open", "process.instances.ejected"),
 }
 ADDS_UP = ("cpu", "load")
-"""The metrics that would fall if the service had more instances."""
+"""The metrics whose value per instance would fall if the service had more instances."""
 
 Subject = tuple[str, str]
 """A service or `*`, and its instance or machine, if any."""
@@ -132,7 +133,9 @@ def _of_calls(when: AlarmCondition, interval: IntervalData) -> Iterator[tuple[st
         elif when.metric == "refused-ratio":
             yield service, min(1.0, by_rules[service] * STEP_S / calls)
         elif when.metric == "error-ratio":
-            # Only callers see refused connections, and only the callee sees all its callers.
+            # Use the higher of the callers' and the callee's error ratio, because each view is
+            # incomplete: only callers see refused connections, and only the callee sees the calls
+            # of all callers.
             yield service, max(each.errors / each.calls for each in enough)
         else:
             yield service, getattr(enough[0], f"{when.metric}_ms") / 1000
@@ -143,10 +146,12 @@ def _of_processes(when: AlarmCondition, interval: IntervalData) -> dict[Subject,
     for name in reversed(OF_PROCESSES.get(when.metric, ())):
         found: dict[Subject, float] = defaultdict(float)
         for series, value in interval.samples.get(name, ()):
-            # OpenTelemetry splits the processor's time into user and system.
+            # Add up the series, because OpenTelemetry reports user and system processor time
+            # separately.
             found[series.service, series.instance] += value
         values |= found
-    # The SDK names a process `INSTANCE#PID`. An alarm outlives a restart, so it omits the PID.
+    # The SDK names a process `INSTANCE#PID`. Drop the PID below, so that an alarm keeps its
+    # identity when the process restarts.
     combine: Callable[[list[float]], float] = fmean if when.metric in ADDS_UP else max
     processes: dict[Subject, list[float]] = defaultdict(list)
     for (service, process), value in values.items():

@@ -127,7 +127,8 @@ def _post(
         with opener.open(urllib.request.Request(url, body, headers), timeout=timeout_s) as answer:
             return messages.result_of(receiver, answer.status, answer.read(_ANSWER_BYTES_MAX))
     except URLError as error:
-        # This error is raised only before the whole request has been written.
+        # `URLError` is raised only before the whole request has been written, so the message has
+        # not arrived and can be retried.
         return SendResult("retry", f"cannot connect: {_describe(receiver, error.reason)}")
     except ValueError as error:
         return SendResult("failed", f"the url is not usable: {_describe(receiver, error)}")

@@ -27,7 +27,9 @@ from ssgovern.capabilities.telemetry.alarms.readings import AlarmReading, Interv
 from ssgovern.capabilities.telemetry.alarms.wording import amount_text
 
 _LOAD_WANTED, _OF_THRESHOLD = 0.6, 0.8
-"""Scale-out advice aims at the lower of this load and this fraction of the alarm's threshold."""
+"""Scale-out advice aims at a load of `_LOAD_WANTED`, or at `_OF_THRESHOLD` times the alarm's
+threshold if that is lower.
+"""
 _HINT_CHARS_MAX = 500
 
 RuleKey = tuple[str, str, str]
@@ -65,7 +67,7 @@ def evaluate(
     in_force = dict(rules.in_force(end_ms))
     found = _readings(rules, in_force, data)
     alarms = {each.key: each for each in ledger.alarms}
-    # A rule for one service has an alarm even if nothing is known of that service.
+    # A rule that names one service gets an alarm even if that service has reported nothing.
     named = [(*key, "") for key, rule in in_force.items() if key[1] != EVERY and _is_whole(rule)]
     for key in (*named, *found):
         if key not in alarms and len(alarms) < limits.ALARMS_MAX:
@@ -170,7 +172,10 @@ def _announce(
     receivers: Iterable[str],
     detail: str = "",
 ) -> None:
-    """Record a change. All changes of an episode go to the receivers of its first change."""
+    """Add an event for a change of an alarm.
+
+    Later events of an episode go to the same receivers as its first event.
+    """
     first = next((each for each in ledger.events if each.id == alarm.episode), None)
     event = ledger.add_event(alarm, ledger.through_ms, change=change, detail=detail)
     if first is not None:

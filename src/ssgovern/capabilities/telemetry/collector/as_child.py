@@ -45,7 +45,7 @@ def main() -> None:
     allow_connections()
     _raise_oom_score()
     try:
-        # Two processes cannot roll the same log files.
+        # Use a separate log directory, because two processes cannot rotate the same log files.
         set_up_logs(config.log.model_copy(update={"dir": str(Path(config.log.dir, "telemetry"))}))
         with (
             asyncio.Runner(loop_factory=loop_factory()) as runner,
@@ -65,7 +65,8 @@ def _raise_oom_score() -> None:
 
 def _stop_with_node() -> None:
     os.read(sys.stdin.fileno(), 1)
-    # Acknowledged requests are on disk, so a slow stop may be cut short.
+    # Kill the process if stopping takes too long. That is safe, because acknowledged requests are
+    # already on disk.
     signal.alarm(_STOP_S)
     os.kill(os.getpid(), signal.SIGTERM)
 
@@ -93,7 +94,8 @@ async def _run(config: ServerConfig, instructions: dict[str, Any]) -> None:
         config.tls,
         config.listen.insecure,
         config.node.id,
-        # A single node detects that its child is down, so the registration need not be persistent.
+        # A single node detects by itself that its child collector is down, so the collector needs a
+        # persistent registration only in a cluster.
         ephemeral=not instructions["is_clustered"],
     )
     task = asyncio.current_task()

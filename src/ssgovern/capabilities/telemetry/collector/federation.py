@@ -101,7 +101,8 @@ class Federation:
             tasks.create_task(fetch(None))
             shared = self._membership.own.store if query.action == "telemetry-read" else ""
             for peer in await self._membership.peers():
-                # If the store is shared, the local part already has all its spans and logs.
+                # Skip a peer that uses the same store as this collector: the local part already
+                # includes that peer's spans and logs.
                 if not shared or peer.store != shared:
                     tasks.create_task(fetch(peer))
         parts = [each for each in outcomes.values() if isinstance(each, AnswerPart)]

@@ -47,7 +47,7 @@ _RETRIED = (429, 502, 503, 504)
 _JOINED_BYTES_MAX = 1 << 20
 """Waiting requests are joined up to this size, well below the 4 MiB that many receivers accept."""
 _ROW_BYTES = 500
-"""The memory of a row without its texts."""
+"""The estimated bytes of memory that a row uses, excluding its texts."""
 _REPLY_BYTES_MAX = 1 << 20
 _TIMEOUT_S, _CLOSE_S = 10.0, 1.0
 _PAUSES_S = (0.5, 1.0, 2.0, 4.0, 8.0, 15.0, 30.0)
@@ -86,7 +86,7 @@ class OtlpForwarder:
 
     @property
     def problem(self) -> str:
-        """Why the last request of a signal was not accepted; empty if all were."""
+        """Why the receiver rejected the latest request of some signal; empty if it accepted all."""
         return next(filter(None, self._problems.values()), "")
 
     def requests_of(
@@ -161,7 +161,8 @@ class OtlpForwarder:
         while joined := self._next():
             signal, items = joined[0].signal, sum(each.items for each in joined)
             try:
-                # Concatenated protobuf messages are one message with all their entries.
+                # Concatenating encoded protobuf messages gives one valid message with the entries
+                # of all of them.
                 body = gzip.compress(b"".join(each.encode() for each in joined), compresslevel=1)
                 rejected = self._send(signal, joined[0].namespace, body, items)
             except Exception:

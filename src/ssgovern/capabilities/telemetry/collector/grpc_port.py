@@ -37,7 +37,8 @@ _OPTIONS = (
     # By default, gRPC would share a port that another collector already listens on.
     ("grpc.so_reuseport", 0),
     ("grpc.max_receive_message_length", limits.TELEMETRY_BODY_BYTES_MAX),
-    # A fixed window bounds what gRPC buffers for calls that have not been admitted.
+    # Use a fixed flow-control window, which limits how much gRPC buffers for calls that have not
+    # been admitted yet.
     ("grpc.http2.bdp_probe", 0),
     ("grpc.http2.lookahead_bytes", 256 << 10),
     ("grpc.max_concurrent_streams", 64),

@@ -17,11 +17,14 @@ K = TypeVar("K", bound=Hashable)
 CALLERS_FIRST = (CallView.CALLER, CallView.CALLEE, CallView.CALLER_SPANS, CallView.CALLEE_SPANS)
 CALLEES_FIRST = (CallView.CALLEE, CallView.CALLER, CallView.CALLEE_SPANS, CallView.CALLER_SPANS)
 NEARLY_ALL = 0.9
-"""Two complete views differ a little, because callers and callees report at different times."""
+"""A view counts as complete if it has this fraction of the calls of the fullest view.
+
+Even complete views differ a little, because callers and callees report at different times.
+"""
 
 
 def grouped(items: Iterable[T], key: Callable[[T], K]) -> dict[K, list[T]]:
-    """Return items by their keys."""
+    """Group items by key."""
     groups: dict[K, list[T]] = defaultdict(list)
     for each in items:
         groups[key(each)].append(each)

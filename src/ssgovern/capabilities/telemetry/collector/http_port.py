@@ -84,7 +84,8 @@ class CollectorApp:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one request."""
         headers = headers_of(scope["headers"])
-        # An endpoint that ends in a slash is a common mistake.
+        # Remove extra slashes, because senders are often configured with an endpoint that ends in a
+        # slash.
         path = "/" + "/".join(filter(None, scope["path"].split("/")))
         try:
             response = await self._answer(scope["method"], path, headers, receive)

@@ -20,11 +20,11 @@ from ssgovern.errors import OverloadedError, SsGovernError
 
 _MAINTAIN_S = 2.0
 _LOADED_RECORDS = 1_000
-"""A commit with this many spans and logs shows load."""
+"""A commit with at least this many spans and logs means that the collector is under load."""
 _SILENCE_S = 0.06
 """Gathering ends when no request arrives for this long."""
 _GATHER_PAUSE_S = 1.0
-"""The time without gathering after an attempt that did not fill a row group."""
+"""How long gathering is suspended after it has failed to fill a row group."""
 
 
 class Intake:
@@ -82,7 +82,8 @@ class Intake:
         try:
             outcome = await future
         except asyncio.CancelledError:
-            # Cancellation releases the request's reserved bytes, so its body must leave the queue.
+            # Remove the request from the queue, because the cancellation releases the bytes that
+            # were reserved for its body.
             with suppress(ValueError):
                 self._queue.remove(entry)
             raise
@@ -104,7 +105,8 @@ class Intake:
                 requests, records = await self._write_group()
                 await asyncio.sleep(began_s + limits.TELEMETRY_COMMIT_MS / 1000.0 - loop.time())
                 if records >= _LOADED_RECORDS and loop.time() >= self._gather_from_s:
-                    # The next requests probably have as many records each as the last ones.
+                    # Estimate how many requests fill a row group, assuming that the next requests
+                    # are as large as the last ones.
                     wanted = limits.TELEMETRY_ROW_GROUP_ROWS * requests / records
                     await self._gather(wanted, began_s + limits.TELEMETRY_GATHER_MS / 1000.0)
             else:
@@ -122,7 +124,8 @@ class Intake:
                 async with asyncio.timeout_at(min(due_s, loop.time() + _SILENCE_S)):
                     await self._arrived.wait()
         except TimeoutError:
-            # The load is too low, or the senders wait for their answers before they send more.
+            # Gathering did not help, so suspend it. Either the load is too low, or the senders wait
+            # for their answers before they send more.
             self._gather_from_s = loop.time() + _GATHER_PAUSE_S
 
     def _maintain(self, refused: int) -> None:

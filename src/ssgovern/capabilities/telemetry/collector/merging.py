@@ -74,7 +74,7 @@ def _traces(query: queries.TracesQuery, parts: Sequence[AnswerPart]) -> dict[str
         key=lambda each: -(each.start_us if query.order == "newest" else each.duration_us),
     )
     traces = [
-        # The longest matching span stands for its trace, because it is nearest to the root.
+        # Represent each trace by its longest matching span, which is the span nearest to the root.
         max(some, key=lambda each: each.duration_us)
         for some in grouped(hits, lambda each: each.trace_id).values()
     ]
@@ -84,7 +84,8 @@ def _traces(query: queries.TracesQuery, parts: Sequence[AnswerPart]) -> dict[str
 def _trace(
     query: queries.TraceQuery, parts: Sequence[AnswerPart], *, is_complete: bool
 ) -> dict[str, Any]:
-    # Zipkin's instrumentation gives the client and the server span of a call the same id.
+    # Include the kind in the key, because Zipkin's instrumentation gives the client span and the
+    # server span of a call the same id.
     spans = {(each.span_id, each.kind): each for part in parts for each in part.spans}
     logs = _logs(parts)
     if is_complete and not spans and not logs:

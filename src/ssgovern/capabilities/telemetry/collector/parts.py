@@ -54,7 +54,7 @@ class AnswerPart(BaseModel):
     collectors: list[CollectorState] = []
     totals: list[CallTotal] = []
     gap: MissingCollector | None = None
-    """The shared store, if a part of it is down."""
+    """Describes the shared store if some of it is down; otherwise None."""
 
 
 def read_part(

@@ -51,7 +51,9 @@ from ssgovern.wire.pb.telemetry_pb2 import CollectorAddress
 log = logging.getLogger("ssgovern.telemetry")
 
 _LOCK_TRIES, _LOCK_PAUSE_S = 100, 0.1
-"""The child of a killed node may need a moment to release the directory."""
+"""How long to wait for the directory's lock. The collector of a killed node may need a moment to
+release it.
+"""
 _QUERY_THREADS = 2
 
 
@@ -64,7 +66,10 @@ class CollectorPlan:
     insecure: bool = False
     """Whether other machines may reach the collector without access control."""
     node_id: int = 0
-    """The id of the parent node, or 0. A child uses any free port if the configured one is busy."""
+    """The id of the node that started this collector, or 0.
+
+    A collector that a node started uses any free port if the configured port is busy.
+    """
     ephemeral: bool = False
 
 
@@ -258,5 +263,5 @@ class Collector:
 
 
 async def _failure_of(task: asyncio.Task[None]) -> None:
-    """Raise the task's error, without passing a cancellation on to it."""
+    """Wait for a task and raise its error. Cancelling this wait does not cancel the task."""
     await asyncio.shield(task)

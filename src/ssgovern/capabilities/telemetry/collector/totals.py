@@ -29,7 +29,10 @@ from ssgovern.capabilities.telemetry.store.database import QueryScope, regex_of
 
 _LOWEST, _HIGHEST = -10, 6
 BOUNDS_S = tuple(2.0**power for power in range(_LOWEST, _HIGHEST + 1))
-"""Prometheus's bucket bounds. Each is a boundary between cells, so the bucket counts are exact."""
+"""Prometheus's bucket bounds.
+
+Each bound is also a boundary between histogram cells, so the bucket counts are exact.
+"""
 _CELLS = {
     cell: (
         min(max(cell // CELLS_PER_DOUBLING + 1 - _LOWEST, 0), len(BOUNDS_S)),
@@ -37,7 +40,7 @@ _CELLS = {
     )
     for cell in range(CELL_MIN, CELL_MAX + 1)
 }
-"""The bucket and the middle of each cell."""
+"""For each histogram cell, its Prometheus bucket and its middle value."""
 _IDLE_S = 3_600
 _CALLERS = frozenset(int(view) for view in CallView if view.is_callers)
 
@@ -83,8 +86,9 @@ class RunningTotals:
 
     def _begin(self, key: _SeriesName) -> _Series:
         if (count := len(self._series)) >= (most := limits.TELEMETRY_TOTALS_MAX):
-            # Each namespace gets an `(other)` series. Senders choose the namespaces, so at twice
-            # the limit new namespaces become `(other)` too.
+            # Over the limit, count new series under one `(other)` series per namespace. Senders can
+            # invent any number of namespaces, so at twice the limit the namespace becomes `(other)`
+            # too.
             key = key[0] if count < 2 * most else OTHER, OTHER, "", "", "", key[-1]
         return self._series.setdefault(key, _Series())
 
@@ -97,7 +101,10 @@ class RunningTotals:
                 self._losses[name] += count
 
     def expire(self, now_s: int) -> None:
-        """Forget the series without calls for an hour. Prometheus copes if one starts anew."""
+        """Forget the series that have had no calls for an hour.
+
+        If such a series returns, it starts from zero, which Prometheus treats as a counter reset.
+        """
         with self._lock:
             self._series = {k: v for k, v in self._series.items() if now_s - v.used_s < _IDLE_S}
 

@@ -62,7 +62,9 @@ class TelemetryWriter:
         self._free_bytes = free_bytes
         self._book = AddressBook()
         self._unwritten: Counter[LossName] = Counter()
-        """Counts of refused requests and unforwarded items that have not been stored yet."""
+        """Losses that have not been stored yet: requests that were refused, and items that could
+        not be forwarded.
+        """
         self._problems = {"counts": "", "spans and logs": ""}
         self.stored = dict.fromkeys(("calls", "spans", "logs", "samples"), 0)
         self.disk_bytes = 0
@@ -132,7 +134,8 @@ class TelemetryWriter:
             new.append(batch)
         if not new:
             return new
-        # Counts are small and matter most, so they may use half of the reserve.
+        # Counts are small and matter most, so they may use half of the disk space that is otherwise
+        # kept free.
         self._check_space(self._settings.free_bytes // 2)
         self._write_records(new, now_s)
         self._write_counts(new, now_s)

@@ -37,7 +37,7 @@ class ChartMark(NamedTuple):
 
 
 class ChartLine(NamedTuple):
-    """A named line as SVG paths: its connected stretches, and its single points."""
+    """A named line as two SVG paths: one for connected points and one for isolated points."""
 
     name: str
     path: str
@@ -55,7 +55,9 @@ class LineChart(NamedTuple):
     """The labelled times, as x and milliseconds."""
     marks: list[tuple[float, ChartMark]]
     readings: str
-    """JSON for the hover tooltip: x, time and each line's formatted value, for each step."""
+    """JSON for the hover tooltip. For each step it holds x, the time, and each line's value as
+    text.
+    """
     has_days: bool
 
 

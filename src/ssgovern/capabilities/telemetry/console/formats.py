@@ -63,7 +63,7 @@ def cut(text: str, most: int) -> str:
 
 
 def fitted(name: str, width: int) -> str:
-    """Shorten a name in its middle to `width` Latin letters; a Chinese one counts as two."""
+    """Shorten a name in the middle to fit `width` letters. A Chinese character counts as two."""
     most = width // 2 if any(ord(each) >= 0x2E80 for each in name) else width
     tail = (most - 1) // 2
     return name if len(name) <= most else f"{name[: most - 1 - tail]}…{name[-tail:]}"
@@ -82,7 +82,10 @@ def template_globals(renderer: Renderer) -> dict[str, object]:
     """Return the formats for templates, as attributes of `tm`."""
 
     def word(kind: str, name: str) -> str:
-        """Translate a word from a collector, which may be newer and know more words."""
+        """Translate a word from a collector.
+
+        A newer collector may send words that are unknown here.
+        """
         key = f"telemetry_{kind}_{name}"
         return renderer.say(key) if key in TEXTS else name
 

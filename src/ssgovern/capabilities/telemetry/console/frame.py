@@ -58,7 +58,7 @@ class PageVisit:
         self.missing: dict[str, str] = {}
         """Why each collector is missing from an answer."""
         self.shown: TimeWindow | None = None
-        """The range that was asked for last."""
+        """The time range that `window` returned last."""
         self.covered: TimeWindow | None = None
         """The range that the first answer covers: `shown`, or wider if only coarse data is kept."""
 
@@ -91,7 +91,7 @@ class PageVisit:
         return answer
 
     def time_bar(self) -> Markup:
-        """Render the range of the page's data, and the choice of another."""
+        """Render the time range of the page's data, and the controls for choosing another range."""
         return self._render("window", self.shown, self.covered or self.shown, self.now_ms)
 
     def reach(self, action: str = "read") -> Reach | None:

@@ -1,4 +1,4 @@
-"""Reads a graph of calls: which services are in trouble, and which edges to show. Pure."""
+"""Analyses a call graph: which services are in trouble, and which edges to show. Pure."""
 
 from __future__ import annotations
 
@@ -18,7 +18,9 @@ SLOW_MS = 250
 _EXPLAINING_SHARE = 0.5
 """A callee explains its caller's latency if its p99 is at least this share of the caller's."""
 _KEPT_RANK = 1.3
-"""For a stable picture, an edge stays visible until its rank exceeds the limit by this factor."""
+"""An edge that is already shown stays visible until its rank exceeds this multiple of the limit.
+This keeps the picture stable.
+"""
 
 
 class JudgedService(NamedTuple):
@@ -55,7 +57,8 @@ def judged(graph: CallGraph) -> dict[str, JudgedService]:
     waits: dict[str, str] = {}
     for edge in sorted(graph.edges, key=lambda each: each.p99_ms):
         own = received.get(edge.caller)
-        # Calls that are rarer than one in a hundred cannot move the caller's p99.
+        # Ignore a callee that is called in fewer than one in a hundred of the caller's requests: it
+        # cannot affect the caller's p99.
         if own is None or edge.callee == edge.caller or not 0 < own.calls <= 100 * edge.calls:
             continue
         if edge.p99_ms >= _EXPLAINING_SHARE * own.p99_ms:
@@ -98,13 +101,15 @@ def near(pairs: Collection[Pair], start: str, depth: int) -> dict[Pair, int]:
 def chosen(
     hops: Mapping[Pair, int], edges: Mapping[Pair, CallEdge], top: int, shown: Collection[Pair]
 ) -> list[Pair]:
-    """Return the `top` nearest and busiest pairs. Up to a third are chosen for errors or slowness.
+    """Return `top` pairs, preferring the nearest and busiest.
+
+    Up to a third of the pairs are chosen for their errors or slowness instead.
 
     `shown` are the pairs of the previous picture.
     """
     busiest = sorted(hops, key=lambda p: (hops[p], -edges[p].calls if p in edges else 0, p))
-    # If a service calls others, the arrow from its unknown callers needs no rank: that arrow is
-    # added below whenever the service is shown.
+    # Do not rank the arrow from unknown callers into a service that itself calls other services.
+    # That arrow is added below whenever the service is shown.
     callers = {caller for caller, _ in hops}
     busiest = [pair for pair in busiest if pair[0] or pair[1] not in callers]
     troubled = [p for p in busiest if p in edges and condition_of(edges[p]) != "ok"][: top // 3]

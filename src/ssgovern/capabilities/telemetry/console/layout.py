@@ -19,7 +19,10 @@ _Slot = tuple[str, str, int]
 
 _SWEEPS = 4
 _PASSAGES_MAX = 600
-"""Above this many passages, long links get none, because the passages would dwarf the nodes."""
+"""A long link normally gets a slot, called a passage, in each column that it crosses.
+
+If more passages than this are needed, none are made, because they would dwarf the nodes.
+"""
 _PASSAGE_HEIGHT = 4
 _MARGIN_X, _MARGIN_Y = 92, 20
 _COLUMNS = 4
@@ -63,7 +66,7 @@ def lay_out(
     bottoms = [_MARGIN_Y + 16] * max(_COLUMNS, *(part.width // pitch for part in parts), 0)
     whole = GraphLayout(shape, 0, 0, {}, {})
     for part in parts:
-        # A small part goes where the picture is least tall.
+        # Place each part in the columns that are least filled so far.
         wide = part.width // pitch
         top, first = min((max(bottoms[n : n + wide]), n) for n in range(len(bottoms) - wide + 1))
         bottoms[first : first + wide] = [top + part.height + shape.gap_y + _MARGIN_Y] * wide
@@ -197,7 +200,10 @@ def _mean(values: Iterable[float], default: float) -> float:
 def _spread(
     column: Sequence[_Slot], wanted: Mapping[_Slot, float], shape: NodeShape
 ) -> dict[_Slot, float]:
-    """Return the nearest heights at which slots do not overlap (pool adjacent violators)."""
+    """Return y positions that are as near to `wanted` as possible without overlaps.
+
+    This is the pool adjacent violators algorithm.
+    """
     offsets, end = [], 0.0
     for slot in column:
         room = shape.height + shape.gap_y if slot[2] < 0 else _PASSAGE_HEIGHT + shape.gap_y / 2

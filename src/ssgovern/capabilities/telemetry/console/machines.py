@@ -18,9 +18,13 @@ from ssgovern.capabilities.telemetry.console.measures import Measure, MeasureSou
 from ssgovern.capabilities.telemetry.queries import MachinesQuery, RuntimesQuery, SampleSeriesQuery
 
 TABLE_RANGES = ("15m", "1h")
-"""The tables show latest values; a longer range would return means over minutes instead."""
+"""The ranges that the tables offer.
+
+The tables show the latest values. A longer range would return means over minutes instead.
+"""
 _STALE_MS = 150_000
-"""OpenTelemetry sends samples once a minute by default."""
+"""A sender is stale after this long without a sample. OpenTelemetry sends one a minute by default.
+"""
 _SENDERS_MAX = 500
 _SERIES_MAX = 600
 _POINTS = 90
@@ -124,7 +128,10 @@ async def _charts(
 def _lines(
     series: Sequence[SampleSeries], source: MeasureSource, ranks: Mapping[str, int]
 ) -> dict[str, Points]:
-    """Return a line for each instance, in the same order in all charts, or a machine's lines."""
+    """Return one line for each instance, or else the lines of a machine.
+
+    Instances have the same order in all charts.
+    """
     steps: defaultdict[tuple[str, int], list[tuple[Mapping[str, str], float]]]
     steps = defaultdict(list)
     for each in series:

@@ -18,7 +18,7 @@ Readings = Mapping[str, Labelled]
 """The samples of one sender at one time, by name."""
 
 _STATES = ("state", "mode", "type")
-"""The labels that split an amount, the most specific first."""
+"""The labels by which senders split an amount into states, the most specific label first."""
 
 
 class MeasureSource(NamedTuple):
@@ -171,7 +171,7 @@ CONTAINER_LIMITS = {
     "processor": Measure("cores", formats.COUNTS, _sums("container.cpu.limit")),
     "memory": Measure("bytes", formats.SIZES, _sums("container.memory.limit")),
 }
-"""For each measure of machines, the limit that it is a fraction of."""
+"""For each machine measure that is a fraction of a container's limit, the measure of that limit."""
 
 OF_RUNTIMES = (
     Measure(

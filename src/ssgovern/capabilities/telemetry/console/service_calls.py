@@ -33,7 +33,7 @@ SPLITS = ("", "route", "version", "lane", "status")
 _MARKS_MAX = 20
 _NEIGHBOURS_MAX = 200
 _QUIET_MS = 60_000
-"""After this time without calls, the page says so."""
+"""If a service has had no calls for this long, its page shows a notice."""
 
 
 def key_of(call: ConsoleCall) -> ServiceKey:
@@ -111,7 +111,7 @@ async def _series(visit: PageVisit, service: str) -> tuple[TimeWindow, CallSerie
 
 
 def _worst_version(versions: Sequence[NamedCalls]) -> str:
-    """Return a version that is in trouble while another is not, or an empty string."""
+    """Return a version that is in trouble, provided that another version is fine; else ""."""
     by_health = {graph.condition_of(each) == "ok": each.name for each in versions if each.name}
     return by_health[False] if len(by_health) == 2 else ""
 

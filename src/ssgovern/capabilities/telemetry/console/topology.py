@@ -1,4 +1,4 @@
-"""The topology page: the picture, the services that need a look, and the table of all services."""
+"""The topology page: the picture, the services in trouble, and the table of all services."""
 
 from __future__ import annotations
 
@@ -72,15 +72,17 @@ class TopologyPage:
             (name for name in sorted(known) if name.casefold() == at.text("q").casefold()), ""
         )
         depth = int(at.choice("depth", _DEPTHS))
-        # A complete graph is narrowed locally. Otherwise query again, with one extra hop to show
-        # which outer services only wait for a callee.
+        # To focus on one service, filter the graph here if it is complete. If it was truncated,
+        # query again around that service. The extra hop shows which of the outermost services are
+        # slow only because of a callee.
         focus = (around, depth + 1) if around and whole.more else ("", 1)
         if focus[0]:
             whole = await _graph(visit, window, focus)
         lane, version = at.text("lane"), at.text("version")
         layer = await _graph(visit, window, focus, lane, version) if lane or version else whole
         services, measured = graph.judged(layer), _by_pair(whole)
-        # If edges were omitted, a subscription without an edge may still have calls.
+        # Show no subscriptions if the graph was truncated: a subscription that seems to have no
+        # calls might be one of the omitted edges.
         subscribed, is_certain = (set(), False) if whole.more else await _subscribed(visit, known)
         dotted = subscribed - measured.keys()
         pairs = [*measured, *dotted]

@@ -1,7 +1,8 @@
 """Arranges the spans of a trace as a tree on one time axis. Pure.
 
-Invariants: every span gets exactly one row, whatever its parent's id; a span is moved only if its
-time contradicts its parent's or would squeeze the others out of sight, and its row says how far.
+Invariants: every span gets exactly one row, whatever its parent's id; a span is moved in time only
+if its time contradicts its parent's, or is so far off that the other spans would be too small to
+see; the row of a moved span says how far it was moved.
 """
 
 from __future__ import annotations
@@ -13,7 +14,9 @@ from typing import NamedTuple
 from ssgovern.capabilities.telemetry.answers import TraceSpan
 
 _GAP_US_MIN, _GAP_FACTOR = 1_000_000, 20
-"""A gap is removed if it exceeds 1 s, and 20 times the duration of the spans around it."""
+"""A gap between spans is removed if it is longer than 1 s and also longer than 20 times the
+duration of the spans around it.
+"""
 
 
 class WaterfallRow(NamedTuple):
@@ -22,20 +25,20 @@ class WaterfallRow(NamedTuple):
     span: TraceSpan
     depth: int
     start_us: int
-    """From the start of the trace."""
+    """The span's start, measured from the start of the trace."""
     own_us: int
-    """The part of its duration that no child covers."""
+    """The part of the span's duration that no child span covers."""
     moved_us: int
     is_orphan: bool
 
     @property
     def id(self) -> str:
-        """Its id in URLs. A client and a server span may share their span id."""
+        """The span's id in URLs. The span id is not enough: a client and a server may share it."""
         return f"{self.span.span_id}-{self.span.kind}"
 
     @property
     def end_us(self) -> int:
-        """From the start of the trace."""
+        """The span's end, measured from the start of the trace."""
         return self.start_us + self.span.duration_us
 
 
@@ -47,7 +50,8 @@ def waterfall(spans: Sequence[TraceSpan]) -> list[WaterfallRow]:
         children[parent].append(index)
     rows: dict[int, WaterfallRow] = {}
     first_us = end_us = 0
-    # Spans that are left after the roots have a cycle among their ancestors.
+    # Start from the roots, then from every span that has not been reached yet. Such a span has a
+    # cycle among its ancestors.
     roots = sorted(children[None], key=lambda index: bool(spans[index].parent_id))
     for root in (*roots, *range(len(spans))):
         if root in rows:

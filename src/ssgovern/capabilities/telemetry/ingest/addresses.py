@@ -21,7 +21,7 @@ _FRESH_MS = 60_000
 
 
 class RecentTable(Generic[K, V]):
-    """A table of at most `most` keys that always keeps the `most // 2` most recently put."""
+    """A table of at most `most` keys. The `most // 2` keys written last are always kept."""
 
     def __init__(self, most: int) -> None:
         self._half = most // 2
@@ -49,9 +49,13 @@ class AddressBook:
         self._clients: RecentTable[int, AddressPlace] = RecentTable(most)
         self._servers: RecentTable[int, tuple[str, str]] = RecentTable(most)
         self.spawning: RecentTable[AddressPlace, int] = RecentTable(most)
-        """Per upstream cluster, when an Envoy last sent a client span for a call to it."""
+        """For each upstream cluster, the time at which an Envoy last sent a client span for it."""
         self.learned: dict[AddressPlace, str] = {}
-        """Newly learned services by address, kept until the store has renamed the earlier calls."""
+        """Newly learned services, by address.
+
+        An entry stays until the store has replaced the address with the service's name in earlier
+        calls.
+        """
 
     def on_client_span(self, span: int, place: AddressPlace, now_ms: int) -> str:
         """Return the service at an address, or the address while the service is unknown."""

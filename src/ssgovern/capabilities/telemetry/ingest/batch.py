@@ -26,7 +26,10 @@ SPAN_ID = struct.Struct(">q")
 
 
 class CallView(IntEnum):
-    """The source of a count. One call may be counted in all four views, so they are never added."""
+    """The source of a count.
+
+    One call may be counted in all four views, so counts from different views are never added up.
+    """
 
     CALLER = 1
     CALLEE = 2
@@ -82,7 +85,7 @@ class SampleName(NamedTuple):
 
 
 class LossName(NamedTuple):
-    """The owner, kind and reason of a loss; see `answers.TelemetryLoss`."""
+    """Identifies a loss by its owner, kind and reason; see `answers.TelemetryLoss`."""
 
     namespace: str
     service: str
@@ -110,7 +113,10 @@ class TelemetryBatch:
     now_ms: int
     writable: Reach | None = None
     receipt: tuple[bytes, int] | None = None
-    """The reporter and its sequence number, or the request's digest and 0."""
+    """Identifies the request, so that a repeat is recognised.
+
+    It is the reporter's id and a sequence number, or else the request's digest and 0.
+    """
     emitters: dict[int, Emitter] = field(default_factory=dict)
     spans: list[SpanRow] = field(default_factory=list)
     logs: list[LogRow] = field(default_factory=list)
@@ -119,7 +125,7 @@ class TelemetryBatch:
     """Name, time in milliseconds, value, and whether the value is a running total."""
     losses: Counter[LossName] = field(default_factory=Counter)
     denied: str = ""
-    """A service that the sender has no right to, if there was one."""
+    """A service in the request for which the sender may not send telemetry; empty if none."""
     items: int = 0
     """The number of items in the request, whether or not they are kept."""
     groups: int = 0
@@ -233,7 +239,7 @@ def middle_s(cell: int) -> float:
 
 
 def hashed(content: bytes) -> int:
-    """Return a hash of 62 bits, which leaves room to add an index."""
+    """Return a 62-bit hash, so that an index can be added to it without overflowing 64 bits."""
     return int.from_bytes(hashlib.sha256(content).digest()[:8]) >> 2
 
 

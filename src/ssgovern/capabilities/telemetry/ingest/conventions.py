@@ -33,7 +33,7 @@ INCOMING_KEYS = (
     *("rpc.service", "rpc.method", "ssg.lane"),
 )
 OUTGOING_KEYS = (*INCOMING_KEYS, *_PEER, *_SYSTEM, *_HOST, *_PORT)
-"""The attributes that `call_of` reads. They have few values, so it caches its result."""
+"""The attributes that `call_of` reads. Their values vary little, so `call_of` caches its result."""
 
 
 def has_key(*keys: str) -> Callable[[bytes], object]:
@@ -92,7 +92,8 @@ def _call_of(naming: bytes) -> SpanCall:
         "" if rpc else first(_METHOD),
         _status_class(first(_STATUS), first(_RPC_STATUS)),
         first(("ssg.lane",)),
-        # Istio's sidecar passes inbound calls to its own service, which is no further hop.
+        # Ignore an `inbound|` cluster. Istio's sidecar uses it to pass a call to its own service,
+        # which is not a call between two services.
         "" if cluster.startswith("inbound|") else service_name(cluster),
     )
 

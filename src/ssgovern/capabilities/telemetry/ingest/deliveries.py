@@ -54,7 +54,7 @@ class TelemetryDelivery(NamedTuple):
     signal: Signal
     body: bytes
     namespace: str = DEFAULT_NAMESPACE
-    """For OTLP resources that name none."""
+    """The namespace for OTLP resources that do not name one."""
     writable: Reach | None = None
     """The services that the sender may write; None means all."""
     is_json: bool = False

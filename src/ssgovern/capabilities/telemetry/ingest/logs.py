@@ -45,7 +45,10 @@ class LogFields(NamedTuple):
 
 
 def add_log(batch: TelemetryBatch, emitter_id: int, request_hash: int, log: LogFields) -> None:
-    """Add a record. Its id is the same in a repeated request, so that queries show it once."""
+    """Add a record.
+
+    The record gets the same id if the request is repeated, so that queries show it only once.
+    """
     emitter: Emitter = batch.emitters[emitter_id]
     body, attributes = cut(log.body), cut_texts(log.attributes)
     if body != log.body or attributes != log.attributes:

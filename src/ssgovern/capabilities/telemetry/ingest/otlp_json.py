@@ -101,5 +101,6 @@ def _base64(text: Any) -> bytes:
 def _string(text: Any) -> str:
     if not isinstance(text, str):
         raise TypeError(f"expected a string, not {type(text).__name__}")
-    # JavaScript cuts strings between the halves of a surrogate pair, which UTF-8 cannot hold.
+    # Replace lone surrogates, which UTF-8 cannot encode. They arise when a JavaScript sender cuts a
+    # string in the middle of a surrogate pair.
     return text if text.isascii() else text.encode(errors="replace").decode()

@@ -41,7 +41,7 @@ from ssgovern.wire.pb.otlp_views_pb2 import EncodedSpansView
 _CallTraits = tuple[int, bool, bytes]
 """A span's kind, whether it failed, and its naming attributes."""
 _KnownCall = tuple[str, str, str, str, str, CallKey, CallHistogram | None]
-"""Peer, address, cluster, route, lane, name and histogram, which is None without a peer."""
+"""Peer, address, cluster, route, lane, name and histogram. The histogram is None without a peer."""
 _ProxiedCall = tuple[int, str, CallKey, tuple[int, int]]
 """The id of Envoy's server span, its cluster, the name of its call, and its slot."""
 
@@ -49,8 +49,9 @@ _INTERVAL_US = INTERVAL_S * 1_000_000
 _ALL_JOINED_MAX, _UNJOINED_BITS = 100, 0b111
 """Limits the spans that the address book examines in a request of more than 100 spans.
 
-It then examines only the first span of each kind of call and one in eight of the others. They are
-chosen by the client span's id, so the caller's and the callee's requests yield the same calls.
+In such a request, the address book examines only the first span of each kind of call, and one in
+eight of the other spans. The client span's id decides which, so the same calls are chosen from the
+caller's request and from the callee's.
 """
 _SPAWNING_MS = 60_000
 _CALLER, _CALLEE = int(CallView.CALLER_SPANS), int(CallView.CALLEE_SPANS)
@@ -62,7 +63,8 @@ def read_spans(body: bytes, namespace: str, batch: TelemetryBatch, book: Address
     whole = decode(ExportTraceServiceRequest, body)
     batch.check_groups(len(whole.resource_spans))
     batch.check_groups(sum(len(each.scope_spans) for each in whole.resource_spans))
-    # Span ids are random, so an identical request is a retry.
+    # Use the request's digest to detect retries. Span ids are random, so two identical requests can
+    # only be a retry.
     digest = hashlib.sha256(namespace.encode() + b"\0")
     digest.update(body)
     batch.receipt = digest.digest()[:16], 0
@@ -76,7 +78,7 @@ def read_spans(body: bytes, namespace: str, batch: TelemetryBatch, book: Address
             # An attribute takes at least two bytes, so a smaller body cannot exceed the limit.
             if len(body) > 2 * limits.TELEMETRY_ATTRIBUTES_MAX:
                 _check_attributes(resource, batch)
-            # A slice is several times as fast as protobuf's iterator.
+            # Use `[:]`, because slicing is several times as fast as protobuf's iterator.
             encodings = [each for scope in view.scopes for each in scope.spans[:]]
             _add_spans(encodings, emitter, lane, batch, book)
 

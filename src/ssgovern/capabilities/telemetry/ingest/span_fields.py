@@ -34,11 +34,11 @@ _names_incoming, _names_outgoing = has_key(*INCOMING_KEYS), has_key(*OUTGOING_KE
 @twin(INCOMING_KEYS=INCOMING_KEYS, OUTGOING_KEYS=OUTGOING_KEYS)
 def fields_of_spans(encodings: list[bytes]) -> list[SpanFields | None]:
     """Return the fields of each span, or None if its ids are invalid."""
-    # Parsing them together is faster than one by one.
+    # Parse all spans as one message, which is faster than parsing them one by one.
     scope = EncodedSpansView.Scope(spans=encodings).SerializeToString()
     spans = decode(SpanFieldsView.Scope, scope).spans[:]
     described = [span.attributes[:] if SERVER <= span.kind <= CONSUMER else () for span in spans]
-    # Spans share most of their attributes, so each distinct one is tested once.
+    # Spans share most of their attributes, so test each distinct attribute only once.
     outgoing = {
         each: _ATTRIBUTE_TAG + varint(len(each)) + each
         for each in filter(_names_outgoing, set[bytes]().union(*described))

@@ -33,7 +33,8 @@ class Courier:
         self._finder = finder
         self._salt = os.urandom(16)
         self._paused: dict[str, tuple[float, float]] = {}
-        """The collectors that failed last time: the length of their pause, and its end."""
+        """For each collector whose last attempt failed: the length of its pause, and when it ends.
+        """
         self._failing_since_s: float | None = None
         self._has_warned = False
         self.is_accepted = True
@@ -60,8 +61,8 @@ class Courier:
                 if each.id not in outbox.in_doubt or self._send(outbox, sender, each)
             ]
             if ready:
-                # Abandon old unacknowledged reports only while some collector works. While none
-                # works, dropping them gains nothing.
+                # Abandon old unacknowledged reports only while some collector works. While no
+                # collector works, dropping the reports gains nothing.
                 outbox.abandon_older(now_s - (0 if is_last else limits.REPORT_DOUBT_S))
             while ready and outbox.has_unsent:
                 if not self._send(outbox, sender, ready[0]):
@@ -70,7 +71,8 @@ class Courier:
             if self.is_accepted:
                 _logger.warning("reports of %s are dropped: %s", sender["service"], error.message)
             self.is_accepted = False
-            # The client may have a newer token by now.
+            # Refresh the collectors' endpoints soon, because the client may have a newer token by
+            # now.
             self._finder.is_doubted = True
             return True
         return not outbox.has_unsent and not outbox.in_doubt

@@ -10,13 +10,16 @@ T = TypeVar("T")
 
 
 class BoundedInbox(Generic[T]):
-    """Any thread may put, and one takes. When it is full, new items are dropped and counted."""
+    """A queue that any thread may add to and one thread takes from.
+
+    When it is full, new items are dropped and counted.
+    """
 
     def __init__(self, items_max: int) -> None:
         self._items: deque[T] = deque()
         self._items_max = items_max
-        # Drops are counted with `next`, which is atomic, unlike `+=`. `take` must call `next` too,
-        # to read the counter, and corrects for that in `_drawn`.
+        # Count drops by calling `next` on this counter, which is atomic, unlike `+=`. `take` can
+        # read the counter only by calling `next` too, and uses `_drawn` to correct for those calls.
         self._drops = count()
         self._drawn = 0
 

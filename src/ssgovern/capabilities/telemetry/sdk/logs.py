@@ -42,7 +42,9 @@ class LogTap:
         self._inside = threading.local()
         self._is_wrapping = False
         self._root_levels: tuple[int, int] | None = None
-        """The root logger's original and lowered level; None unless the tap has lowered it."""
+        """The root logger's original level and its lowered level; None if the tap has not lowered
+        it.
+        """
 
     def configure(self, level: int, share: float) -> None:
         """Copy records from this level on. Below WARNING, lower the root logger's level too."""
@@ -80,7 +82,8 @@ class LogTap:
 
     def copy(self, logger: logging.Logger, record: logging.LogRecord) -> None:
         """Put a record into the inbox, unless it is left out."""
-        # A filter or an argument's `__str__` may itself log.
+        # Skip our own records, and guard against recursion: a filter or an argument's `__str__` may
+        # itself log.
         if record.name == _OWN_LOGGER or getattr(self._inside, "is_set", False):
             return
         self._inside.is_set = True

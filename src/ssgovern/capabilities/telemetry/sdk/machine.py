@@ -40,7 +40,7 @@ def psutil_or_none() -> Any:
 
 
 class MachineClaim:
-    """Chooses one process of a machine to report it, until that process ends.
+    """Chooses one process to report the machine's samples, until that process ends.
 
     The claim is a name in Linux's abstract socket namespace, which needs no file and no rights.
     Nothing listens there. On other systems every process reports, and the collector averages.
@@ -50,7 +50,7 @@ class MachineClaim:
         self._held: tuple[str, socket.socket] | None = None
 
     def acquire(self, scope: str) -> bool:
-        """Try to become the process that reports `scope`; return whether it is."""
+        """Try to become the process that reports `scope`. Return whether this process is it."""
         if sys.platform != "linux" or (self._held is not None and self._held[0] == scope):
             return True
         self.release()
@@ -127,7 +127,8 @@ class MachineSampler:
             yield Measurement("system.cpu.load_average.1m", os.getloadavg()[0])
 
     def _cpu(self) -> Iterator[Measurement]:
-        # The fields after the eighth repeat the time of guests.
+        # Use only the first eight fields. The later ones hold guest time, which the first eight
+        # already include.
         ticks = [int(each) for each in self._text("proc/stat").split(maxsplit=9)[1:9]]
         idle = ticks[3] + ticks[4]
         yield from self._growth("system.cpu.utilization", sum(ticks) - idle, sum(ticks))
@@ -216,7 +217,8 @@ class MachineSampler:
             limit, usage = "limit_in_bytes", "usage_in_bytes"
         size = self._text(f"{folder}/memory.{limit}").strip()
         if size != "max" and int(size) < _NO_LIMIT_BYTES:
-            # The working set: the kernel drops inactive cache before it kills anything.
+            # Report the working set, which excludes inactive cache. The kernel frees that cache
+            # before it kills a process for lack of memory.
             used_bytes = int(self._text(f"{folder}/memory.{usage}"))
             used_bytes -= self._table(f"{folder}/memory.stat")[cache]
             yield from _filling("container.memory", max(0, used_bytes), int(size))

@@ -45,7 +45,7 @@ class LoggedLine(NamedTuple):
 
     @property
     def chars(self) -> int:
-        """About how much memory it holds."""
+        """The approximate memory that the line uses, in characters."""
         return 200 + len(self.body) + sum(map(len, self.attributes.values()))
 
 
@@ -61,11 +61,13 @@ def kind_of(series: CallSeries) -> CallKind:
     """Return the kind under which a series is reported."""
     is_incoming, status_class = series.side == CALLEE_SIDE, series.status_class
     if status_class == REFUSED:
-        # A callee that sheds load answers 429. A call that the caller itself refuses counts as
-        # unanswered, so that an edge behind an open breaker does not look healthy.
+        # Report a refusal by the callee as a 4xx, because the callee answers 429. Report a refusal
+        # by the caller itself as unanswered, so that an edge behind an open breaker does not look
+        # healthy.
         status_class = _TURNED_AWAY if is_incoming else NO_ANSWER
     elif status_class == SWITCHED:
-        # Do not count this as an error, or an error alarm that turns a switch on could never clear.
+        # Do not count a switch's answer as an error. Otherwise an error alarm that turned the
+        # switch on could never clear.
         status_class = _TURNED_AWAY
     peer = series.caller if is_incoming else series.callee
     return CallKind(

@@ -54,7 +54,8 @@ class ReportOutbox:
         self._reporter = reporter
         self._sequence = 0
         self._intervals: list[_Interval] = []
-        # Separate queues, so that a storm of errors does not displace whole sampled traces.
+        # Keep sampled spans in their own queue, so that a flood of errors cannot displace sampled
+        # traces.
         self._sampled: deque[CallSpan] = deque()
         self._notable: deque[CallSpan] = deque()
         self._lines: deque[LoggedLine] = deque()
@@ -62,7 +63,9 @@ class ReportOutbox:
         self._readings: deque[tuple[int, Measurement]] = deque()
         self._losses = Counter[str]()
         self._in_doubt: dict[str, tuple[pb.TelemetryReport, float]] = {}
-        """By collector, oldest first: the report, and when it was first sent."""
+        """The unacknowledged report of each collector, with the time it was first sent; oldest
+        first.
+        """
 
     def __repr__(self) -> str:
         return f"<ReportOutbox intervals={len(self._intervals)} in_doubt={list(self._in_doubt)}>"

@@ -53,7 +53,7 @@ class ProcessSampler:
             if loop.is_closed():
                 del self._loops[loop]
             elif not loop.is_running():
-                # A loop that the application has stopped is not late.
+                # The application has stopped this loop, so its pending probe does not indicate lag.
                 self._loops[loop] = None
             elif sent_s is not None:
                 self._note_lag(now_s - sent_s)
@@ -106,11 +106,12 @@ def _resources() -> Iterator[Measurement]:
             yield Measurement("process.open_file_descriptor.limit", limit)
     own = Path("/proc/self")
     if own.exists():
-        # The second field is the program's name, which may contain spaces.
+        # Split after the closing parenthesis: the second field is the program's name, which may
+        # contain spaces.
         fields = (own / "stat").read_bytes().rpartition(b")")[2].split()
         yield Measurement("process.thread.count", int(fields[17]))
         yield Measurement("process.memory.usage", int(fields[21]) * os.sysconf("SC_PAGE_SIZE"))
-        # The listing includes its own descriptor.
+        # Subtract the descriptor that `listdir` itself opens.
         descriptors = len(os.listdir(own / "fd")) - 1
         yield Measurement("process.open_file_descriptor.count", descriptors)
     elif (psutil := psutil_or_none()) is not None:

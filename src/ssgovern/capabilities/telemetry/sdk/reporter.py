@@ -37,7 +37,10 @@ _TICK_S = 0.2
 _FIRST_S = 1.0
 """The delay before the first report, and between a service's first call and its report."""
 _SPREAD = 0.1
-"""All processes end an interval at once, so each delays sending by up to this share of one."""
+"""Each process delays its report by up to this fraction of an interval.
+
+Otherwise all processes would send at once, because their intervals end at the same time.
+"""
 _EARLY_S = 1.0
 """The shortest time between reports that are sent because an outbox fills."""
 
@@ -50,7 +53,7 @@ class ProcessReporter:
         self.tap, self.chosen = tap, chosen
         self.sampler = ProcessSampler()
         self.sources: list[ReportSource] = []
-        """Replaced, never mutated."""
+        """This list is replaced and never mutated."""
         self._settings: ReportSettings | None = None
         self._lock = threading.RLock()
         self._thread: threading.Thread | None = None
@@ -87,7 +90,8 @@ class ProcessReporter:
         with self._lock:
             if any(each.link is link for each in self.sources):
                 return
-            # The source of a governor's earlier client retires at the next tick.
+            # If the governor had an earlier client, that client's source is removed at the next
+            # tick.
             source = ReportSource(governor, link, registry, time.monotonic())
             source.start(settings)
             self.sources = [*self.sources, source]
@@ -211,7 +215,8 @@ class ProcessReporter:
                     successor.configure(self.settings())
         source.collect(time.monotonic(), time.time(), None)
         if not is_closed and source.has_had_calls:
-            # A short program may end before its node has named the collectors.
+            # A short-lived program may exit before it has received the list of collectors, so wait
+            # briefly for that list.
             source.finder.has_asked.wait(_FIRST_S / 2.0)
         if not source.deliver(is_last=True):
             self._deliver_at_s = 0.0
@@ -261,7 +266,7 @@ def flush_reports(timeout: float = FLUSH_S) -> None:
 
 
 async def flush_reports_soon() -> None:
-    """The form of `flush_reports` for an event loop."""
+    """The version of `flush_reports` to use in an event loop."""
     if _reporter.sources:
         await asyncio.to_thread(flush_reports)
 

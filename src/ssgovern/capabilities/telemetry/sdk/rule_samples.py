@@ -50,7 +50,8 @@ class RuleSampler:
             elif series.side == RETRIED_SIDE:
                 key = "process.calls.retried", (callee,)
             elif series.side == CALLEE_SIDE:
-                # Little's law: the sum of the durations, per second.
+                # By Little's law, the mean number of calls in flight is the sum of their durations
+                # divided by the length of the period.
                 key, amount = ("process.calls.in_flight", ()), _seconds_in(series.cells)
             else:
                 continue

@@ -1,7 +1,7 @@
 """A process's report settings, and their three sources.
 
-Later ones override earlier ones: the environment, `configure_reporting`, the configuration centre.
-Pure: all three hand in names and values.
+The sources are the environment, `configure_reporting` and the configuration centre. Later sources
+override earlier ones. Pure: each source is passed in as names and values.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ ITEM = "ssg-report.properties"
 NAMESPACE_ITEM = f"@ssg-all/{ITEM}"
 LOGS_OFF = 1_000
 INTERVAL_S_MIN, INTERVAL_S_MAX = 0.2, 10.0
-"""The collector's steps are 10 s long, and a longer interval would leave some empty."""
+"""The collector stores data in steps of 10 s. A longer interval would leave some steps empty."""
 
 _SWITCHES = dict.fromkeys(("on", "true", "yes", "1"), True) | dict.fromkeys(
     ("off", "false", "no", "0"), False
@@ -36,7 +36,7 @@ _LEVELS = {
 }
 
 SettingChanges = Mapping[str, Any]
-"""Checked values by the name of a field of `ReportSettings`."""
+"""Validated values, keyed by the names of the fields of `ReportSettings`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,7 +91,7 @@ def item_of(service: str) -> str:
 
 
 def implied_rights(action: str, services: ServiceKey) -> Iterator[tuple[str, ServiceKey]]:
-    """Let a process that may report read the settings that it must obey."""
+    """Let a process with the right to report also read the report settings."""
     if action in ("register", "telemetry-write"):
         for item in (item_of(services.service), NAMESPACE_ITEM):
             yield "config-read", ServiceKey(services.namespace, DEFAULT_GROUP, item)
@@ -112,7 +112,7 @@ def _interval(text: str) -> float:
 
 
 def _level(text: str) -> int:
-    # `logging` reads level 0 as "not set".
+    # The lowest allowed level is 1, because `logging` reads level 0 as "not set".
     return int(_within(int(text), 1, LOGS_OFF)) if text.isdecimal() else _LEVELS[text]
 
 

@@ -95,7 +95,7 @@ class ReportSource:
 
     @property
     def is_filling(self) -> bool:
-        """Whether it should deliver before the interval ends."""
+        """Whether the outboxes are so full that they should be sent before the interval ends."""
         return any(each.is_filling for each in self._outboxes.values())
 
     def start(self, settings: ReportSettings) -> None:
@@ -104,7 +104,7 @@ class ReportSource:
         self.configure(settings)
 
     def stop_following(self) -> None:
-        """End the tasks on the client's loop, which may outlive the governor's use of it."""
+        """End this source's tasks on the client's loop, because the client may stay open."""
         for task in list(self._tasks.values()):
             self.link.soon(task.cancel)
 
@@ -153,7 +153,8 @@ class ReportSource:
             for service, load in self.governor.loads().items():
                 self._rule_samplers.setdefault(service, RuleSampler()).note_load(load)
             if not self.has_had_calls and self._machine is None and not self._outboxes:
-                # A first reading, so that the first report has rates.
+                # Start a new sampler now, so that the first report has an earlier reading to
+                # compute rates from.
                 self._machine = MachineSampler()
                 self._machine.read(now_s)
 
@@ -170,8 +171,8 @@ class ReportSource:
     def collect(self, now_s: float, wall_s: float, process: Iterable[Measurement] | None) -> None:
         """End an interval. Samples are taken only if the `process` samples are given."""
         period_s, self._collected_s = max(now_s - self._collected_s, 1e-3), now_s
-        # Use the interval's midpoint as its time: its end falls just into the collector's next
-        # step.
+        # Use the interval's midpoint as its time, because its end already lies in the collector's
+        # next step.
         time_ms = round((wall_s - min(period_s, self.settings.interval) / 2.0) * 1000.0)
         drained = self.governor.counts.drain()
         self.has_had_calls |= bool(drained)
@@ -200,7 +201,8 @@ class ReportSource:
             self._outbox(own).add_readings(time_ms, self._read_machine(now_s))
 
     def _read_machine(self, now_s: float) -> list[Measurement]:
-        # Include the collector in the scope: processes of different clusters may share a machine.
+        # Include a collector's id in the claim, to identify the cluster. Processes of different
+        # clusters may share a machine, and each cluster needs its own report of it.
         cluster = min((each.id for each in self.finder.endpoints), default="")
         is_able = self.settings.samples and self._courier.is_accepted and cluster
         if is_able and self.claim.acquire(f"{cluster} {self.namespace} {self._machine_name}"):

@@ -1,4 +1,4 @@
-"""Hands many rows to DuckDB as columns, which costs a third of appending them value by value.
+"""Passes rows to DuckDB as columns, which is three times as fast as appending single values.
 
 The columns follow Arrow's C data interface, which needs no Arrow library:
 https://arrow.apache.org/docs/format/CDataInterface.html. No value may be None. Invariant: a buffer
@@ -100,7 +100,7 @@ class ColumnBatch:
     def __init__(self, types: tuple[type, ...], columns: Sequence[Column]) -> None:
         [self._length] = set(map(len, columns))
         self._fields = _fields(types)
-        # The first buffer of an array marks its nulls.
+        # An Arrow array's first buffer marks its null values. These columns have none.
         self._buffers = [
             (c_char_p * 3)(None, *_buffers(kind, column))
             for kind, column in zip(types, columns, strict=True)

@@ -96,7 +96,8 @@ def read_calls(
         elif isinstance(query, queries.TopologyQuery) and query.layers:
             group, version = "lane", "version"
         time_s = f"time_s // {plan.step_s} * {plan.step_s}" if points else "0"
-        # Grouping by numbers first keeps the texts out of the large aggregation.
+        # Group by the numeric ids first and join the names afterwards, so that the large
+        # aggregation handles no text.
         sql = f"""
             with named as materialized (
                 select id, {caller} as caller, callee, {group} as label, {version} as version, view,

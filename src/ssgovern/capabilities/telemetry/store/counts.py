@@ -36,7 +36,7 @@ FIRST_CALL = "first call"
 NAME_USED_S = 2 * DAY_S + HOUR_S
 """The most that a row's time can differ from the `since_s` of its name.
 
-A name's number is used for a day, and a row may arrive a day late.
+A name keeps its numeric id for a day, and a row may arrive a day late.
 """
 
 _SCHEMA = """
@@ -62,12 +62,18 @@ _ROLL = {
     "samples": "id, sum(n), sum(total), max(most)",
 }
 _ROLL_DELAY_S = 30
-"""The delay before a roll-up. Most reports arrive within it, so most cells are rolled up once."""
+"""The delay before a roll-up.
+
+Most reports arrive within this delay, so most cells need to be rolled up only once.
+"""
 _DIGEST_KEPT_S = 600
 _REPORTER_KEPT_S = 7 * DAY_S
 _WAL_BYTES = 16 << 20
 _FIRST_NUMBER = 1 << 32
-"""Serials and ids start here: DuckDB appends a `bigint` four times as fast above 32 bits."""
+"""The first serial number and id.
+
+DuckDB appends a `bigint` four times as fast if the value does not fit into 32 bits.
+"""
 
 
 class CallColumns(NamedTuple):
@@ -216,7 +222,7 @@ class CountStore:
                 if last is not None and time_ms <= last[0]:
                     continue
                 self._totals.put(name, (time_ms, value))
-                # A total that fell was reset by a restart.
+                # If a running total is lower than before, a restart has reset it.
                 if last is None or value < last[1]:
                     continue
                 value = (value - last[1]) * 1000.0 / (time_ms - last[0])

@@ -111,7 +111,8 @@ class Database:
         is_late, is_done = threading.Event(), threading.Event()
 
         def watch(reader: Connection) -> None:
-            # An interrupt between two statements is lost, so it is repeated.
+            # Interrupt repeatedly, because DuckDB ignores an interrupt that arrives between two
+            # statements.
             wait_s = limits.TELEMETRY_QUERY_MS / 1000.0
             while not is_done.wait(wait_s):
                 is_late.set()
@@ -212,7 +213,7 @@ class Conditions:
                 self.add(f"{column} = ?", value)
 
     def within(self, scope: QueryScope, *services: str, shared: str = "false") -> None:
-        """Require the scope's namespace, and a visible service in one of the columns.
+        """Require the scope's namespace, and that one of the columns names a visible service.
 
         Rows that meet the clause `shared` are visible to everybody who sees any service.
         """

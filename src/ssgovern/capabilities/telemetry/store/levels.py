@@ -29,7 +29,7 @@ ROLLED = (
 RESOLUTIONS = (RAW, *ROLLED)
 
 _STEPS_S = (10, 30, 60, 300, 900, HOUR_S, 3 * HOUR_S, 6 * HOUR_S, DAY_S, 7 * DAY_S)
-"""Each divides the next, so series with different steps can be merged."""
+"""Each step divides the next larger one, so series with different steps can be merged."""
 _DETAILED_RANGE_S = 6 * HOUR_S + 60
 
 

@@ -1,7 +1,7 @@
 """Gives numbers to the names of calls and samples, and bounds how many there are. Pure.
 
-Numbers are valid for a day: the table then starts again, so memory holds only the names in use.
-Queries group by the names, so it does not matter that one name gets several numbers over time.
+The table is emptied once a day, so memory holds only the names in use. Queries group by the names,
+so it does not matter that one name gets several numbers over time.
 """
 
 from __future__ import annotations
@@ -24,7 +24,10 @@ def own_service(name: CallName) -> str:
 
 
 class NameNumbers:
-    """The numbers given since `since_s`. The caller stores and clears the `new_` lists."""
+    """The numbers assigned to names since `since_s`.
+
+    The caller stores the contents of the `new_` lists and then clears them.
+    """
 
     def __init__(self, last: int, since_s: int) -> None:
         self.last = last

@@ -86,7 +86,7 @@ class RecordStore(Protocol):
 
     @property
     def disk_bytes(self) -> int:
-        """The space that it takes in the collector's directory."""
+        """The disk space that the store uses in the collector's directory."""
 
     @property
     def oldest_ms(self) -> int:

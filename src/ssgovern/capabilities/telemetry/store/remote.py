@@ -23,7 +23,7 @@ from ssgovern.version import __version__
 _HEADER = re.compile(r"([A-Za-z0-9_-]+) *[:=] *([ -~]+)")
 _HEADERS_BYTES_MAX = 64 << 10
 _IDLE_S = 5.0
-"""A firewall may silently drop a connection that is idle for longer."""
+"""Idle connections are closed after this long, because a firewall may silently drop them."""
 
 
 class RemoteReply(NamedTuple):
@@ -122,7 +122,10 @@ def _printable(text: str) -> str:
 
 
 def _headers_in(path: str) -> dict[str, str]:
-    """Read one `Name: value` a line. Errors never show the content, which holds secrets."""
+    """Read a file with one `Name: value` per line.
+
+    Errors never quote the file, because it holds secrets.
+    """
     try:
         with Path(path).open("rb") as file:
             content = file.read(_HEADERS_BYTES_MAX + 1)

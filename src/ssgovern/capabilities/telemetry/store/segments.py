@@ -58,7 +58,7 @@ _WAL_BYTES = 32 << 20
 
 @dataclass(slots=True)
 class RecordFile:
-    """One file, named after the second at which it was begun."""
+    """One file of records, named after the second in which it was created."""
 
     path: Path
     first_us: int = 1 << 62
@@ -219,7 +219,8 @@ class DuckRecords:
         where = Conditions()
         where.equal(name=query.name, peer=query.peer, lane=query.lane)
         if query.route:
-            # A route from `breakdown` begins with its method.
+            # Match the route with and without its first word, because routes from `breakdown` begin
+            # with the HTTP method.
             where.add("route in (?, ?)", query.route, query.route.partition(" ")[2] or query.route)
         if query.failed:
             where.add("failed")
@@ -296,7 +297,8 @@ class DuckRecords:
         own.within(scope, "service")
         if query is not None:
             own.equal(service=query.service, instance=query.instance, version=query.version)
-        # A trace has few rows, so its id should be the only filter of the scan.
+        # When reading one trace, force the scan to filter only by the trace id. A trace has few
+        # rows, so the other conditions are cheaper to apply afterwards.
         hint = "materialized" if query is None else "not materialized"
         rows: list[Row] = []
         emitters: dict[int, Emitter] = {}

@@ -10,7 +10,10 @@ from ssgovern import limits
 from ssgovern.capabilities.telemetry.store.database import Connection
 
 _BITS_PER_ROW = 4
-"""Bits per row in each of the two bitmaps: at most 5 % false positives, until the size cap."""
+"""Bits per row in each of the two bitmaps.
+
+This gives at most 5 % false positives, unless the bitmaps reach their maximum size.
+"""
 _POSITIVE = (1 << 63) - 1
 
 
@@ -30,7 +33,7 @@ class TraceFilter:
         self._bitmaps: list[bytes] = [each or bytes(bits // 8) for each in bitmaps]
 
     def may_hold(self, hi: int, lo: int) -> bool:
-        """Whether the file may have spans or logs of the trace with these halves."""
+        """Whether the file may have spans or logs of a trace, given the two halves of its id."""
         bits = (((hi ^ lo) & _POSITIVE) % each for each in self._divisors)
         return all(
             bitmap[bit >> 3] & 0x80 >> (bit & 7)

@@ -46,7 +46,7 @@ Entry = dict[str, str]
 _INSERT = "/insert/jsonline?_stream_fields=ssg,namespace,service"
 _WRITE_S = 5.0
 _PAUSE_MS_MIN, _PAUSE_MS_MAX, _PAUSE_FACTOR = 1_000, 30_000, 5
-"""After a failed write, pause for a multiple of the time that it took.
+"""After a failed write, stop writing for a multiple of the time that the write took.
 
 Call counts are written by the same thread, and would otherwise be delayed.
 """
@@ -68,7 +68,8 @@ A JSON string is a valid Go string unless it contains escaped surrogates.
 
 def store_id(remote: RemoteSystem, own_host: str) -> str:
     """Return an id that is equal for two collectors only if they use the same store."""
-    # The same loopback URL on two machines means two stores.
+    # Include the host if the URL is a loopback URL, because such a URL names a different store on
+    # each machine.
     machine = own_host if is_loopback(urlsplit(remote.url).hostname or "") else ""
     tenant = [remote.headers.get(name, "0") for name in ("accountid", "projectid")]
     return f"{hashed(repr((remote.url, machine, tenant)).encode()):x}"
@@ -130,7 +131,8 @@ class VictoriaRecords:
     def search_spans(self, scope: QueryScope, query: TracesQuery, limit: int) -> list[StoredSpan]:
         filters = _filters("span", scope, query) + _equal(name=query.name, peer=query.peer)
         if query.route:
-            # A route from `breakdown` begins with its method.
+            # Match the route with and without its first word, because routes from `breakdown` begin
+            # with the HTTP method.
             routes = query.route, query.route.partition(" ")[2] or query.route
             filters.append(f"route:in({', '.join(map(_quoted, routes))})")
         if query.failed:
@@ -148,8 +150,8 @@ class VictoriaRecords:
         spans = self._select(scope, filters, f"sort by (_time) limit {limit}", _span_of)
         if not spans:
             return spans
-        # An emitter's entry has its time of arrival, which may be long after or shortly before the
-        # times of its spans. Widen the range to find it.
+        # Widen the range to find the emitters. An emitter's entry is stamped with its time of
+        # arrival, which may be long after or shortly before the times of its spans.
         early_s = _EMITTER_REPEAT_S + limits.TELEMETRY_FUTURE_S
         scope = scope._replace(
             since_ms=spans[0].row[0] // 1000 - (early_s + 1) * 1000,
@@ -240,7 +242,8 @@ def _span_lines(batch: TelemetryBatch, heads: dict[int, str]) -> Iterator[str]:
 
 def _log_lines(batch: TelemetryBatch, heads: dict[int, str]) -> Iterator[str]:
     for time_us, hi, lo, span, id_, emitter, severity, lane, body, attributes in batch.logs:
-        # VictoriaLogs would replace an empty message by a text of its own.
+        # Write "-" for an empty message, because VictoriaLogs would replace it with a text of its
+        # own.
         message = f'"_msg":{_quoted(body)}' if body else '"_msg":"-","blank":1'
         trace_id = TRACE_ID.pack(hi, lo).hex() if hi or lo else ""
         line = (
@@ -269,7 +272,7 @@ def _number(span_id: str) -> int:
 
 
 def _place(entry: Entry) -> tuple[int, int, int, int]:
-    """Return the fields with which both kinds of rows begin."""
+    """Return the fields that span rows and log rows both start with."""
     time_us = (datetime.fromisoformat(entry["_time"]) - _EPOCH) // timedelta(microseconds=1)
     return time_us, *trace_numbers(entry.get("trace_id", "")), _number(entry.get("span_id", ""))
 
