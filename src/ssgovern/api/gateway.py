@@ -33,7 +33,8 @@ M = TypeVar("M", bound=Message)
 class Gateway:
     """A node's client of its own cluster. Used from the node's loop only.
 
-    `connect` returns a new, unopened client, or raises UnavailableError until the node listens.
+    `connect` returns a new, unopened client. It raises UnavailableError if the node is not
+    listening yet.
     """
 
     def __init__(self, connect: Callable[[], Registry]) -> None:
@@ -75,11 +76,17 @@ class Gateway:
         return (await self.registry())._session
 
     async def notifications(self, target: Target, reach: Reach | None = None) -> RemoteChanges:
-        """Subscribe to change notifications for a service or pattern. Raises like `registry`."""
+        """Subscribe to change notifications for a service or pattern.
+
+        Raises the same errors as `registry`.
+        """
         return RemoteChanges(await self.watches(PositionView), target, reach)
 
     async def watches(self, view: type[ServiceView]) -> Watches:
-        """Return the `Watches` that store each service as a `view`. Raises like `registry`."""
+        """Return the `Watches` that store each service as a `view`.
+
+        Raises the same errors as `registry`.
+        """
         async with self._opening:
             self._check_open()
             if view not in self._followers:

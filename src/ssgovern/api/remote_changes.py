@@ -1,8 +1,8 @@
 """Reports which shards on other nodes have changed, without the changes themselves.
 
 The node's client tracks only positions (`client.following.view.PositionView`), so following a large
-group costs memory only for its names. Invariant: `take` returns every shard that changed since the
-previous call, however long ago that was.
+group stores the names of its services but not their instances. Invariant: `take` returns every
+shard that changed since the previous call, however long ago that was.
 """
 
 from __future__ import annotations

@@ -89,9 +89,10 @@ class Callers:
         digest = hmac.digest(
             self._digest_key, f"{hashed}\0{password}".encode(errors="replace"), hashlib.sha256
         )
-        # Throttle before looking in the cache, which would otherwise allow unlimited guessing. A
-        # cached user is throttled only per address, so that failed attempts from other addresses
-        # cannot stop the user's real clients from renewing their leases.
+        # Throttle before looking in the cache; otherwise a client could try any number of passwords
+        # against the cache. A user who is in the cache is throttled only per address, so that
+        # failed attempts from other addresses cannot stop the user's real clients from renewing
+        # their leases.
         attempt = self._attempts.begin(
             user, address, self._runtime.wall_ms(), is_known=user in self._verified
         )
@@ -134,7 +135,8 @@ class Callers:
         except (binascii.Error, ValueError):
             raise UnauthenticatedError(_BAD_TICKET) from None
         is_signed = hmac.compare_digest(signature, self._signature(claim, user))
-        # A user without a password has an empty hash, so anybody could forge its tickets.
+        # The password hash is the signing key. A user without a password has an empty hash, so
+        # anybody could forge that user's tickets.
         if is_over or not is_signed or not self._access.password_hash(user):
             raise self._access.refusal(_BAD_TICKET)
         return user

@@ -41,7 +41,8 @@ class ServiceCopy(ServiceView):
         self.revision = 0
         """The shard revision of the last change, which is the same on every node.
 
-        For a service that has long been empty, it may be later than the last change.
+        If the service has been empty for a long time, this revision may be later than its last
+        change.
         """
         self.rendered: dict[object, Any] = {}
         """A cache of encoded responses, cleared on every change. Callers must limit its size."""
@@ -59,7 +60,8 @@ class ServiceCopy(ServiceView):
     def read(self, encoded: Iterable[bytes], service_revision: int) -> Iterable[Instance]:
         """Record the service's revision, and wrap the encoded instances with their ids."""
         self._pushed_revision = service_revision
-        # Decode it as a document, which is faster and has its id in the same field.
+        # Decode each instance as a `Document`. That is faster, and both messages have their id in
+        # the same field.
         found = [ReceivedDocument(decode(model_pb2.Document, each).id, each) for each in encoded]
         return cast("Iterable[Instance]", found)
 
@@ -83,8 +85,9 @@ def _decoded(documents: Iterable[Instance]) -> list[model_pb2.Instance]:
 class ChangeClock:
     """Issues change numbers that are comparable across shards, unlike revisions.
 
-    A hybrid logical clock in milliseconds: it never falls below a number that this node has issued
-    or observed, and the numbers of different nodes are as close as their wall clocks.
+    This is a hybrid logical clock that counts milliseconds. It never falls below a number that this
+    node has issued or observed. The clocks of two nodes differ by about as much as their wall
+    clocks do.
     """
 
     def __init__(self, wall_ms: Callable[[], int]) -> None:
@@ -97,7 +100,7 @@ class ChangeClock:
         return self._last
 
     def tick(self) -> int:
-        """Return a number for a change: above every number so far."""
+        """Return the number for a new change, which is higher than every earlier number."""
         self._last = max(self._last + 1, self._wall_ms())
         return self._last
 
@@ -192,7 +195,10 @@ class Catalogue:
     # --- reading ---------------------------------------------------------------------------
 
     async def service(self, key: ServiceKey) -> ServiceCopy:
-        """Return a service's list, valid until the caller's next await. Raises as `follow`."""
+        """Return a service's list, valid until the caller's next await.
+
+        Raises the same errors as `follow`.
+        """
         return self.peek(key) or (await self.follow(key)).copy_of(key)
 
     def peek(self, key: ServiceKey) -> ServiceCopy | None:
@@ -204,7 +210,7 @@ class Catalogue:
         return None if self._lacks_write(found, key) else found.copy_of(key)
 
     async def group(self, namespace: str, group: str) -> Followed:
-        """Follow all services of a group. Raises as `follow`."""
+        """Follow all services of a group. Raises the same errors as `follow`."""
         return await self.follow(Pattern(namespace, group, ""))
 
     async def follow(self, target: Target) -> Followed:

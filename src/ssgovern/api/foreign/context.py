@@ -24,7 +24,7 @@ from ssgovern.transport.tls import TlsListener
 
 
 class PortTls(NamedTuple):
-    """The node's TLS listener, plus the certificate files for ports that cannot use it."""
+    """The node's TLS listener, and the certificate files for ports that cannot use the listener."""
 
     listener: TlsListener
     cert: str
@@ -35,7 +35,7 @@ class PortTls(NamedTuple):
 
 @dataclass(slots=True)
 class ProtocolContext:
-    """A node as one protocol sees it. It exists only while the node is serving."""
+    """The parts of a node that one protocol may use. Exists only while the node is serving."""
 
     name: str
     backend: Backend

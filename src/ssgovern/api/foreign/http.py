@@ -260,7 +260,10 @@ class Router:
             (node._here if table is None else table)[method] = handler, names
 
     def route(self, method: str, raw_path: str) -> tuple[Handler, dict[str, str]] | None:
-        """Return `find(raw_path).get(method)`, but first try a fast path without backtracking."""
+        """Return the same result as `find(raw_path).get(method)`, but faster.
+
+        The path is first matched without backtracking. `find` is called only if that fails.
+        """
         node, values = self, []
         for segment in filter(None, raw_path.split("/")):
             if segment in node._fixed:
@@ -333,7 +336,7 @@ class ForeignApp:
         outside: ProxySettings,
         count: Callable[[str], None],
     ) -> None:
-        """`count` receives the class of each response's status, such as `2xx`."""
+        """`count` is called for each response with its status class, such as `2xx`."""
         self._protocol = protocol
         self._dialect = dialect
         self._access = access

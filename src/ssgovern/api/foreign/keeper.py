@@ -164,8 +164,8 @@ class Keeper:
         """Remove an instance; return whether it existed.
 
         If `name` has no holder and the caller has the right `write`, the caller acts as an
-        operator: the instance is removed whoever owns it, together with its operator overrides.
-        Other registries behave the same way.
+        operator: the instance and its operator overrides are removed, regardless of who owns the
+        instance. Other registries behave the same way.
         """
         self._check(caller, "register", name)
         as_operator = not name.holder and self._access.allows(caller.principal, "write", name.key)
@@ -176,8 +176,8 @@ class Keeper:
             if name.holder:
                 return False
             raise
-        # Do not make reads wait for one holder's removal: if another holder remains, the instance
-        # list does not change.
+        # Do not make reads wait for this removal if it names a holder. Another holder may remain,
+        # and then the instance list does not change.
         if response.removed and not name.holder:
             self._catalogue.note_write(name.key, response.revision)
         if response.removed and self.document_of(response.before) is None:

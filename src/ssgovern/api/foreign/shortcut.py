@@ -1,7 +1,7 @@
-"""Registers instances directly in the shards that this node leads, without the loopback hop.
+"""Registers instances directly in the shards that this node leads, bypassing the gateway.
 
-Invariant: the result is the one that the gateway would return. Any request or failure that needs
-routing, a retry or the sender's identity is left to the gateway.
+Invariant: a registration has the same result as it would have through the gateway. Any request or
+failure that needs routing, a retry or the sender's identity is left to the gateway.
 """
 
 from __future__ import annotations
@@ -65,7 +65,8 @@ class Shortcut:
             else:
                 server.registry.register_one(None, key, instance, commit)
         except SsGovernError:
-            # The gateway finds the primary and retries, or raises the same error.
+            # Fall back to the gateway, which either retries at the primary or raises the same
+            # error.
             return None
         self._commits.append(commit)
         if self._timer is None:

@@ -25,11 +25,11 @@ class Backend(Protocol):
 
     @property
     def push(self) -> PushService:
-        """The service that pushes changes to subscribers. Raises like `registry`."""
+        """The service that pushes changes to subscribers. Raises the same errors as `registry`."""
 
     @property
     def services(self) -> Mapping[str, Any]:
-        """The service of each capability, by name. Raises like `registry`."""
+        """The service of each capability, by name. Raises the same errors as `registry`."""
 
     @property
     def runtime(self) -> Runtime:
@@ -43,10 +43,13 @@ class Backend(Protocol):
         """Return why this node is not ready for clients, or an empty string if it is ready."""
 
     def status(self, lately_ms: int = 0) -> native_pb2.StatusResponse:
-        """Return the node's status, optionally with recent history. Raises like `registry`."""
+        """Return the node's status, optionally with recent history.
+
+        Raises the same errors as `registry`.
+        """
 
     def cluster_status(self, *, shards: bool) -> native_pb2.ClusterStatusResponse:
-        """Describe the cluster as this node knows it. Raises as `registry`."""
+        """Describe the cluster as this node knows it. Raises the same errors as `registry`."""
 
     def metrics(self, accept: str) -> tuple[bytes, str]:
         """Return the metrics and their media type, negotiated from the Accept header."""

@@ -33,8 +33,8 @@ class _Listener:
         try:
             self._check()
         except SsGovernError as error:
-            # Store the error for the request's task to raise; this code runs in the task that
-            # changed the permissions.
+            # This code runs in the task that changed the permissions, so do not raise here. Store
+            # the error, and let the request's own task raise it.
             self.refusal = self.refusal or error
             self.end()
 

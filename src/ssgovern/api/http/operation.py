@@ -95,9 +95,9 @@ class Operation:
     tagged: bool = False
     """Whether responses have an ETag. If so, a GET also honours If-None-Match."""
     anywhere: bool = False
-    """Whether having the required right on any one service is enough to call the operation.
+    """Whether a caller may use the operation if it has the required right on at least one service.
 
-    Results about services are then limited to `ApiRequest.reach`.
+    The results then include only the services in `ApiRequest.reach`.
     """
     raw: bool = False
     """Whether the `raw` query parameter makes the operation return raw content, not JSON."""

@@ -30,7 +30,8 @@ STATUSES: MappingProxyType[ErrorCode, int] = MappingProxyType(
         ErrorCode.OVERLOADED: 503,
         ErrorCode.DISK_FULL: 507,
         ErrorCode.SHUTTING_DOWN: 503,
-        # Not a redirect: the client, especially a browser, may be unable to reach the other node.
+        # The status is not a redirect, because the client (especially a browser) may be unable to
+        # reach the other node.
         ErrorCode.SHARD_MOVED: 421,
         ErrorCode.FENCED: 503,
         ErrorCode.SHARD_UNAVAILABLE: 503,

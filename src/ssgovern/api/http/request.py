@@ -261,7 +261,7 @@ def note_changed(scope: Scope, changes: Iterable[Changed]) -> None:
 
 
 def noted(scope: Scope) -> Sequence[Changed]:
-    """Return the fields to audit: the actual changes, or else the requested values."""
+    """Return the fields to audit: the actual changes if recorded, else the requested values."""
     found: Sequence[Changed] | None = scope.get(CHANGED)
     return scope.get(WANTED, ()) if found is None else found
 

@@ -104,8 +104,8 @@ def _update(access: Access, principal: Principal | None, body: bytes) -> None:
 
 
 def _get(access: Access, principal: Principal | None, body: bytes) -> None:
-    # Skip decoding if the caller may read every service and the key names a service. Keys of other
-    # capabilities contain "@@".
+    # Skip decoding if the caller may read every service and the key is the key of a service. The
+    # keys of other capabilities can be recognised because they contain "@@".
     if _has_everywhere(principal, "read") and b"@@" not in body:
         return
     if not _reads_everything(principal):
@@ -140,7 +140,7 @@ def _events(access: Access, principal: Principal | None, body: bytes) -> None:
 
 
 def _check_named(access: Access, principal: Principal | None, key: model_pb2.ServiceKey) -> None:
-    """Require read access to the named service, or to any one service if none is named.
+    """Require the right to read the named service or, if none is named, at least one service.
 
     In the second case the handler filters its results by `NativeConnection.reach`.
     """
@@ -238,10 +238,11 @@ def recheck_connections(
 
 
 def _check_followed(access: Access, principal: Principal | None, target: Target) -> None:
-    """Raise if a subscription no longer fits the principal's rights.
+    """Raise if a change in the principal's rights has invalidated a subscription.
 
-    A subscription to a service fails if the principal may not read it. A subscription to a pattern
-    fails if the part of the pattern that the principal may read has changed.
+    A subscription to a service is invalid if the principal may no longer read the service. A
+    subscription to a pattern is invalid if the principal may now read a different part of the
+    pattern than before.
     """
     if isinstance(target, ServiceKey):
         access.check_topic(principal, target)

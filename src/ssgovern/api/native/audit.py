@@ -1,7 +1,8 @@
 """Records native requests in the audit log, and answers requests to read that log.
 
-The log records operators' changes (once committed, with the previous values), backups of users,
-tokens and roles, and rejected requests. Clients' changes to their own instances are not recorded.
+The log records operators' changes once they are committed, with the previous values. It also
+records rejected requests, and every backup of the users, tokens and roles. Clients' changes to
+their own instances are not recorded.
 
 A forwarded request is recorded under the forwarding node's name, and the forwarding node records
 the original caller in its own log. A forwarded request without a principal is not recorded here,
@@ -166,7 +167,10 @@ def _propose(
 def _may_read(
     connection: NativeConnection, session: ServerSession, request: native_pb2.UpdateRequest
 ) -> bool:
-    """Whether the reply may include the instance: the client owns it or has the right `read`."""
+    """Whether the reply may include the instance.
+
+    It may if the client owns the instance or has the right `read`.
+    """
     key = key_from_wire(request.service)
     if connection.host.access.allows(connection.principal, "read", key):
         return True

@@ -57,7 +57,7 @@ class NativeOperation(Generic[R]):
     action: str
     """The right that a caller needs for this operation; empty if any client may call it."""
     about: Callable[[R], model_pb2.ServiceKey | None] | None = None
-    """Returns the key to check the right on.
+    """Returns the key of a request, on which the caller's right is checked.
 
     If there is no key, the caller needs the right on at least one key, and the handler filters its
     results by `NativeRequest.reach`.
@@ -122,7 +122,10 @@ class NativeRequest(Generic[R]):
     def reach(
         self, requested: list[model_pb2.ServiceKey], group: str, under: tuple[str, str] = ("", "")
     ) -> Reach | None:
-        """Return the readable part of a group, narrowed to `requested`; None means all of it."""
+        """Return the part of a group that the caller may read, or None if it may read all of it.
+
+        `requested` narrows the result further.
+        """
         return self._connection.reach(requested, like=f"{self.capability}@@{group}", under=under)
 
     def reach_of(self, action: str) -> Reach | None:
@@ -177,7 +180,7 @@ class NativeRequest(Generic[R]):
         self._connection.take_slot()
         propose(_OutcomeReply(self, answer, target, action or self.operation))
         self._connection.in_flight += 1
-        # Only `try_admit` needs the body, so it need not stay in memory until the commit.
+        # Free the body instead of keeping it until the commit. Only `try_admit` needs it.
         self._body = b""
 
     def compute(

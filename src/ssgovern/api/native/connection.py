@@ -122,7 +122,7 @@ class ConnectionHost(Protocol):
         """Handle a completed handshake."""
 
     def leaving(self, connection: NativeConnection) -> None:
-        """Abort this connection, which has lost its session, unless it closes within a timeout."""
+        """Abort a connection that has lost its session, if it is still open after a timeout."""
 
     def idle(self, connection: NativeConnection) -> None:
         """Handle a connection that has lately sent only heartbeats and applied positions."""
@@ -230,7 +230,10 @@ class NativeConnection(FrameConnection):
         self.principal: Principal | None = None
         self.token = ""
         self.nonce = b""
-        """The challenge sent on this connection. A node's token must be computed from it."""
+        """The challenge sent on this connection.
+
+        A client that is a node computes its token from it.
+        """
         self.in_flight = 0
         self.subscriptions: dict[int, Target] = {}
         self._subscription_ids = count(1)
@@ -333,9 +336,12 @@ class NativeConnection(FrameConnection):
             self.reply_error(type_, request_id, error_to_wire(error))
 
     def _on_quiet_heartbeat(self, session: ServerSession, request_id: int, body: bytes) -> None:
-        """Answer a heartbeat that requests, renews or ends permission to send fewer heartbeats."""
-        # Compare bytes in the usual case: with cold CPU caches, decoding makes a heartbeat about
-        # 50% more expensive.
+        """Answer a heartbeat in which the client starts, continues or stops being quiet.
+
+        A quiet client only follows services, and is allowed to send heartbeats less often.
+        """
+        # Recognise the usual body by comparing bytes instead of decoding it. With cold CPU caches,
+        # decoding makes a heartbeat about 50% more expensive.
         wanted = body == _ONLY_FOLLOWS or decode(native_pb2.HeartbeatRequest, body).only_follows
         quiet_ms = self.host.registry.sessions.set_quiet(session, wanted=wanted)
         self.reply(_HEARTBEAT, request_id, self.host.heartbeat_body + _encode_grant(quiet_ms))
@@ -373,7 +379,8 @@ class NativeConnection(FrameConnection):
 
     def on_writable(self) -> None:
         self.host.writable(self)
-        # Catch up even if no subscription is left, because a partly sent push must be completed.
+        # Schedule a catch-up even if the connection has no subscriptions left, because a partly
+        # sent push must still be completed.
         self.host.wants_catch_up(self)
 
     def on_closed(self, cause: Exception | None) -> None:
@@ -621,9 +628,10 @@ class NativeConnection(FrameConnection):
         self.in_flight += 1
 
     def _begin_streak(self) -> RegistrationStreak | None:
-        """Run the checks of `on_frame` once for a series of registrations; None if a check fails.
+        """Run the checks of `on_frame` once for a whole series of registrations.
 
-        This method and `_admit_to_streak` are called only by the C version of `_handle_frames`.
+        Return None if a check fails. This method and `_admit_to_streak` are called only by the C
+        version of `_handle_frames`.
         """
         session, host, transport = self.session, self.host, self.transport
         if session is None or session.connection is not self or self._write_paused or host.stopping:
@@ -670,7 +678,8 @@ class NativeConnection(FrameConnection):
         request = decode(native_pb2.SubscribeRequest, body)
         if features := request.features:
             self.features = _shared_features(features[: limits.RULE_FEATURES_CHARS_MAX])
-        # Treat a pattern as expensive: it may scan every service, even if it matches none.
+        # A subscription to a pattern counts as expensive, because it may scan every service even if
+        # the pattern matches none of them.
         if request.HasField("pattern") and not self.try_admit(
             MessageType.SUBSCRIBE, request_id, body
         ):

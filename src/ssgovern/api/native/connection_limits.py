@@ -28,8 +28,8 @@ class ConnectionLimits:
 
         The descriptor limit affects only the clients' fair shares. Other nodes can still connect
         when descriptors run out, because the server then evicts the oldest connection that has not
-        sent a hello. `spare` connections beyond the limits may start a handshake, since they may
-        come from other nodes.
+        sent a hello. Up to `spare` connections beyond the limits may start a handshake, because
+        they may come from other nodes.
         """
         self._most = most
         self._most_per_address = most_per_address
@@ -60,7 +60,7 @@ class ConnectionLimits:
         self._shares.release(counted_as(address))
 
     def check(self, address: str, now_ms: float) -> None:
-        """Raise OverloadedError if an already counted client exceeds a limit."""
+        """Raise OverloadedError if a connection that `open` has already counted exceeds a limit."""
         client = counted_as(address)
         if (
             len(self._shares) > self._most

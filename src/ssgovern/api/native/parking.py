@@ -42,7 +42,7 @@ def is_idle_read(received: bytes) -> bool:
     """Whether `received` is short and begins with a heartbeat or applied positions.
 
     A short read means that the socket has no more data. The frame is not validated, because a wrong
-    guess only delays that client's next read.
+    result here only delays the next read from that client.
     """
     return len(received) < _READ_BYTES and received[6:8] in _IDLE_TYPES
 
@@ -70,7 +70,8 @@ class Parking:
             if self._epoll is None:
                 self._epoll = select.epoll()
                 self._poll_later(self._epoll)
-            # Edge-triggered, so that the next poll does not check each socket again.
+            # Register the socket as edge-triggered, so that the next poll does not check it again
+            # unless more data has arrived.
             self._epoll.register(descriptor, select.EPOLLIN | select.EPOLLRDHUP | select.EPOLLET)
         except OSError:
             # The system is out of descriptors or watches, so the transport keeps reading.

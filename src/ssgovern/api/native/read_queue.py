@@ -27,7 +27,7 @@ from ssgovern import limits
 
 _POLL_S = 0.002
 _KEEP_ALIVE_S = 0.25
-"""How often waiting sessions are extended while the queue is paused; far below the shortest TTL."""
+"""How often a paused queue extends the sessions of its connections; far below the shortest TTL."""
 
 
 class QueuedReader(Protocol):

@@ -207,7 +207,7 @@ class NativeServer:
             connection.close()
 
     def send_away(self, error: SsGovernError) -> int:
-        """Close connections that expect pushes or have requests in flight; return how many."""
+        """Close connections that expect pushes or have requests in flight; return their number."""
         followers = self._map_followers
         affected = [
             each
@@ -330,7 +330,8 @@ class NativeServer:
         self._strangers.pop(connection, None)
 
     def leaving(self, connection: NativeConnection) -> None:
-        # Unpark the connection, or `Parking` would keep reading after the transport has stopped.
+        # Unpark the connection. Otherwise `Parking` would keep reading its socket after the
+        # transport has stopped reading.
         self.parking.unpark(connection)
         # Reinsert at the end, to keep the dict ordered by deadline.
         self._strangers.pop(connection, None)
@@ -377,7 +378,8 @@ class NativeServer:
         self, connection: NativeConnection, request: native_pb2.ReadShardRequest
     ) -> native_pb2.ReadShardResponse:
         if request.shard < SHARDS:
-            # The snapshot includes other capabilities' data, so require their read rights too.
+            # The snapshot includes the data of other capabilities, so the caller also needs the
+            # right to read that data.
             for capability in self.registry.state_at(ShardId(request.shard)).parts:
                 self.access.check_everywhere(connection.principal, TO_READ[capability])
         return self._shard_reads.read(connection, request, self.now_ms())

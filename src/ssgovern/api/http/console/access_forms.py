@@ -175,8 +175,8 @@ async def change_own_password(
     hashed = await confirm(current)
     if not hashed:
         raise InvalidArgumentError(renderer.say("current_wrong"), field="current")
-    # Make the change conditional on the verified hash, so that the controller rejects it if the
-    # password has changed and this node has not learned of that yet.
+    # Make the change conditional on the hash that was just verified. The password may already have
+    # been changed without this node knowing, and the controller then rejects this change.
     await administration.set_user(wanted.me, password=new, if_password_hash=hashed)
 
 

@@ -1,7 +1,7 @@
 """Parses console requests: path parameters, table queries and forms.
 
-Invariants: a query is never rejected, because users edit URLs by hand: long values are truncated
-and invalid ones ignored. A malformed form is rejected.
+Users edit URLs by hand, so a query is never rejected. Instead, long values are truncated and
+invalid values are ignored. A malformed form is rejected.
 """
 
 from __future__ import annotations

@@ -175,7 +175,7 @@ def access(
 
 
 def _use_of(renderer: Renderer, token_id: str, uses: TokenUses) -> tuple[str, str]:
-    """Return texts for a token's last use and for the effect of revoking it."""
+    """Return two texts: when a token was last used, and what would happen if it were revoked."""
     use = uses.by_token.get(token_id)
     if use is None:
         known = span(uses.minutes * 60_000)

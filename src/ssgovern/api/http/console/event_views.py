@@ -217,7 +217,8 @@ def item_of(
         text=_decision(renderer, event, names)
         if event.is_cluster
         else renderer.say(f"event_{event.kind}", id=event.instance_id, address=event.address),
-        # The translatable text omits the reason, so add the controller's English sentence.
+        # The translated text does not include the reason, so show the controller's English sentence
+        # as well.
         detail=event.reason if shows_reason else changes_of(renderer, event.changes),
     )
 

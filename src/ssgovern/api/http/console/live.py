@@ -28,10 +28,11 @@ _QUIET_S = 1.5
 
 
 class Streams:
-    """The event streams of a node's open pages. `changes` returns a local change counter.
+    """The event streams that update the console pages open on this node.
 
-    `life` prefixes resume tokens. It is unique to this run of this node, so that a token from
-    another node or an earlier run never matches a cached view.
+    `changes` returns a counter of this node's changes. `life` is the prefix of every resume token.
+    It is unique to this run of this node, so that a token from another node or an earlier run never
+    matches a cached view.
     """
 
     def __init__(self, changes: Callable[[], int], life: str) -> None:

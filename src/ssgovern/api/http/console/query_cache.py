@@ -53,7 +53,8 @@ class QueryCache:
     def within(self, timeout_s: float) -> QueryCache:
         """Return a view of this cache whose queries time out after `timeout_s`.
 
-        A page can then load without a slow result, and receive it later as a live update.
+        A page can then load without waiting for a slow query, and receive the result later as a
+        live update.
         """
         view = copy.copy(self)
         view._timeout_s = timeout_s
@@ -213,8 +214,8 @@ class QueryCache:
     ) -> T | SsGovernError:
         """Return a query's cached or fresh result, or its error.
 
-        A result is reused for `fresh_s`. If `lasts` is true, a successful result is reused until it
-        is evicted or invalidated.
+        A result is reused for `fresh_s` seconds. If `lasts` is true, a successful result is reused
+        until it is evicted or invalidated.
         """
         loop = asyncio.get_running_loop()
         cached = self._results.setdefault(cache_key, _CachedResult())

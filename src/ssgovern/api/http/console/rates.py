@@ -1,9 +1,9 @@
 """Cluster-wide chart data, combined from each node's recent measurements.
 
-This module does no I/O. The nodes' measuring periods start at different times, so a chart point
-sums the rates of the periods that contain its timestamp. Invariants: a finished point never
-changes, so pages receive only new ones; memory is bounded by `limits.CHART_PERIODS_MAX`, regardless
-of the number of nodes.
+This module does no I/O. The nodes' measuring periods start at different times, so the value of a
+chart point is the sum of each node's rate in the period that contains the point's timestamp.
+Invariants: a finished point never changes, so pages receive only new ones; memory is bounded by
+`limits.CHART_PERIODS_MAX`, regardless of the number of nodes.
 """
 
 from __future__ import annotations
@@ -80,8 +80,8 @@ class Rates:
         for period in details.periods:
             ended_ms = now_ms - period.ended_ms
             if ended_ms < known_ms + _PERIOD_MS // 2:
-                # This period is already counted. Its computed end varies with network delay, so the
-                # comparison tolerates half a period.
+                # This period has already been counted. The comparison allows an error of half a
+                # period, because the computed end time varies with the network delay.
                 continue
             began_ms = ended_ms - period.took_ms
             if abs(began_ms - known_ms) < _PERIOD_MS // 2:

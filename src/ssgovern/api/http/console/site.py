@@ -55,7 +55,10 @@ class Site:
         self.pages: Routes[Page] = Routes()
         self.handlers: Routes[Handler] = Routes()
         self.service_panels: dict[str, Callable[[ConsoleCall], Awaitable[str]]] = {}
-        """By element id, the function that renders each live panel below a service's instances."""
+        """Maps element ids to the functions that render the panels below a service's instances.
+
+        These panels are updated live.
+        """
         self.worker_queue = WorkerQueue(backend.runtime)
         """Keeps long computations, such as diffs, off the event loop."""
 

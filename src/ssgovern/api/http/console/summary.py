@@ -44,7 +44,7 @@ _KEY = attrgetter("key")
 
 
 class ClusterTotals(NamedTuple):
-    """Sums over the cluster."""
+    """The total counts for the whole cluster."""
 
     services: int
     instances: int
@@ -291,7 +291,8 @@ class ClusterSummary:
             index = 0
             while index < len(lines):
                 names.append(lines[index].key.namespace)
-                # Names never contain "\0", so this key sorts just before the next namespace.
+                # Names never contain "\0", so this key sorts after all services of this namespace
+                # and before those of the next namespace.
                 after = ServiceCounts(ServiceKey(names[-1] + "\0", "", ""), 0, 0, 0)
                 index = bisect_left(lines, after, lo=index)
             self._names = names

@@ -404,7 +404,8 @@ def service(
     view.pieces["subscribers"] = renderer.piece("subscribers", [], 0)
     line = next((each for each in summary.of_namespace(key.namespace) if each.key == key), None)
     if line is not None and not found.available and found.total == line.instances:
-        # A remote read does not return the available count; the summary has it.
+        # A read from another node does not return the number of available instances, so take that
+        # number from the summary.
         found = replace(found, available=line.available)
     names = node_names(summary)
     row = summary.row(found.shard)
@@ -488,7 +489,7 @@ Squares = list[tuple[str, str]]
 def _squares(rows: Iterable[native_pb2.ShardStatus]) -> dict[int, Squares]:
     """Draw each node's shards as squares, with one SVG path per role (primary, in sync, ...).
 
-    One element per shard would mean up to 256 elements for every node.
+    Drawing each shard as a separate element would need up to 256 elements for every node.
     """
     found: dict[int, dict[str, list[str]]] = {}
     for row in rows:

@@ -5,8 +5,8 @@ the changes since that position, or all matching topics if the shard's history i
 that holds all shards reads locally; any other node queries the primaries when its gateway reports a
 change.
 
-Invariants: a reader that applies all events up to an id and resumes from it misses nothing that it
-may read; changes in quick succession are batched.
+Invariants: if a reader applies all events up to an id and then resumes from that id, it receives
+every change that it is allowed to read; changes in quick succession are batched.
 """
 
 from __future__ import annotations
@@ -165,8 +165,8 @@ class _PrimaryChanges:
         is_current = self._notifications is not None and self._notifications.is_current
         if now_s - self._all_read_s >= _REFRESH_S or (is_current and not self._was_current):
             # Read all shards, even those with no notification. This keeps the reader's position
-            # recent, so that little is resent when it resumes. It also finds the changes that
-            # caused no notification because the gateway's subscription was not up to date.
+            # recent, so that little is resent when it resumes. It also finds changes that were made
+            # while the gateway's subscription was out of date, which caused no notification.
             self._unread = dict.fromkeys(known)
             self._all_read_s = now_s
         self._was_current = is_current
@@ -180,7 +180,7 @@ class _PrimaryChanges:
         elif now_s - self._behind_since_s >= limits.HTTP_FORWARD_MS / 1000.0:
             if failed is not None and len(self._failing) == len(known):
                 raise failed
-            # From now on, retry the failing shards only with the periodic full read.
+            # From now on, retry the failing shards only during the periodic read of all shards.
             self._unread = {each: None for each in self._unread if each not in self._failing}
         return found
 
@@ -441,8 +441,8 @@ async def _events(
                         is_complete = True
                         yield event_bytes("current", {}, reader.position)
                     elif quiet_s >= BEAT_S:
-                        # Keep-alive: an id without data fires no event in the client, but advances
-                        # the position from which it resumes.
+                        # Send an id without data as a keep-alive. It fires no event in the client,
+                        # but it advances the position from which the client would resume.
                         quiet_s = 0.0
                         yield f"id: {reader.position}\n\n".encode()
                     await source.woken(CHECK_INTERVAL_S)

@@ -90,10 +90,10 @@ async def renew(context: ApiContext, request: ApiRequest) -> Answer:
 
 
 async def _why_unknown(context: ApiContext, key: ServiceKey, instance_id: str) -> SsGovernError:
-    """Return the error for an unknown lease. It says whether the instance has a new owner.
+    """Return the error for an unknown lease. The error says whether the instance has a new owner.
 
-    The error includes the new owner's address, because the previous owner should register again
-    only if it serves that same address.
+    If so, the error includes the new owner's address. The previous owner should register again only
+    if it serves that same address.
     """
     there = await Registrar(context.backend.gateway).find(key, instance_id)
     if there is None or has_lost_owner(there):
@@ -127,7 +127,10 @@ def _result(outcome: int | SsGovernError) -> bodies.RenewalResult:
 
 
 def registrar_of(backend: Backend) -> Registrar:
-    """Return a registrar that skips the gateway when renewing in a shard that this node leads."""
+    """Return a registrar that renews leases locally if this node leads the shard.
+
+    Other renewals go through the gateway.
+    """
 
     def renew_locally(
         key: ServiceKey, request: native_pb2.RenewRequest
@@ -143,7 +146,8 @@ def registrar_of(backend: Backend) -> Registrar:
         try:
             await runner.admit(instance, origin)
         except UnsupportedTypeError:
-            # A node that is still joining does not know what the cluster supports.
+            # A node that is still joining does not yet know which features the cluster supports, so
+            # return an error that the client can retry.
             if why := backend.not_ready():
                 raise UnavailableError(f"this node is not ready: {why}") from None
             raise

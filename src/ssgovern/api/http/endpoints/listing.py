@@ -61,7 +61,8 @@ async def services(context: ApiContext, api_request: ApiRequest) -> Answer:
     query = api_request.query
     assert isinstance(query, parameters.ServicesQuery), "the operation declares this type"
     prefix = query.prefix or _head_of(query.name)
-    # Scan by the longer prefix, to skip names that the pattern cannot match.
+    # If the name pattern begins with a longer prefix than `query.prefix`, scan by that prefix. This
+    # skips names that the pattern cannot match.
     if query.prefix and _head_of(query.name).startswith(query.prefix):
         prefix = _head_of(query.name)
     held = held_shards(context.backend.registry.placement)

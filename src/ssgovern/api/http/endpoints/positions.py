@@ -29,7 +29,7 @@ def nothing_known() -> Known:
 
 
 def _bound_to(cluster_id: bytes, reach: Reach | None) -> str:
-    """Return the prefix that binds a token to a cluster and a reach."""
+    """Return the token prefix that makes a token valid only for this cluster and this reach."""
     if reach is not None:
         cluster_id = sha256(cluster_id + repr(reach.patterns).encode()).digest()
     return cluster_id.hex()[:_BOUND_DIGITS]

@@ -4,10 +4,10 @@ For a local shard, a change wakes the request, which then reads the difference f
 Nothing is buffered: a slow reader receives several changes merged into one. Other shards are
 followed through the node's own client.
 
-Invariants: a stream starts by bringing the reader up to date or confirming that it is, and each
-delta follows the previous event; an event's id is the position to resume from, and is sent only
-after all changes up to that position; a stream ends when its shard leaves this node, and resuming
-it elsewhere misses nothing.
+Invariants: the first event of a stream brings the reader up to date or confirms that the reader is
+up to date; each delta builds on the previous event; an event's id is the position to resume from,
+and is sent only after all changes up to that position; a stream ends when its shard leaves this
+node, and a reader that resumes on another node misses nothing.
 """
 
 from __future__ import annotations
@@ -145,9 +145,10 @@ def _has_reached(context: ApiContext, key: ServiceKey, known: LogPosition) -> bo
 def _is_newer(position: LogPosition, known: LogPosition, reached: LogPosition) -> bool:
     """Return whether a service changed after `known`, according to an up-to-date node.
 
-    `position` is the service's last change, `reached` the end of its shard's log. Two other cases
-    count as a change. If `known` is beyond `reached`, the reader got it from an earlier cluster. If
-    the reader has a revision but the service has none, the service became empty and was evicted.
+    `position` is the service's last change, and `reached` is the end of its shard's log. Besides
+    `position > known`, two other cases count as a change. If `known` is beyond `reached`, the
+    reader got `known` from an earlier cluster. If the reader has a revision but the service has
+    none, the service became empty and was evicted.
     """
     if known > reached:
         return True

@@ -1,9 +1,9 @@
 """Throttles failed log-ins, to slow down guessing without locking other users out.
 
-Pure. A (name, address) pair is throttled after a few failures. An address or a name alone is
-throttled only after many more, because all clients behind a load balancer share an address. If the
-user has logged in from the same browser before, only the limit on the pair applies. Headers in
-which a client states its own address are not trusted. Invariant: memory is bounded.
+Pure. A (name, address) pair is throttled after a few failures. A whole address or a whole name is
+throttled only after many more failures, because all clients behind a load balancer share an
+address. If the user has logged in from the same browser before, only the limit on the pair applies.
+Headers in which a client states its own address are not trusted. Invariant: memory is bounded.
 """
 
 from __future__ import annotations
@@ -87,8 +87,8 @@ class Attempts:
         if now_ms > until_ms:
             count = 0
         if count == 0 or None not in key:
-            # For a key with a wildcard, only the first failure starts the window. Many clients
-            # share such a key, so a window extended by every failure might never end.
+            # For a key with a wildcard, later failures do not postpone the reset of the count. Many
+            # clients share such a key, so the count might otherwise never be reset.
             until_ms = now_ms + limits.HTTP_LOGIN_FAILURES_MS
         self._failed[key] = _Failed(count + 1, now_ms, until_ms)
         while len(self._failed) > limits.HTTP_LOGIN_ATTEMPTS_MAX:

@@ -173,7 +173,7 @@ class Gate:
         if not self.access.enforced:
             return
         action = operation.needs(request)
-        # Some operations take these names from the query instead of the path.
+        # Some operations take the namespace, group or service from the query instead of the path.
         names = [
             request.path.get(name) or getattr(request.query, name, "")
             for name in ("namespace", "group", "item" if "item" in request.path else "service")
@@ -324,8 +324,8 @@ class Gate:
     async def _check_password(
         self, user: str, hashed: str, password: str, headers: Mapping[str, str], origin: str
     ) -> None:
-        # An expired cookie grants no access, but shows that the user has logged in from this
-        # browser before, which relaxes throttling.
+        # An expired cookie grants no access. It does show that the user has logged in from this
+        # browser before, and such log-ins are throttled less strictly.
         before = self._logged_in.get(self._key(headers) or b"")
         is_known = before is not None and before.user == user
         attempt = self._attempts.begin(user, origin, self._wall_ms(), is_known=is_known)
@@ -400,7 +400,7 @@ def _page_wanted(query: bytes) -> str:
 
 
 def _is_renewal(path: str) -> bool:
-    # Count the segments, because an instance may itself be named `lease`.
+    # Check the number of path segments too, because an instance may itself be named `lease`.
     is_of_one = path.endswith("/lease") and path.count("/") == RENEWAL.count("/")
     is_report = path.count("/") == REPORT.count("/") and path.split("/")[-2] == "checks"
     return is_of_one or is_report or path == RENEWALS

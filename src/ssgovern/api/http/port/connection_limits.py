@@ -4,10 +4,10 @@ Pure. A connection is `idle` between requests, `receiving` while request headers
 while its request is handled, and `leaving` while it closes. Leaving connections do not count
 against the limit.
 
-Busy connections are never evicted, and each address is limited to a fair share of them
-(`transport.shares`). Idle connections are evicted first, then `receiving` ones. If the new
-connection's address holds most of the idle connections, one of that address's idle connections is
-evicted.
+Busy connections are never evicted, and each address may have only a fair share of the busy
+connections (`transport.shares`). Idle connections are evicted first, then `receiving` ones. If the
+new connection's address holds most of the idle connections, one of that address's idle connections
+is evicted.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ class ConnectionTable(Generic[T]):
     """Tracks the state of each connection of one port, and selects connections to evict."""
 
     def __init__(self, connections_max: int, spare: int) -> None:
-        """`spare` connections beyond the limit may be open, so that health checks get through."""
+        """Up to `spare` connections may be open beyond the limit, for health checks."""
         self.connections_max = connections_max
         self._spare = spare
         self.idle: dict[T, None] = {}
@@ -128,7 +128,7 @@ class ConnectionTable(Generic[T]):
         return self._staying > self.connections_max + self._spare
 
     def first_to_go(self, connection: T) -> T | None:
-        """Return a connection to evict in favour of this one, or None if all others are busy."""
+        """Return a connection to evict to make room for this one; None if all others are busy."""
         own = self._idle_at.get(self._addresses[connection], {})
         has_most = 2 * len(own) > len(self.idle)
         for waiting in (own if has_most else self.idle, self.idle, self.receiving):

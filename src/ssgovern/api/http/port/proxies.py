@@ -39,8 +39,8 @@ class ProxySettings:
     def check_origin(self, headers: Mapping[str, str]) -> None:
         """Reject a cross-origin write.
 
-        CORS alone is not enough: its preflight stops a cross-origin JSON request, but browsers send
-        a POST without a body with no preflight.
+        CORS alone is not enough. The preflight stops a cross-origin JSON request, but browsers skip
+        the preflight for a POST that has no body.
         """
         origin = headers.get("origin")
         if origin is None or (self._origin and plain_origin(origin) == self._origin):
@@ -100,8 +100,9 @@ def is_of_browser(headers: Mapping[str, str]) -> bool:
 
 
 def may_be_of_anybody(name: str) -> bool:
-    """Return whether a host may be a public DNS name, which its owner can point to any address.
+    """Return whether a host may be a public DNS name.
 
-    IP addresses are excluded, and so are names without a dot, which belong to the local network.
+    The owner of such a name can point it to any address. The result is False for an IP address, and
+    for a name without a dot, which belongs to the local network.
     """
     return "." in name and address_in(name) is None

@@ -12,7 +12,10 @@ from typing import Generic, NamedTuple, TypeVar
 T = TypeVar("T")
 
 _ANY = ""
-"""The trie key for a `{name}` segment. No literal collides with it, because none is empty."""
+"""The trie key for a `{name}` segment.
+
+It cannot collide, since literal segments are never empty.
+"""
 
 
 class RouteMatch(NamedTuple, Generic[T]):

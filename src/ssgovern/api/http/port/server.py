@@ -51,7 +51,7 @@ log = logging.getLogger("ssgovern.http")
 _SWEEP_S = 0.25
 _HEALTH = b"/healthz/"
 _OK = 200
-"""Event streams are rejected with status 200, so that browsers retry (see `sse.not_now`)."""
+"""The status with which event streams are rejected, so that browsers retry (see `sse.not_now`)."""
 _NO_ROOM = "this node has reached its connection limit: try again, or ask another node"
 _FORWARDED = b"x-forwarded-for"
 _REASONS = {200: "OK", 400: "Bad Request", 408: "Request Timeout", 413: "Content Too Large"} | {
@@ -133,7 +133,7 @@ class HttpServer:
         return self._server.address
 
     async def stop(self, release: Callable[[], Awaitable[None]] | None = None) -> None:
-        """Accept no more connections, give requests some time to finish, then close all.
+        """Stop accepting connections, give requests time to finish, then close all connections.
 
         After the connections are closed, `release` is called to unblock handlers that still wait.
         """
@@ -150,7 +150,8 @@ class HttpServer:
             connection.transport.abort()
         if release is not None:
             await release()
-        # Tasks that were sending end once they see that their connection is lost.
+        # Wait for the tasks that were sending. Each ends when it notices that its connection is
+        # lost.
         await self._ended()
         if self._sweeping is not None:
             self._sweeping.cancel()
@@ -205,7 +206,7 @@ class HttpServer:
         self.room.on_busy(connection, address)
 
     def _make_room(self, connection: HttpConnection) -> bool:
-        """Evict a connection in favour of this one; return False if all others are busy."""
+        """Evict another connection to make room for this one; False if all others are busy."""
         other = self.room.first_to_go(connection)
         if other is None:
             return False
@@ -261,7 +262,8 @@ class HttpConnection(HttpToolsProtocol):
         self.is_spare = False
         """Whether this connection uses one of the last free file descriptors.
 
-        If so, it serves only health checks, unless another connection can be evicted.
+        Such a connection may serve other requests than health checks only if another connection can
+        be evicted.
         """
 
     def __repr__(self) -> str:
@@ -287,8 +289,8 @@ class HttpConnection(HttpToolsProtocol):
         self._host.room.on_closed(self)
         self._hang_up()
         super().connection_lost(exc)
-        # Break the reference cycles between this connection and its requests. They could leak,
-        # because a node's garbage collector almost never scans old objects.
+        # Break the reference cycles between this connection and its requests. Otherwise these
+        # objects could leak, because a node's garbage collector almost never scans old objects.
         self.pipeline.clear()
         self._forget_request()
 
@@ -303,7 +305,8 @@ class HttpConnection(HttpToolsProtocol):
         self._on_receiving()
         self._parse(data)
         if self._in_head and self._read_bytes > limits.HTTP_HEAD_BYTES_MAX and self._is_open:
-            # Count raw bytes, because the parser reports a header only once it is complete.
+            # The limit is checked on the raw bytes, because the parser reports a header only once
+            # the header is complete.
             self._refuse(*_head_too_large())
 
     def _parse(self, data: bytes) -> None:
@@ -437,7 +440,8 @@ class HttpConnection(HttpToolsProtocol):
             self._answering = self.pipeline[-1][0]
             super().on_response_complete()
         elif not self.transport.is_closing():
-            # Uvicorn would also start a keep-alive timer; the server's sweep does that job.
+            # Uvicorn's method is not called here, because it would also start a keep-alive timer.
+            # The server's periodic sweep closes idle connections instead.
             self.flow.resume_reading()
         self._set_timeout(self._host.bounds.request_ms)
         self._maybe_rest()
@@ -465,7 +469,7 @@ class HttpConnection(HttpToolsProtocol):
         return self.cycle is None or self.cycle.response_complete  # type: ignore[redundant-expr]
 
     def _hang_up(self) -> bool:
-        """Signal a disconnect to the response in progress; return whether it had started."""
+        """Signal a disconnect to the current request; return whether its response had started."""
         answering = self._answering
         if answering is None or answering.response_complete:
             return False
