@@ -48,7 +48,7 @@ _SECRET_BYTES = 32
 TOKEN = "token:"
 """Prefix of a token's credential; the token id follows."""
 INTERNAL = "node"
-"""The `credential` of all node principals. Node tokens carry it in place of a token id."""
+"""The `credential` of every principal that is a node. A node's token uses it as its token id."""
 _UNKNOWN_HASH = bytes(32)
 _NO_TOKEN = (
     "access control is on and no token was sent: pass one (SDK token=, command line --token, "
@@ -77,12 +77,13 @@ class Principal:
         self.everywhere: tuple[str, ...] = ()
         """Actions allowed for all services of all namespaces."""
         self.somewhere: dict[str, Reach] = {}
-        """Maps each action that is allowed for only some services to those services."""
+        """For each action that is not allowed everywhere, the services on which it is allowed."""
         self.implied: dict[str, Reach] = {}
-        """The rights that the granted ones imply (`Capability.implied_rights`).
+        """The rights that follow implicitly from the granted rights (`Capability.implied_rights`).
 
-        They are not merged into `somewhere`. If they were, a query for more than the implied
-        services would pass `check_somewhere` and return an empty result instead of being denied.
+        They are kept separate from `somewhere`. Otherwise a query that goes beyond the implied
+        services would pass `check_somewhere`, and would return an empty result instead of being
+        denied.
         """
         self.expires_at_ms = 0
         self.refusal = ""
@@ -109,7 +110,7 @@ class Access:
     ) -> None:
         """Set up access control.
 
-        `admin_tokens` maps the id of each admin token in the configuration to its hash. `nodes`
+        `admin_tokens` holds the hashes of the configured admin tokens, by token id. `nodes`
         verifies the tokens of cluster nodes; if it is None, all node tokens are rejected.
         """
         self._wall_ms = wall_ms
@@ -361,9 +362,10 @@ class Access:
     ) -> Reach | None:
         """Return the topics that a principal may read, or None for all.
 
-        Covers only the capability that `group` belongs to. `asked` holds the topics to which a
-        forwarding node restricts its request, as in `reach`. `under` is the request's own filter, a
-        namespace and a name prefix. If an implied right covers that filter, the result is None.
+        The result covers only the capability that `group` belongs to. If another node forwards the
+        request, `asked` holds the topics that its client may access, as in `reach`. `under` is the
+        request's own filter, a namespace and a name prefix. If an implied right covers that filter,
+        the result is None.
         """
         capability, plain = split_group(group)
         action, (namespace, prefix) = TO_READ.get(capability, ADMIN), under
@@ -397,8 +399,8 @@ class Access:
 
         If another node forwards the request for a client, `asked` holds the services that this
         client may access. That restriction applies even if this node has not yet learned that
-        access control is on. If the principal is a user or a token, `asked` is ignored. Raises like
-        `check_somewhere`.
+        access control is on. If the principal is a user or a token, `asked` is ignored. Raises the
+        same errors as `check_somewhere`.
         """
         self.check_somewhere(principal, action)
         if principal is None or principal.credential == INTERNAL:

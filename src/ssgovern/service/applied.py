@@ -1,14 +1,14 @@
-"""Tracks the positions that subscribers have applied, and the requests that wait for them.
+"""Tracks the positions that subscribers have applied, and requests that wait for a position.
 
 Subscribers may report the position they have applied for each service (`PushReceiver.applied` is
 None for those that never report). This module finds the subscribers that lag and asks them to
 report. It runs no task: the push driver calls `check_wait` and `request_reports`. All state is
 local and in memory.
 
-Invariants: a wait succeeds only if every reporting subscriber of this node has applied the
-position, including recently disconnected ones whose session is alive; a wait is answered exactly
-once, by its deadline; memory is bounded per subscriber and in total, and if a needed report was
-evicted, the service is pushed again.
+Invariants: a wait succeeds only if the position has been applied by every subscriber of this node
+that sends reports, including those that disconnected recently but still have a live session; a wait
+is answered exactly once, by its deadline; memory is bounded per subscriber and in total, and if a
+needed report was evicted, the service is pushed again.
 """
 
 from __future__ import annotations
@@ -34,7 +34,10 @@ from ssgovern.wire.pb import applied_pb2
 _REPUSH_S = 0.5
 """Seconds to wait for a requested report before pushing the service to the subscriber again."""
 _ROUSE_S = 0.25
-"""Seconds of lag after which a quiet subscriber (one that beats slowly) must send a heartbeat."""
+"""After lagging for this many seconds, a quiet subscriber is asked to send a heartbeat.
+
+A quiet subscriber is one that normally sends heartbeats less often.
+"""
 _UINT32_MAX = (1 << 32) - 1
 """The largest lag that fits into the `behind_ms` field: about 50 days."""
 _REPORT_REQUEST = encode_frame(Kind.PUSH, MessageType.APPLIED, 0, b"")
@@ -104,7 +107,7 @@ class Wait:
         self.deadline_s = deadline_s
         self.answer = answer
         self.target: LogPosition | None = None
-        """The position subscribers must reach, or None until this node has applied `position`."""
+        """The position that subscribers must reach; None until this node applies `position`."""
         self.laggards: _Laggards | None = None
         """The subscribers that lagged at the last check, or None if there has been no check yet."""
         self.lagging_since_s = math.inf
@@ -143,9 +146,9 @@ class AppliedPositions:
         self._recent: OrderedDict[ServiceKey, list[tuple[LogPosition, float]]] = OrderedDict()
         """Recently pushed positions of each service, with the time each was queued."""
         self.wake: Callable[[], None] = _nothing
-        """Called when a pending wait must be rechecked or a subscriber polled for its position."""
+        """Called to have pending waits rechecked, or subscribers asked for their positions."""
         self.on_delay: Callable[[float], None] = _ignore
-        """Receives the delay in seconds from a commit until a subscriber applied it."""
+        """Called with the number of seconds between a commit and a subscriber's applying it."""
 
     def __repr__(self) -> str:
         return (
@@ -281,7 +284,8 @@ class AppliedPositions:
     ) -> Wait:
         """Call `answer` when all subscribers have applied a position, or at the deadline.
 
-        `who` identifies the client for its quota of waits. Raises OverloadedError.
+        `who` identifies the client, because each client may have only a limited number of waits.
+        Raises OverloadedError.
         """
         self._shares.check(who, "requests wait for subscribers of this node")
         wait = Wait(key, position, deadline_s, answer, who)
@@ -450,8 +454,8 @@ class AppliedPositions:
         audience = self._audience(key)
         silent = [each for each in audience if each.applied is None]
         laggards = self._lacking(wait, now_s)
-        # Count only rejections of the awaited revision or a later one. A subscriber may still be
-        # rejecting an earlier version while the fix is rolled out only to other subscribers.
+        # Count only rejections of the awaited revision or a later one. If a corrected version is
+        # delivered only to some subscribers, the others may still be rejecting the earlier version.
         awaited = max(1, (wait.target or wait.position).revision)
         rejected = [
             each for each in audience if self._usage(each, key).rejected_revision >= awaited

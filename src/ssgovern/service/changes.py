@@ -32,7 +32,10 @@ class ChangeBatch(NamedTuple):
     """The topic changes that `read_changes` found, and the positions to continue from."""
 
     told: dict[ShardId, LogPosition]
-    """The new position of each shard that was read. Shards cut off by a limit are absent."""
+    """The new position of each shard that was read.
+
+    Shards skipped because of a limit are absent.
+    """
     whole: list[ShardId]
     """The shards whose full content is returned instead of their changes."""
     services: list[TopicDelta]
@@ -54,8 +57,8 @@ def read_changes(
         if instances >= limits.CHANGES_INSTANCES_MAX or looked_at >= limits.CHANGES_SCAN_MAX:
             break
         state = registry.state_at(shard)
-        # If the capability has no state in this shard, treat it as having no topics. Any topics
-        # that the client has cached then came from a different log.
+        # If the capability has no state in this shard, treat it as having no topics. If the client
+        # has cached any topics of this shard, they came from a different log.
         topics = state.topics_like(pattern) or Topics[Topic[Any]]()
         changed = state.changed_since(topics, position)
         if changed is None:
@@ -67,7 +70,7 @@ def read_changes(
             if pattern.matches(topic.key) and (reach is None or reach.matches(topic.key)):
                 change = _change_of(state, topic.key, position)
                 found.services.append(change)
-                # The limit is in instances, but one document, such as a configuration item, can be
+                # The limit counts instances, but one document, such as a configuration item, can be
                 # as large as many instances. So each KiB counts as one more instance.
                 instances += 1 + sum(1 + (len(each) >> 10) for each in change.upserted)
         found.told[shard] = max(position, state.position)

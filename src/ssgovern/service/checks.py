@@ -63,8 +63,8 @@ def place_of(encoded: bytes) -> tuple[ServiceKey, ShardId]:
     """Validate an encoded service key; return the key and its shard."""
     key = service_key(decode(model_pb2.ServiceKey, encoded))
     if encode(key_to_wire(key)) != encoded:
-        # `encoded` is the key of this function's cache, and unknown protobuf fields could make it
-        # arbitrarily long.
+        # Reject other encodings, because this function's cache stores `encoded`, and unknown
+        # protobuf fields could make it arbitrarily long.
         raise InvalidArgumentError("the service key is not in its usual encoding", field="service")
     return key, shard_of(*key)
 
@@ -95,7 +95,7 @@ def pattern(message: native_pb2.Pattern) -> Pattern:
 
 
 def reach(patterns: Sequence[model_pb2.ServiceKey]) -> Reach | None:
-    """Return the services that a forwarding node's client may access, or None if it may use all."""
+    """Return the services that the client of a forwarding node may access; None means all."""
     if len(patterns) > limits.REACH_PATTERNS_MAX:
         raise LimitExceededError(
             f"a reach of {len(patterns)} patterns: at most {limits.REACH_PATTERNS_MAX} are allowed",
@@ -118,8 +118,8 @@ def registered(
 ) -> InstanceToRegister:
     """Validate an instance and return its registration record.
 
-    Fills in a missing id and overwrites `lease_ms`. The `hosts` module, not this function, checks
-    for unusable hosts such as 0.0.0.0, because they are rejected only if the instance is new.
+    Fills in a missing id and overwrites `lease_ms`. Unusable hosts such as 0.0.0.0 are accepted
+    here. They are rejected only if the instance is new, which the `hosts` module checks.
     `admit_checks` is called for an instance with health checks.
     """
     host = message.host
@@ -177,8 +177,8 @@ def condition(registration: native_pb2.Registration, *, by_client: bool) -> nati
 
     `by_client` means that the owner is a client session, not a lease. Clients send the condition
     `none` (the instance must not exist) only when they re-register. If the instance has other
-    owners by then, the client must be allowed to join them, which requires `or_joins`. Released
-    SDKs do not set that flag, so it is set here.
+    owners by then, the client must be allowed to become one more owner, which requires the flag
+    `or_joins`. Released SDKs do not set that flag, so it is set here.
     """
     requested = registration.condition
     match requested.WhichOneof("there_is"):
@@ -213,8 +213,9 @@ def change(message: native_pb2.InstanceChange) -> None:
             field="metadata_remove",
             limit=limits.METADATA_PAIRS_MAX,
         )
-    # Limit the size of the log entry: keys to remove and unknown fields have no size limit of their
-    # own. No valid change is larger than the largest allowed instance.
+    # Limit the total size of the log entry, because nothing else limits the size of unknown fields
+    # or of the metadata keys to remove. No valid change is larger than the largest allowed
+    # instance.
     size_bytes = message.ByteSize()
     if size_bytes > limits.INSTANCE_BYTES_MAX:
         raise LimitExceededError(

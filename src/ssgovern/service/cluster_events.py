@@ -30,9 +30,10 @@ from ssgovern.wire.pb import native_pb2
 from ssgovern.wire.pb.native_pb2 import ClusterFact
 
 _ROW_SENTENCES_MAX = 3
-"""Maximum sentences about shard placement per log entry; further changes are summarized.
+"""The maximum number of sentences about shard placement for one log entry.
 
-A single entry can change every shard, for example when a node comes back.
+Further changes are summarized. The limit is needed because a single entry can change every shard,
+for example when a node comes back.
 """
 
 Rows = Mapping[ShardId, PlacementRow]
@@ -170,7 +171,7 @@ def _fact_of_rows(rows: Sequence[tuple[ShardId, PlacementRow]], before: Rows) ->
 
 
 def _fact_of_row(was: PlacementRow, now: PlacementRow) -> ClusterFact:
-    """Describe a shard's new placement. Of several changes, report the one that matters most."""
+    """Describe a shard's new placement; if several things changed, report the most important."""
 
     def fact(
         kind: native_pb2.ClusterFactKind, nodes: Iterable[NodeId], before: Iterable[NodeId] = ()

@@ -1,8 +1,8 @@
 """Builds a message's `Companions`, which let a client apply instances and rules in commit order.
 
-Pushes of different topics can overtake each other: they are merged per topic, and may come from
-different nodes. So each push lists the revisions of its companions: the topics that clients use
-together with the pushed one, such as a service and its rules (ADR 42).
+A companion is a topic that clients use together with another topic, such as a service and its
+rules. Pushes of different topics can overtake each other, because changes are merged per topic and
+may come from different nodes. So each push lists the revisions of its topic's companions (ADR 42).
 """
 
 from __future__ import annotations

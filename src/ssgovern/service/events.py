@@ -96,7 +96,8 @@ class EventReads:
         response.lost = 0 < after < recent.first - 1
         found = list(islice(_matching(recent.after(after), request, reach), most))
         response.events.extend(_to_wire(event) for _, event in found)
-        # A full page may have more matches after it; otherwise all events were scanned.
+        # If the page is full, more matches may follow its last event. Otherwise all events have
+        # been scanned.
         response.last = found[-1][0] if len(found) == most else recent.last
         is_wanted = request.cluster and _wants(request, native_pb2.EVENT_CLUSTER)
         cluster = self.cluster.after(request.after_index, most) if is_wanted else []
@@ -252,7 +253,7 @@ _NOT_COMPARED = frozenset(
 Metadata and checks are compared separately, one by one. The other fields are only bookkeeping.
 """
 _OPPOSITES = {"persistent": "ephemeral", "unhealthy": "healthy", "out_of_service": "enabled"}
-"""Maps wire flags to their opposites, which the SDK, the HTTP API and events use.
+"""Maps each wire flag to the opposite flag that the SDK, the HTTP API and events show.
 
 The wire flags are inverted so that the usual value is false and takes no bytes.
 """

@@ -56,7 +56,7 @@ class TargetPolicy:
         """`allowed` holds networks, host names, and patterns such as `*.example.com`.
 
         If the cluster spans machines, a check that was registered from a loopback address may not
-        probe that address: the primary would reach its own machine instead of the client's.
+        probe that address, because the primary would reach its own machine instead of the client's.
         """
         self._is_one_machine = is_one_machine
         self._networks: list[IPv4Network | IPv6Network] = []

@@ -1,8 +1,8 @@
 """Rejects new instances whose host cannot be connected to, such as 0.0.0.0.
 
-Older versions accepted any host, and their clients re-register after a failover or reconnect. Some
-of those services work anyway, so existing instances stay, with a warning. Invariant: only new
-registrations are rejected.
+Older versions accepted any host, and some services work despite such a host. So an existing
+instance only causes a warning, also when its client registers it again after a failover or a
+reconnect. Invariant: only new registrations are rejected.
 """
 
 from __future__ import annotations

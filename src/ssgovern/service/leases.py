@@ -1,12 +1,12 @@
-"""Leases: instances of connectionless clients, kept alive by renewal requests.
+"""Leases, which keep the instances of a client without a connection alive through renewal requests.
 
 A lease is a session, identified by the hash of its secret, that owns instances in one shard. This
 module registers under a lease, renews it and verifies its secret. Expiry, protection and failover
 work as for any session. Callers pass the time.
 
-Invariants: a lease exists while it owns instances or has registrations in flight; the longest TTL
-granted applies; a renewal extends the lease even while the shard is unavailable, but is reported as
-successful only while this node may act as the primary.
+Invariants: a lease exists while it owns instances or has registrations in flight; if a lease was
+granted several TTLs, the longest applies; a renewal extends the lease even while the shard is
+unavailable, but is reported as successful only while this node may act as the primary.
 """
 
 from __future__ import annotations
@@ -86,8 +86,8 @@ class Leases:
     ) -> list[Proposal]:
         """Propose the request's registrations under its lease, either all of them or none.
 
-        If the lease has ended but its end is not committed, the end is proposed first and
-        `end_waiter` receives that outcome.
+        If the lease has ended but the log has not recorded that yet, the record that ends it is
+        proposed first. `end_waiter` receives the outcome of that proposal.
         """
         checks.batch(len(request.registrations))
         if checks.is_ownerless(request.lease):
@@ -157,8 +157,8 @@ class Leases:
         ):
             lease = None
         if lease is not None:
-            # Renew before the placement check, so that a lease renewed on time survives a period in
-            # which the shard is unavailable.
+            # Renew before checking that the shard is available. A lease that is renewed on time
+            # then survives a period in which its shard is unavailable.
             self._table.renew(lease, now_ms)
         self._registry.placement.check_read(shard, replica_too=False)
         if lease is None or self._maybe_forget(lease, self._registry.state_at(shard)):
@@ -242,7 +242,8 @@ class _LeaseWaiter:
 
 def _only_shard(request: native_pb2.RegisterRequest) -> ShardId:
     """Return the shard of a request's registrations, which must all be in the same shard."""
-    # A slice, because a loop over a protobuf container ends by raising an IndexError internally.
+    # Slice the container into a list for speed. A loop over a protobuf container ends by raising an
+    # IndexError internally, which is slow.
     shards = {shard_of(*checks.service_key(each.service)) for each in request.registrations[:]}
     if len(shards) > 1:
         raise InvalidArgumentError(

@@ -1,8 +1,9 @@
 """Removes persistent instances that have been unhealthy for a configured time.
 
-When its process ends, a persistent instance is only marked unhealthy, so it would otherwise stay
-for ever. It is kept for its own `remove_after_ms`, or else the node's configured retention. An
-instance that is unhealthy only because of a check is removed only if it sets `remove_after_ms`.
+When its process ends, a persistent instance is only marked unhealthy, so without this module it
+would stay for ever. The instance is kept for its `remove_after_ms` or, if that is not set, for the
+retention time configured on the node. An instance that is unhealthy only because of a check is
+removed only if it sets `remove_after_ms`.
 
 Invariants: removal is conditional on the revision, so an instance that came back stays; only a
 shard's primary removes its instances; one call checks and removes a bounded number of instances.
@@ -40,9 +41,10 @@ class LostInstances:
         self._registry = registry
         self._rules = tuple(rules)
         self._began_ms = now_ms
-        """This object's start time. It replaces `unhealthy_since_ms` if that is not set.
+        """The time at which this object was created.
 
-        Older versions did not record when an instance became unhealthy.
+        It is used for instances without `unhealthy_since_ms`, because older versions did not record
+        when an instance became unhealthy.
         """
         self._scan: Iterator[StoredInstance] | None = None
         """The rest of the current pass, if one is under way."""

@@ -41,7 +41,7 @@ class NodeTokens:
         keys: Callable[[], Sequence[bytes]],
         random_bytes: Callable[[int], bytes],
     ) -> None:
-        """Take the cluster's current keys from the `keys` callback.
+        """`keys` returns the cluster's current keys.
 
         There are several keys during a rotation. A token is valid if it matches any of them.
         """
@@ -69,7 +69,10 @@ class NodeTokens:
         return [hmac.digest(key, text, "sha256").hex() for key in self.keys()]
 
     def older(self, session_id: bytes) -> str:
-        """Return a legacy token, which answers no challenge, or "" if those are not accepted."""
+        """Return a token in the legacy format, or "" if that format is not accepted.
+
+        A legacy token does not depend on a challenge.
+        """
         if not self.accepts_older():
             return ""
         return BEGIN + hmac.digest(self.keys()[0], _OLDER_PURPOSE + session_id, "sha256").hex()

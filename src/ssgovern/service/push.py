@@ -52,7 +52,10 @@ class Suspended:
 
     def __init__(self, position: LogPosition) -> None:
         self.position = position
-        """The shard's position at the suspension. Subscribers have it for topics not in `known`."""
+        """The shard's position when it was suspended.
+
+        For a topic that is not in `known`, all subscribers are at this position.
+        """
         self.known: dict[ServiceKey, LogPosition] = {}
         """For each subscribed topic, the oldest position that any of its subscribers has."""
 
@@ -233,8 +236,8 @@ class PushService:
 
     def catch_up(self, subscriber: PushReceiver) -> bool:
         """Send a subscriber one batch of missed updates; return whether to call again at once."""
-        # Fetch the batch of keys in one pass: repeatedly finding a dict's first key gets slow after
-        # many deletions at the front.
+        # Fetch all keys of the batch in one pass. Finding a dict's first key again and again gets
+        # slow once many keys have been deleted from its front.
         lacking = list(islice(subscriber.behind, limits.CATCH_UP_SLICE))
         lacking.reverse()
         for _ in range(limits.CATCH_UP_SLICE):
@@ -254,7 +257,8 @@ class PushService:
                     and (suspended := self._suspended.get(shard_of(*key))) is not None
                 ):
                     # The shard is suspended, and this subscriber may have no copy of the topic.
-                    # Record ORIGIN, so that `resume` sends all its subscribers a snapshot.
+                    # Record ORIGIN, so that `resume` sends a snapshot to all subscribers of the
+                    # topic.
                     suspended.known[key] = ORIGIN
                     continue
                 frames = self._encode_catch_up(key, known)
@@ -388,16 +392,16 @@ class SnapshotCache:
 def _change_frames(change: TopicChange, state: ShardState, epoch: int) -> list[bytes]:
     key = change.topic.key
     if not epoch:
-        # The change's epoch is unknown, because it is older than all those in `epoch_starts`. Use
-        # the epoch just before them: with epoch 0, subscribers would discard the change as older
-        # than their own state.
+        # The change's epoch is unknown, because it is older than all epochs in `epoch_starts`. Use
+        # the epoch just before the oldest known one. If the epoch were left at 0, subscribers would
+        # discard the change as older than their own state.
         epoch = state.epoch_starts[0].epoch - 1
     documents, companions = change.upserted.values(), companions_of(state, key)
     if change.whole:
         return _snapshot_frames(key, epoch, change.revision, documents, 0, companions)
     body = handmade.delta(key, epoch, change.since, change.revision, documents, change.removed)
     if companions is not None:
-        # Protobuf merges concatenated messages.
+        # Appending the bytes adds the field, because protobuf merges concatenated messages.
         body += raw_pb2.RawDelta(companions=companions).SerializeToString()
     return encode_message(Kind.PUSH, MessageType.DELTA, 0, body)
 

@@ -2,11 +2,11 @@
 
 Works on the shard, session and log cores, and knows nothing of sockets, framing or the shard map: a
 `Placement` decides which shards this node may serve. Writes are proposed to their shard's log and
-answered through a `Waiter` on commit; reads are answered immediately from committed state. Use it
-from one event loop only.
+answered through a `Waiter` on commit; reads are answered immediately from committed state. Use this
+module from one event loop only.
 
-Invariants: the directory lists exactly the local services that have instances; a session's pending
-end in a shard is proposed before any later write of that session there.
+Invariants: the directory lists exactly the local services that have instances; if a session's end
+is queued for a shard, it is proposed before any later write of that session to that shard.
 """
 
 from __future__ import annotations
@@ -94,10 +94,10 @@ class Followers(Protocol):
 
 
 class _Ending:
-    """Tracks a proposed session end until it has an outcome, which it passes on to a waiter.
+    """Tracks a proposal to end a session, and passes its outcome on to a waiter.
 
     The object is listed in the dict `all_` for as long as the outcome is pending. `on_done` is
-    called last, with whether the end was applied.
+    called last, with a flag that says whether the proposal was applied.
     """
 
     __slots__ = ("_all", "_key", "_on_done", "_waiter")
@@ -123,7 +123,7 @@ class _Ending:
 class RegistryService:
     """The registry of one node: all its shards, its sessions and its directory.
 
-    The `states` list is not copied, so the caller sees it when a shard's state is replaced.
+    The `states` list is not copied, so replacing a shard's state also changes the caller's list.
     """
 
     def __init__(
@@ -145,8 +145,8 @@ class RegistryService:
         self._ending_instances: dict[ShardId, int] = {}
         """For each shard, the number of instances that proposed session ends will remove or change.
 
-        Only large ends count: those of sessions with over `limits.SMALL_END_INSTANCES_MAX`
-        instances in the shard. See also `limits.ENDING_INSTANCES_MAX`.
+        A session is counted only if it has more than `limits.SMALL_END_INSTANCES_MAX` instances in
+        the shard. See also `limits.ENDING_INSTANCES_MAX`.
         """
         self.placement = placement
         self.followers: Followers | None = None
@@ -178,14 +178,15 @@ class RegistryService:
     ) -> list[Proposal]:
         """Propose every registration of the request or none; return the proposals.
 
-        If any shard is not writable here, the error names the first one. Without a session the
-        instances have no owner. To register under a lease, call `Leases.register`, which passes
-        `lease_ms`. Without a `sender`, checks may probe only the configured networks.
+        If some shards are not writable on this node, the error names the first of them. Without a
+        session the instances have no owner. To register under a lease, call `Leases.register`,
+        which passes `lease_ms`. Without a `sender`, health checks may probe only the configured
+        networks.
         """
         sent = request.registrations
         checks.batch(len(sent))
-        # Copy to a list for speed: every loop over a protobuf container ends by raising an
-        # IndexError internally.
+        # Copy to a list for speed. Every loop over a protobuf container ends by raising an
+        # IndexError internally, which is slow.
         registrations = sent[:]
         owner = NO_SESSION if session is None else session.id
         time_ms = self._wall_ms()
@@ -416,13 +417,15 @@ class RegistryService:
     def end_session(
         self, session: ServerSession, reason: log_pb2.SessionEnd, waiter: Waiter
     ) -> int:
-        """Propose a session's end in each shard where it may own instances; return how many.
+        """Propose a session's end in each shard where it may own instances.
 
-        The session is removed immediately, because an instance registered after the end record
-        would never expire. A new hello starts a new session. Shards that have moved are left to
-        their new primary. The end is queued for `retry_ends` if its shard rejects writes now, or if
-        the session has many instances there and too many instances of other such sessions are being
-        removed.
+        Return the number of proposals. The session is removed from the table immediately, because
+        an instance that it registered after the end record would never expire. A new hello starts a
+        new session.
+
+        Shards that have moved are left to their new primary. If a shard rejects writes now, the end
+        is queued for `retry_ends`. It is also queued if the session is large (it has many instances
+        in the shard) and too many instances of other large sessions are already being removed.
         """
         self.sessions.end(session)
         count = 0
@@ -468,8 +471,9 @@ class RegistryService:
         """Arrange another attempt to end a session, after the log rejected its end record.
 
         Normally the session is put back in the table, to expire again later. If the client has
-        reconnected, the end record is queued instead, to remove the client's old instances. It
-        cannot remove newer instances, because the log also rejected every write proposed after it.
+        reconnected, the end record is queued instead, to remove the client's old instances. The
+        queued record cannot remove newer instances, because the log also rejected every write that
+        was proposed after the original end record.
         """
         session = self.sessions.find(session_id)
         if session is not None and not session.ended:
@@ -531,7 +535,10 @@ class RegistryService:
     def _has_room_to_end(
         self, session_id: SessionId, shard: ShardId, reason: log_pb2.SessionEnd
     ) -> bool:
-        """Whether this end may be proposed now, given the ends in progress. If not, queue it."""
+        """Whether a session's end may be proposed now; if not, queue the end.
+
+        The end of a large session must wait while too many instances are already being removed.
+        """
         is_large = self._weigh(session_id, shard) > 0
         if is_large and sum(self._ending_instances.values()) >= limits.ENDING_INSTANCES_MAX:
             self._pending_ends.add(session_id, shard, reason)
@@ -539,14 +546,15 @@ class RegistryService:
         return True
 
     def _weigh(self, session_id: SessionId, shard: ShardId) -> int:
-        """Return how many instances a session owns in a shard, or 0 if too few for a large end."""
+        """Return how many instances a session owns in a shard; 0 unless the session is large."""
         count = len(self._states[shard].owned.get(session_id, ()))
         return count if count > limits.SMALL_END_INSTANCES_MAX else 0
 
     def _forget_stuck_ends(self) -> None:
         """Remove unavailable and moved shards from `_ending_instances`.
 
-        Their session ends may wait hours for replicas, and would block large ends in other shards.
+        A session end in such a shard may wait hours for replicas. If it were still counted, it
+        would keep large sessions in other shards from ending.
         """
         for shard in list(self._ending_instances):
             try:
@@ -605,8 +613,9 @@ class RegistryService:
                 lease_ms = state.lease_ms(session_id)
                 session = table.find(session_id)
                 if session is not None and session.ended:
-                    # The session ended only in the shards that this node already led. Queue its end
-                    # there, and open it afresh for the newly acquired shard.
+                    # The session has ended, but only in the shards that this node already led.
+                    # Queue its end in those shards, and open a new session for the shard that this
+                    # node has just acquired.
                     for other in shards_of(session.shards):
                         self._pending_ends.add(session_id, other, log_pb2.SESSION_END_EXPIRED)
                     table.end(session)
@@ -646,8 +655,9 @@ class RegistryService:
     def adopt_shard(self, shard: ShardId, state: ShardState) -> None:
         """Replace a shard's state after a snapshot was installed.
 
-        Subscribers receive the difference immediately if the node holds the shard, else on
-        `resume_shard`. Also call this when a dropped shard comes back, even with an empty state.
+        If the node holds the shard, subscribers receive the difference immediately. Otherwise they
+        receive it when `resume_shard` is called. Also call this when a dropped shard comes back,
+        even with an empty state.
         """
         assert state.shard == shard, f"{state!r} offered as shard {shard}"
         self._replace(state)

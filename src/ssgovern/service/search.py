@@ -31,7 +31,7 @@ class SearchText:
         self._host = host
         self._port = int(port) if port else 0
         self.bytes = host.encode()
-        """A prefilter: an instance can match only if its lowercased encoding has these bytes."""
+        """Bytes for a quick first test: the lowercased encoding of every match contains them."""
         self._is_address = _is_address(host)
         # Match an IP address only as a whole: 10.0.0.5 must not find 10.0.0.50 or 110.0.0.5.
         whole = rf"(?<![0-9.]){re.escape(self.text)}(?![0-9])" if self._is_address else ""
@@ -116,7 +116,8 @@ def _in_service(service: Service, wanted: SearchText) -> Iterator[model_pb2.Inst
     if named is not None:
         yield model_pb2.Instance.FromString(named.encoded)
     part, entries = wanted.bytes, service.instances.values()
-    # Most services have no match, and one search over the joined bytes is ten times faster.
+    # Most services contain no match. One search over all their instances' bytes finds that out ten
+    # times faster than a search of each instance.
     if part not in b"".join([each.encoded for each in entries]).lower():
         return
     for entry in [each for each in entries if part in each.encoded.lower()]:

@@ -1,7 +1,7 @@
-"""Records when each token was last used on this node, to help admins decide on revoking it.
+"""Records each token's last use on this node, so that admins can decide whether to revoke it.
 
-Times are in minutes and kept only in memory, so recording a use costs one assignment. Responses
-state the period covered, which begins at the node's start.
+Times are in minutes and kept only in memory, so recording a use costs one assignment. A response
+says which period the data covers. That period begins at the node's start.
 """
 
 from __future__ import annotations
