@@ -1,7 +1,8 @@
-"""The Python functions whose work a compiled twin does without calling them (ADR 26).
+"""The Python functions that the compiled twins bypass (ADR 26).
 
-Patching one of these would have no effect while the twins run. So `Taps` disables the twins in any
-simulation that patches one. `tests/unit/compiled/test_bypassed.py` keeps the list complete.
+A twin (the C version of a function) does the work of these functions itself instead of calling
+them. Patching one of them would have no effect while the twins run. So `Taps` disables the twins in
+any simulation that patches one. `tests/unit/compiled/test_bypassed.py` keeps the list complete.
 """
 
 _NAMES = """

@@ -135,7 +135,10 @@ class Pipeliner(RawClient):
                 last = revision
 
     async def _end_rudely(self, channel: Channel) -> None:
-        """Pipeline a registration after a goodbye; the ended session must not gain the instance."""
+        """Send a registration right after a goodbye, without waiting for the goodbye's response.
+
+        The session has ended by then, so it must not gain the instance.
+        """
         key = key_of(self.rng.choice(self.stage.services))
         request = native_pb2.RegisterRequest()
         request.registrations.add(service=key_to_wire(key), instance=self.instance(2))

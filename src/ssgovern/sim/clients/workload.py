@@ -120,7 +120,8 @@ class Life:
         self.checker = stage.checker
         self.runtime = runtime
         self.incarnation = runtime.process.incarnation
-        # A separate generator, so that the workload does not shift the SDK's random sequence.
+        # The workload has its own generator, so that its draws do not change the SDK's random
+        # numbers.
         self.rng = random.Random(f"{runtime.process.world.seed}/{plan.name}/{self.incarnation}/use")
         self.registry: Registry = connect(
             self._seeds(),
@@ -129,7 +130,8 @@ class Life:
             timeout=self.rng.choice([1.0, 5.0]),
             runtime=runtime,
         )
-        # Separate generators, so that these choices do not shift the rest of the workload.
+        # These choices have their own generators, so that their draws do not change the rest of the
+        # workload.
         self._waiting_rng = random.Random(f"{runtime.process.world.seed}/{plan.name}/wait")
         self._read_back_rng = random.Random(f"{runtime.process.world.seed}/{plan.name}/look")
         stage.change_client(self.registry)
@@ -137,7 +139,7 @@ class Life:
         """The acknowledged state of each instance, or None if it is unknown or was removed."""
         self.registrations: dict[tuple[ServiceKey, str], Registration] = {}
         self.acknowledged: dict[ServiceKey, tuple[int, int]] = {}
-        """The oldest state of each service that includes this client's acknowledged writes.
+        """For each service, the oldest state that includes this client's acknowledged writes.
 
         The values have the same form as the result of `Claims.floor`.
         """

@@ -37,10 +37,10 @@ if TYPE_CHECKING:
 
 _OUTBOUND_BYTES_MAX = limits.OUTBOUND_HARD_BYTES + (1 << 20)
 _CLOCK_TOLERANCE_MS = 600.0
-"""Slack when checking that inherited sessions get a full TTL after a promotion.
+"""The tolerance of the check that inherited sessions get a full TTL after a promotion.
 
-The checker takes the time of a promotion to be when the first entry of the new epoch is applied.
-The node takes over the sessions about one tick later.
+For the checker, a promotion happens when the first entry of the new epoch is applied. But the node
+takes over the sessions about one tick later.
 """
 
 
@@ -75,9 +75,10 @@ class NodeWatch:
         self.map_version = 0
         """The map version of the running process."""
         self.promoted: dict[int, tuple[float, int]] = {}
-        """By shard: when this process became the primary, and the first revision of that epoch.
+        """For each shard, the time at which this process became primary and its first revision.
 
-        The time is on the clock of `SessionsJudge.running_ms`.
+        The revision is the first of the new epoch. The time is on the clock of
+        `SessionsJudge.running_ms`.
         """
 
     def __repr__(self) -> str:
@@ -196,8 +197,8 @@ class ClusterChecker(Claims):
             watch.promoted[shard] = watch.judge.running_ms(), revision
 
     def _on_session_ended(self, shard: ShardId, change: log_pb2.SessionEnded) -> None:
-        # Only acknowledged instances count: a client does not claim unacknowledged ones at a new
-        # primary, so their expiry is legitimate.
+        # Only instances whose registration was acknowledged count here. A client does not claim the
+        # other instances at a new primary, so they are allowed to expire.
         for key, history in self.ledger.shards[shard].services.items():
             for name, owned in history.now.items():
                 mine = owned.session_id == change.session_id and owned.instance.ephemeral
@@ -306,8 +307,8 @@ class ClusterChecker(Claims):
 
     def on_raft_persisted(self, watch: NodeWatch, term: int) -> None:
         if watch.wrong_disk:
-            # The node runs on an empty disk, so its term may go back. That is harmless, because its
-            # peers must reject it.
+            # The node runs on an empty disk, so its term may decrease. That is harmless, because
+            # its peers must reject it.
             return
         if term < watch.term:
             self.fail(f"C1: {watch.process.name} went back to term {term}: {watch!r}")
@@ -373,7 +374,8 @@ class ClusterChecker(Claims):
             if now - since >= ttl_ms - _CLOCK_TOLERANCE_MS:
                 continue
             if closed is not None and closed >= since:
-                # The client disconnected after the promotion, so it is not owed a full TTL.
+                # The client disconnected after the promotion, so its session may end before a full
+                # TTL has passed.
                 continue
             if self._owned_before(shard, session.id, first):
                 self.fail(
@@ -382,7 +384,7 @@ class ClusterChecker(Claims):
                 )
 
     def _owned_before(self, shard: ShardId, session_id: bytes, revision: int) -> bool:
-        """Whether a session owns an instance from before `revision`.
+        """Whether a session owns an instance that was last changed before `revision`.
 
         A session without such an instance may be a lease whose first registration waited for the
         epoch to start. That lease's TTL runs from the request, not from the promotion.

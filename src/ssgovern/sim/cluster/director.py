@@ -183,7 +183,7 @@ class Director:
         return session is not None and session.quiet_ms > 0
 
     def relies_on(self, client: Process, node: Process) -> bool:
-        """Whether a client has a subscription at this node that it considers up to date."""
+        """Whether a client believes that one of its subscriptions at this node is up to date."""
         watches = [each._watch for each, _ in self.stage.lives[client.name].subscriptions]
         feeds = [feed for watch in watches if watch is not None for feed in watch.serving.values()]
         return any(feed.is_current and feed.feeder.node_id == self.number(node) for feed in feeds)
@@ -193,7 +193,10 @@ class Director:
         return all(each.is_current for each, _ in self.stage.lives[client.name].subscriptions)
 
     def copies_for(self, client: Process) -> list[Process]:
-        """Return the in-sync copies of the shard of a client's only instance, primary first."""
+        """Return the in-sync nodes of the shard that holds a client's instance, primary first.
+
+        The client must have exactly one instance.
+        """
         state = self._judge.newest()
         assert state is not None, "the cluster is founded"
         [(key, _)] = self.stage.lives[client.name].registrations

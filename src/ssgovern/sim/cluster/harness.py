@@ -312,7 +312,8 @@ class ClusterRun:
             return
         self._nemesis.heal()
         if self._replacement.is_open:
-            # Restart the operator to finish the replacement: healing leaves killed clients down.
+            # Restart the operator so that it finishes the replacement. Healing does not restart
+            # clients that were killed.
             start(self._operator())
         self._stage.is_calm = True
         if self._settle():
@@ -362,7 +363,7 @@ class ClusterRun:
         return is_clean and self._complete()
 
     def _spare_until(self, holds: Callable[[], bool]) -> bool:
-        """Wait for a condition, at most as long as a run without `ends_early` would idle here."""
+        """Wait for a condition, but no longer than a run without `ends_early` would idle here."""
         while self._spare_s and not holds():
             self._spare_s -= 1
             if not self._run(1.0):
@@ -380,7 +381,7 @@ class ClusterRun:
         return self._judge.is_at_rest() and all(successes.get(name, 1) for name in alive)
 
     def _has_converged(self) -> bool:
-        """Whether the final checks would pass, with no abandoned lease left to expire."""
+        """Whether the final checks would pass now, and all abandoned leases have expired."""
         return not self._first_problem() and self.checker.would_pass(
             lambda: self._check_converged(hold_s=-math.inf)
         )

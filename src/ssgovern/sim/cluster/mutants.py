@@ -136,7 +136,10 @@ def majority_acknowledges(taps: Taps) -> None:
 
 
 def minimum_ignored(taps: Taps) -> None:
-    """A primary commits below `min_in_sync`, while the controller assumes that it cannot."""
+    """A primary commits with fewer than `min_in_sync` copies.
+
+    The controller assumes that this cannot happen.
+    """
 
     def make(original: Method) -> object:
         def without_minimum(self: ReplicatedPrimary, *arguments: object) -> object:
@@ -153,7 +156,10 @@ def minimum_ignored(taps: Taps) -> None:
 
 
 def replica_acknowledges_before_sync(taps: Taps) -> None:
-    """A replica acknowledges entries before their fsync. Runs are disabled to reach that code."""
+    """A replica acknowledges entries before their fsync.
+
+    Runs (compact appends) are disabled, because they would bypass the patched code.
+    """
 
     def make(do: Method) -> object:
         def early(
@@ -299,7 +305,7 @@ def client_ignores_changes(taps: Taps) -> None:
 
 
 def client_never_asks(taps: Taps) -> None:
-    """A client that has instances on a node sends it only one-way heartbeats."""
+    """A client sends only one-way heartbeats to a node on which it has instances."""
 
     def make(next_beat: Method) -> object:
         def one_way(self: HeartbeatSchedule, now_s: float, **state: float) -> object:
@@ -357,7 +363,7 @@ def fences_early(taps: Taps) -> None:
 
 
 def blames_the_next(taps: Taps) -> None:
-    """A request timeout is blamed on the next controller candidate, not the unresponsive one."""
+    """After a timeout, a node deprioritizes the next candidate instead of the unresponsive one."""
 
     def make(let_wait: Method) -> object:
         def blaming(self: MemberDriver, target: _Target) -> None:

@@ -66,8 +66,9 @@ class ClusterNemesis:
         self._is_member = is_member
         self._has_left = has_left
         self._replace = replace
-        # Create the stand-in processes only if a fault needs them. They shift the numbers of later
-        # processes, which would change the trace digest of seeds that never use them.
+        # Create the stand-in processes only if a fault needs them. Creating them changes the
+        # numbers of all later processes, and so would change the trace digest even of seeds that
+        # never use a stand-in.
         needed = {"mute", "wrong_disk"}.intersection(scenario.faults)
         is_needed = bool(needed) or scenario.lasting == MUTE_FOR_EVER or scenario.is_scripted
         self.stand_ins = StandIns(world, self._nodes if is_needed else (), PORT)
@@ -244,12 +245,14 @@ class ClusterNemesis:
     def _wrong_disk(self) -> None:
         """Restart a node with its old id on an empty disk, and later on its own disk."""
         node = self._some_node()
-        # A sole voter with an empty disk bootstraps a new cluster; no peer can prevent that.
+        # Skip a node that is the only voter. With an empty disk it would found a new cluster, and
+        # no peer could prevent that.
         is_alone = self._scenario.topology.candidates == 1 and node is self._nodes[0]
         if is_alone or any(self.stand_ins.has_wrong_disk(each) for each in self._nodes):
             return
         if not self._is_member(node):
-            # Until a node has joined, the cluster has no record of its disk and accepts any.
+            # Skip a node that has not joined yet. The cluster has no record of its disk, and so
+            # would accept any disk.
             return
         if node.alive:
             self._kill_node(node)

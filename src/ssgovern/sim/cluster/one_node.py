@@ -1,8 +1,8 @@
 """Scenarios with one node that is configured without peers.
 
-They stress what scenarios with several nodes leave out: `durability = "interval(…)"`, slow and
-misbehaving clients, mass expiry, and tiny limits that make rare events (rolled segments, trimmed
-history, full buffers) frequent.
+They cover cases that the scenarios with several nodes leave out: `durability = "interval(…)"`, slow
+and misbehaving clients, mass expiry, and tiny limits that make rare events (rolled segments,
+trimmed history, full buffers) frequent.
 """
 
 from __future__ import annotations

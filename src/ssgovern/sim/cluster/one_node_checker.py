@@ -1,8 +1,9 @@
 """The additional invariants of a node without peers, whose disk holds the only copy.
 
-Recovery must find every committed entry (C3) and no rejected entry (P5). Only with `durability =
-"interval(…)"` may a power cut lose writes: those of the last interval. The node has no controller
-lease to lose, so reads are never stale (R2) and sessions expire on time (S2, S3).
+Recovery must find every committed entry (C3) and no rejected entry (P5). A power cut may lose
+writes only if `durability` is `interval(…)`, and then only the writes of the last interval. The
+node has no controller lease to lose, so reads are never stale (R2) and sessions expire on time (S2,
+S3).
 """
 
 from __future__ import annotations
@@ -75,7 +76,7 @@ class OneNodeChecker(ClusterChecker):
         watch.judge.on_ready(node.registry.sessions)
 
     def _settle(self, watch: NodeWatch, state: ShardState) -> None:
-        """Compare a recovered shard with the ledger, and continue the ledger from it."""
+        """Compare a recovered shard with the ledger, then adjust the ledger to match the shard."""
         shard, position = state.shard, state.position
         ledger = self.ledger.shards[shard]
         if position.revision < ledger.revision:

@@ -165,8 +165,8 @@ def _late_replica(d: Director) -> Steps:
 def _one_behind(d: Director) -> Steps:
     """One of two in-sync replicas lags; the other two nodes crash, and one restarts.
 
-    The restarted node has left the in-sync set, so the lagging replica is promoted. It must have
-    every committed entry.
+    The restarted node has left the in-sync set, so the lagging replica is promoted. That replica
+    must have every committed entry.
     """
     yield until(d.is_founded)
     yield 2.0
@@ -392,7 +392,8 @@ def _vanishes_under_idlers(d: Director) -> Steps:
     primaries = [d.copies_for(each)[0] for each in idlers]
     gone = _first(n for n in primaries if n is not d.controller() and quiet_followers(n))
     d.cut(gone, [*d.others(gone), *idlers])
-    # The controller fences the node after 5 s, and the map must arrive within another second.
+    # The controller fences the node after 5 s, and the clients must receive the new shard map
+    # within one more second.
     yield until(lambda: all(d.is_current(c) and not d.relies_on(c, gone) for c in idlers), 6.0)
     yield 8.0
     yield until(d.keeps_all_instances, 0.0)
@@ -404,7 +405,10 @@ def _vanishes_under_idlers(d: Director) -> Steps:
 
 
 def _cut_off_under_idlers(d: Director) -> Steps:
-    """A primary is cut off from the other nodes, but still answers clients connected only to it."""
+    """A primary is cut off from the other nodes, but not from its clients.
+
+    Some of those clients are connected to no other node.
+    """
     yield from _until_idle(d)
     yield IDLE_CLOSE_S
     primary = d.copies_for(d.clients_of("idle_provider")[0])[0]

@@ -70,9 +70,9 @@ ADMIN_FAULTS = (
 FAULTS = NODE_FAULTS + DISK_FAULTS + NETWORK_FAULTS + CLIENT_FAULTS + ADMIN_FAULTS
 
 LATER_FAULTS = ("mute", "wrong_disk", "late", "change_candidates")
-"""Faults drawn from a separate random stream, so that they do not shift a seed's other draws."""
+"""Faults drawn from a separate random stream, so that a seed's other draws stay the same."""
 LATEST_FAULT = "lost_disk"
-"""A fault drawn from its own random stream, so that it does not shift a seed's other draws."""
+"""A fault drawn from its own random stream, so that a seed's other draws stay the same."""
 _FIRST_FAULTS = tuple(fault for fault in FAULTS if fault not in (*LATER_FAULTS, LATEST_FAULT))
 
 LASTING_FAULTS = ("dead_node", "isolated_node", "one_way_cut", "no_link", "slow_disk", "full_disk")
@@ -221,8 +221,8 @@ def draw_cluster(
     chaos_s = rng.uniform(20.0, 45.0) if minutes is None else minutes * 60.0
     return ClusterScenario(
         seed=seed,
-        # Rarely use the production shard count: it is slow, and a shard behaves the same with any
-        # count.
+        # Use the production number of shards only rarely. It makes a run slow, and a shard behaves
+        # the same however many shards there are.
         shards=SHARDS if rng.random() < 0.04 else rng.choice([8, 16, 32]),
         topology=topology,
         nodes=_draw_nodes(rng, topology),

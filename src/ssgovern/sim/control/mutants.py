@@ -1,7 +1,7 @@
 """Planted bugs in the control-path drivers, each a harmless-looking mistake.
 
-The random walk finds the first one quickly. The others need rare coincidences, so scripted
-scenarios find them (`tests/sim/test_control_path.py`).
+The random walk finds the first bug quickly. The other bugs show only after rare coincidences, so
+they are found by scripted scenarios (`tests/sim/test_control_path.py`).
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
-"""Measures how clients spread over a large cluster: connections, heartbeats and moved feeds.
+"""Measures how clients spread over a large cluster: connections, heartbeats, moved subscriptions.
 
 The controller core places the shards, and each client chooses its nodes with the SDK's own code.
-There is no I/O: multiply the counts by the costs that `python -m benchmarks --only idle` measures.
-Every client registers one service and follows ten; there is one service for 50 clients.
+There is no I/O, so the results are only counts. To estimate the load, multiply them by the costs
+that `python -m benchmarks --only idle` measures. Every client registers one service and follows
+ten; there is one service for 50 clients.
 
     python -m ssgovern.sim.cores.client_scale [--clients 1000000] [--nodes 100] [--skew 0]
 """
@@ -31,7 +32,7 @@ FOLLOWED = 10
 CLIENTS_PER_SERVICE = 50
 _NODES_PER_MACHINE = 5
 _SAMPLE_MAX = 20_000
-"""The most clients that are used to measure how subscriptions move after a shard map change."""
+"""The maximum number of clients sampled to measure how a shard map change moves subscriptions."""
 
 
 class ModelClient(NamedTuple):
@@ -79,7 +80,10 @@ class ClientLoads:
 
 
 def model_clients(count: int, *, skew: float = 0.0) -> Iterator[ModelClient]:
-    """Yield clients. They follow the r-th most popular service in proportion to 1 / r ** skew."""
+    """Yield clients that follow randomly chosen services.
+
+    The service with popularity rank r is chosen with a weight of 1 / r ** skew.
+    """
     rng = random.Random(1)
     services = range(max(count // CLIENTS_PER_SERVICE, FOLLOWED))
     shards = [shard_of("prod", "DEFAULT", f"service-{number}") for number in services]
@@ -129,10 +133,10 @@ def count_loads(clients: Iterator[ModelClient], shard_map: ClientMap) -> ClientL
 def count_moves(
     clients: Iterator[ModelClient], old: ClientMap, new: ClientMap
 ) -> tuple[float, float]:
-    """Return two fractions of the clients' feeds (one for each shard that a client follows).
+    """Return the fractions of the clients' feeds that move after a map change: (forced, chosen).
 
-    The first must move to another node after the map change. The second moves later, because the
-    client finds a better choice of nodes.
+    A client has one feed for each shard that it follows. A forced move is necessary because of the
+    map change. A chosen move comes later, when the client finds a better set of nodes.
     """
     feeds = forced = chosen = 0
     for client in clients:

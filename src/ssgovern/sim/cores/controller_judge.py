@@ -124,7 +124,7 @@ class ControllerJudge:
         copies = min(state.settings.copies, len(machines))
         zones = Counter(ids.values())
         if any(node not in ids for row in served for node in row.holders):
-            # A leaving or lost node keeps a shard for which no other complete copy exists.
+            # A leaving or lost node may still hold a shard if the shard has no other complete copy.
             must(
                 any(row.eligible for row in served) or len(machines) < state.settings.min_in_sync,
                 f"leaving or lost nodes still hold shards: {served}",
@@ -139,7 +139,8 @@ class ControllerJudge:
         held = Counter(node for row in served for node in row.holders)
         leading = Counter(row.primary for row in served)
         if len(machines) < len(takers):
-            # Machines of different sizes cannot hold equal numbers of copies.
+            # Machines with different numbers of nodes cannot hold equal numbers of copies, so check
+            # the balance only within each machine.
             for machine in machines:
                 loads = [held[node] for node in ids if machine_of[node] == machine]
                 must(max(loads) - min(loads) <= 1, f"copies are uneven on {machine}: {held}")

@@ -74,7 +74,7 @@ class NodeProcess:
     session: int = 0
     """The session that the node believes it has, or 0 if it has none."""
     damaged: tuple[ShardId, ...] = ()
-    """Shards with a damaged log that the node has not reported yet."""
+    """The shards whose log is damaged, until the node has reported them to the controller."""
     entries: list[int] = field(default_factory=lambda: [0] * SHARDS)
 
     @property
@@ -304,8 +304,8 @@ class ControllerWalk:
                     silence_ms = self.now_ms - self.last_heartbeat[node]
                     least_ms = self.state.settings.fence_after_ms
                     if not self.current(node):
-                        # The process that held this session has ended, so the shorter timeout
-                        # applies.
+                        # The process that held this session has ended, so the controller may fence
+                        # the node after a shorter timeout.
                         least_ms = limits.NODE_GONE_AFTER_MS
                     must(
                         silence_ms >= least_ms,

@@ -72,7 +72,8 @@ class _Disk:
     def write_part(self, batch: Ready, parts: int) -> None:
         """Write the first `parts` steps of a batch: snapshot, log reset, hard state, entries."""
         if parts > 0 and batch.snapshot is not None:
-            # A crash may come between writing the snapshot and dropping the old log.
+            # These are separate steps, because a node may crash after writing the snapshot and
+            # before dropping the old log.
             self.snapshot = batch.snapshot
         if parts > 1 and batch.snapshot is not None:
             self.entries = []
@@ -133,7 +134,7 @@ class RaftWalk:
         self._truth: list[int] = [0]
         """Checksums of the state at each index."""
         self._committed: list[tuple[int, int]] = []
-        """The (entry's term, term in which it committed) of each entry, starting at index 1."""
+        """For each entry from index 1 on: the entry's term, and the term in which it committed."""
         self.counts: Counter[str] = Counter()
         self._proposals = 0
         for node in self._ids:
@@ -188,7 +189,8 @@ class RaftWalk:
         self._watch(node)
         promised = batch.hard_state is not None and batch.hard_state.vote not in (None, node)
         if promised and self._rng.random() < self._amnesia_share:
-            # Crash right after voting: a node that did not persist the vote could vote twice.
+            # Crash the node right after it voted. If it did not persist the vote, it could then
+            # vote twice.
             self._crash(node)
 
     def _apply(self, node: NodeId, batch: Ready) -> None:
@@ -319,7 +321,8 @@ class RaftWalk:
                 self._cores[rival].campaign()
                 self._send(self._cores[rival].urgent())
         elif choice < 0.978 and self._short_lives:
-            # A false report that the leader is gone may cause an election, but must be safe.
+            # Falsely report that the leader is gone. That may cause an election, but must not
+            # violate any invariant.
             leader = self._cores[node].leader_id
             if leader is not None:
                 self._cores[node].leader_gone(leader)

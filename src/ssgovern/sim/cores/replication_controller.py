@@ -45,7 +45,8 @@ class RegisterReply:
 class Resign:
     """A node's request for a new epoch after it has stepped down as primary.
 
-    The node repeats it as long as the shard map names it primary of the old epoch.
+    The node repeats the request for as long as the shard map lists the node as the primary of the
+    old epoch.
     """
 
     shard: ShardId
@@ -84,11 +85,11 @@ Parcel: TypeAlias = (
 
 
 class ModelController:
-    """Assigns one shard. `choose` picks the node to promote.
+    """Decides the placement of one shard. `choose` picks the node to promote.
 
-    `eligible` (KIP-966) lists nodes that left the in-sync set as it fell below the minimum. Nothing
-    commits below the minimum, so they still have all committed entries and may be promoted if no
-    in-sync node is available.
+    `eligible` (KIP-966) lists the nodes whose removal left the in-sync set smaller than the
+    minimum. Nothing commits while the set is that small, so these nodes still have all committed
+    entries. They may be promoted if no in-sync node is available.
     """
 
     def __init__(

@@ -139,7 +139,10 @@ class ModelDisk:
         self.append(persist.entries)
 
     def append(self, entries: Sequence[LogItem]) -> None:
-        """Write entries. An entry at an existing revision replaces the log from there on."""
+        """Write entries.
+
+        An entry with an existing revision first truncates the log at that point.
+        """
         for entry in entries:
             self.log.truncate(min(entry.revision - 1, self.log.tail_revision))
             self.log.append(entry)
@@ -449,8 +452,9 @@ class ModelNode:
     def crash(self, written: int, lost: int) -> None:
         """Crash and restart.
 
-        `written` pending writes still reach the disk, unacknowledged. `lost` entries disappear
-        although they were synced; the node then reports its log as not intact.
+        The first `written` pending writes still reach the disk, but are not acknowledged. The last
+        `lost` entries of the log disappear although they were synced. In that case the node reports
+        its log as not intact.
         """
         for effect in self.queue:
             if written and isinstance(effect, Persist | OwnWrite):

@@ -75,8 +75,8 @@ class Claims:
     def floor(self, key: ServiceKey) -> tuple[int, int]:
         """Return the oldest state that a request starting now may observe.
 
-        The result is (number of permitted log losses so far, committed revision). The revision is a
-        valid bound only until the next loss.
+        The result is a pair: how many times a log has lost entries in a permitted way, and the
+        committed revision. The revision is a lower bound only until the next such loss.
         """
         return self.ledger.losses, self.ledger.revision(key)
 

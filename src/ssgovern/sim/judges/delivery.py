@@ -37,7 +37,7 @@ def check_delivered(
     nodes: Iterable[Node],
     clients: Mapping[str, SubscribingClient],
 ) -> None:
-    """P1: after a complete delivery, every live subscriber has all changes up to its position."""
+    """P1: once a position is reported as delivered, every live subscriber has reached it."""
     if not delivery.complete or checker.ledger.losses:
         return
     queried = queried_nodes(registry._session)

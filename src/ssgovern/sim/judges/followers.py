@@ -36,8 +36,8 @@ class SubscriptionJudge:
         self.changes += 1
         held = self._lists.setdefault(key, {})
         last = self._revisions.get(key, 0)
-        # After a permitted log loss, revisions may go backwards: the application may still consume
-        # changes that were sent before the loss.
+        # Revisions may decrease after a log has lost entries in a permitted way, because the
+        # application may still be consuming changes that were sent before the loss.
         if change.revision <= last and not checker.ledger.losses:
             checker.fail(f"R1: {self._client} received {key} at {change.revision} after {last}")
         self._revisions[key] = change.revision

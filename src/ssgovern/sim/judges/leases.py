@@ -71,7 +71,7 @@ class Promises:
         since, ttl_s = asked
         for entry in reversed(shard.entries):
             if entry.record.HasField("epoch_started"):
-                # A new primary restarts the full TTL.
+                # A new primary gives the lease a full TTL again.
                 since = max(since, entry.when)
                 break
         return self._world.now <= since + ttl_s * _FAST_CLOCK + hold_s + _LATE_S

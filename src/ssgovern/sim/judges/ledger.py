@@ -341,7 +341,10 @@ class Ledger:
     def __init__(self) -> None:
         self.shards = [ShardLedger() for _ in range(SHARDS)]
         self.branches: list[list[ShardLedger]] = [[] for _ in range(SHARDS)]
-        """Each shard's ledger as it was before each data loss that `durability` permitted."""
+        """For each shard, the ledgers as they were just before each loss of data.
+
+        Only the losses that the `durability` setting permits are kept here.
+        """
         self.losses = 0
         self._proposed: dict[tuple[int, int, int], bytes] = {}
 
@@ -375,7 +378,7 @@ class Ledger:
         self._proposed.pop((shard, epoch, revision), None)
 
     def lose(self, shard: int, revision: int) -> list[LedgerEntry]:
-        """Drop and return the entries after `revision`, which a power cut lost."""
+        """Drop and return the entries after `revision`, because a power cut has lost them."""
         before = self.shards[shard]
         self.branches[shard].append(before)
         self.shards[shard] = before.up_to(revision)

@@ -1,7 +1,8 @@
 """A linearizability checker for the history of one object.
 
-Wing and Gong's search with Lowe's memoization: it looks for an order of operations that respects
-real time and makes every answer correct. The object's semantics come from a model function.
+It uses Wing and Gong's search with Lowe's memoization, which looks for an order of operations that
+respects real time and makes every answer correct. The object's semantics come from a model
+function.
 
 An operation without an answer may have taken effect at any time after it began, or never. An
 operation that is known to have had no effect must not be in the history at all.

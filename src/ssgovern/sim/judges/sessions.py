@@ -105,7 +105,8 @@ class SessionsJudge:
             return
         self.expired += 1
         if last_seen is None or session.ended:
-            # A retry after the log rejected the first expiry record is not an early expiry.
+            # Skip the check for an early expiry. This call is a retry, after the log rejected the
+            # first record of the expiry.
             return
         now = self.running_ms()
         silent_ms, closed_ms = now - last_seen, 0.0 if closed is None else now - closed
@@ -131,7 +132,8 @@ class SessionsJudge:
     def check(self, table: SessionTable) -> None:
         """Check for overdue sessions. Call only while the node runs and its disk works."""
         now = self.running_ms()
-        # The node extends every session's deadline by the stalls it detects, including pauses.
+        # Allow extra time, because the node extends every session's deadline by the length of each
+        # stall or pause that it detects.
         slack_ms = _LATE_MS + 2 * max(table._stalled_ms, sum(length for _, length in self._pauses))
         held = {session.id: None for session in table._held}
         for session_id in [each for each in self._held if each not in held]:

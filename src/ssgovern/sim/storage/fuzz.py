@@ -148,7 +148,7 @@ class CrashRun:
         self._snapshot_disk: Disk = SimDisk(self._snapshot_image, pause)
         self._snapshotted: dict[int, LogPosition] = {}
         self._proven_lsn = 0
-        """The LSN that a later durable record or header proves to be durable."""
+        """The log is proven to be durable up to this LSN, by a later durable record or header."""
         self._must_refuse = False
         # A killed process runs no cleanup, so keep its tasks referenced until the run ends.
         # Dropping them would run their `finally` blocks.
@@ -208,7 +208,7 @@ class CrashRun:
     def _chance_to_die(self, moment: tuple[str, str]) -> float:
         self._at_deadly_moment = moment == self._deadly
         if self._wal is None:
-            # Keep the crash probability low during recovery, or recovery would never finish.
+            # Keep the crash probability low during recovery; otherwise recovery would never finish.
             return 0.1 if self._at_deadly_moment else self._crash_chance
         # Crash again soon after a kill, to expose unsynced data that recovery treated as durable.
         usual = 0.3 if self._shaken else self._crash_chance
@@ -232,7 +232,8 @@ class CrashRun:
         self._log_image.cut_power(rng, self._power_cut)
         self._snapshot_image.cut_power(rng, self._power_cut)
         truth.only_killed = False
-        # Inject bit rot only after a power cut, or it could vanish with the unsynced data.
+        # Inject bit rot only after a power cut. Otherwise the flipped bit could be lost together
+        # with the unsynced data.
         rotten = self._must_refuse or truth.bit_rotted_anywhere
         if not rotten and rng.random() < self._bit_rot_chance:
             self._rot_a_bit()
@@ -247,9 +248,10 @@ class CrashRun:
         self._snapshot_image.capacity_bytes = UNLIMITED
 
     def _rot_a_bit(self) -> None:
-        """Flip a bit in data proven durable, which recovery must report as corruption.
+        """Flip a bit in data that is proven to be durable. Recovery must report that as corruption.
 
-        The "anything" case flips any bit of the log, so recovery may treat it as a torn tail.
+        The "anything" case is an exception. It flips any bit of the log, so recovery may treat the
+        damage as a torn write at the end of the log.
         """
         rng = self._rng
         what = rng.choice(("log", "log", "snapshot", "anything"))
@@ -262,7 +264,7 @@ class CrashRun:
         try:
             files = find_segments(self._log_disk)
         except CorruptionError:
-            # Happens only with a planted bug; the next recovery reports it.
+            # This happens only with a planted bug, and the next recovery reports the corruption.
             return
         if not files:
             return
@@ -458,10 +460,10 @@ class CrashRun:
         return records
 
     async def _install(self, wal: Wal) -> None:
-        """Install another node's snapshot: write the snapshot, then the cut record.
+        """Install another node's snapshot: write the snapshot, then a record that cuts the log.
 
-        In between, the shard gets no other writes, and no segment is released because of the
-        snapshot.
+        Between these two steps, the shard gets no other writes, and no segment is released because
+        of the snapshot.
         """
         rng = self._branching
         shard = rng.randrange(self._shards_used)

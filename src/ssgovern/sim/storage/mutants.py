@@ -108,7 +108,7 @@ class _TailTrustingRecovery(WalRecovery):
 
 
 class _ProvenEndTrustingRecovery(WalRecovery):
-    """Keeps appending to the old segment if it ends at the proven-durable offset."""
+    """Keeps appending to the old segment if all of its content is proven to be durable."""
 
     async def _settle_end(self) -> None:
         state = self._state
@@ -203,7 +203,7 @@ class _LogTrustingReplay(ShardReplay):
 
 
 class _LogBelowIgnoringReplay(ShardReplay):
-    """Skips entries that the snapshot covers, and so misses that they truncate later entries."""
+    """Skips the entries that the snapshot covers, even those that truncate later entries."""
 
     def _on_entry(self, record: WalRecord) -> None:
         if record.revision > self.snapshot.revision:

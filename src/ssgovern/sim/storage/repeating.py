@@ -30,7 +30,7 @@ class Repeating:
         busy: dict[int, None],
         trace: Callable[[str, object], None],
     ) -> None:
-        """`busy` identifies shards whose log may be about to be replaced by a snapshot."""
+        """`busy` holds the shards whose log may soon be replaced by a snapshot."""
         self._rng = random.Random(f"storage repetitions {seed}")
         self._chance = self._rng.choice((0.0, 0.0, 0.3, 1.0))
         self._truth = truth
@@ -66,7 +66,7 @@ class Repeating:
         return rng.choice((settled, rng.randint(self._truth.shards[shard].committed, settled)))
 
     async def release(self) -> None:
-        """Free segments that only uncommitted entries still pin."""
+        """Free the segments that are kept only because they hold uncommitted entries."""
         wal = self._wal
         assert wal is not None, "there is nothing to release before the recovery"
         if self._rng.random() >= self._chance or not wal.holding(self._snapshotted):

@@ -10,7 +10,8 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, Coroutine, Generator
 from typing import Any, Final
 
-# Each await in a `finally` block needs one more throw; the limit stops endless loops.
+# A coroutine needs one more exception thrown into it for each await in a `finally` block. This
+# limit prevents an endless loop.
 _ATTEMPTS_MAX: Final = 100
 
 

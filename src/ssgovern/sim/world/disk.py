@@ -50,7 +50,7 @@ class _File:
 
     def __init__(self) -> None:
         self.reserved = 0
-        """Preallocated size. The part beyond `cache` is visible only to later processes."""
+        """The preallocated size. Only later processes see the part that lies beyond `cache`."""
         self.durable = bytearray()
         self.cache = bytearray()
         self.pending: list[_Write] = []
@@ -225,7 +225,8 @@ class DiskImage:
             cache = bytearray(file.durable)
             for write in file.pending:
                 _apply(cache, write.offset, write.written)
-            # The size is metadata and survives; missing bytes read as zeros.
+            # The file's size is metadata and survives the eviction. The missing bytes read as
+            # zeros.
             _extend(cache, len(file.cache))
             file.cache = cache
 

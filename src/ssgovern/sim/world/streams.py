@@ -66,7 +66,7 @@ class SendStream:
         return bool(self.unacked) or bool(self._unsent)
 
     def write_through(self, payload: Bytes) -> TcpSegment | None:
-        """Send the payload as one segment, unless it must be buffered with `write`."""
+        """Return the payload as one segment to send now, or None if `write` must buffer it."""
         start = self._next
         end = start + len(payload)
         if self._unsent or not 0 < start < end <= self._limit or end - start > SEGMENT_BYTES_MAX:

@@ -365,8 +365,8 @@ class Endpoint:
     def _retransmit_deadline(self) -> float:
         """Return the retransmission deadline for the data sent so far.
 
-        That is the expected arrival of the acknowledgement, which a real kernel estimates from the
-        round-trip time, plus the backed-off timeout.
+        The deadline is the time at which the acknowledgement is expected, plus the current timeout
+        with its back-off. A real kernel estimates the expected time from the round-trip time.
         """
         back = self.return_link
         expected = max(self._world.now, self._last_arrival, back.free_at)
@@ -420,7 +420,8 @@ class Endpoint:
         if advanced:
             self._backoff = 0
         if advanced or not self._send.unacked:
-            # A peer that answers probes without opening its window is alive.
+            # An answer to a window probe counts as progress even if the window stays closed,
+            # because it shows that the peer is alive.
             self._progress_at = self._world.now
             self._due = self._retransmit_deadline()
         self._flush()

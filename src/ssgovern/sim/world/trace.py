@@ -76,7 +76,8 @@ class Trace:
             self._hash.update(buffer)
             buffer.clear()
 
-    # Nine in ten events are of these two kinds, and variable arguments would triple their cost.
+    # The next two methods are special cases of `add`. They record nine in ten events, and the
+    # variable arguments of `add` would triple their cost.
 
     def add_batch(self, when: float, process: int, callbacks: int) -> None:
         """Record a batch of callbacks, exactly as `add` would."""

@@ -1,8 +1,9 @@
 """The transport of a simulated connection: asyncio's own, over a simulated socket.
 
 Closing, flow control, half close and error reporting are therefore the real code. Where asyncio and
-uvloop differ, the stricter one is simulated: after `connection_lost`, uvloop rejects writes, and
-asyncio fails in `abort` if the preceding close had to flush.
+uvloop differ, the stricter behaviour is simulated. This concerns two cases after `connection_lost`:
+uvloop rejects writes, and asyncio's `abort` fails if the earlier `close` had to flush buffered
+data.
 """
 
 from __future__ import annotations
