@@ -41,7 +41,10 @@ _REQUEST_IDS = 1 << 32
 
 
 class ConnectionLostError(UnavailableError):
-    """The connection closed before the response. If `sent`, the node may have seen the request."""
+    """The connection closed before the response arrived.
+
+    If `sent` is true, the node may have received the request.
+    """
 
     def __init__(self, message: str, *, sent: bool) -> None:
         super().__init__(message)

@@ -1,9 +1,9 @@
 """Detect and log file descriptor exhaustion.
 
 Event loops hide this condition: uvloop accepts and immediately closes connections, and asyncio
-stops accepting for a second. The OS assigns the lowest free descriptor, so a number near the limit
-means that few are left. Listeners check the number of each new connection, and in that case reject
-the connection with a reason.
+stops accepting for a second. The OS assigns the lowest free descriptor, so a descriptor number near
+the limit means that few are left. Listeners check the descriptor number of each new connection. If
+it is near the limit, they reject the connection and send the reason.
 
 The error is logged at most once per `DESCRIPTORS_LOG_MS`.
 """
@@ -33,7 +33,7 @@ class Descriptors:
         """Connections refused for lack of descriptors."""
 
     def are_short(self, transport: asyncio.BaseTransport | None) -> bool:
-        """Whether a connection's descriptor is near the limit."""
+        """Whether few descriptors are left, judging by the descriptor number of this connection."""
         sock = None if transport is None or not self.most else transport.get_extra_info("socket")
         if sock is None:
             return False

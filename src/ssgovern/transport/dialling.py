@@ -1,7 +1,7 @@
 """Connect to a host by trying each of its addresses with a short timeout.
 
-The event loop would wait minutes for an unresponsive address, so one dead machine would block a
-name that resolves to several nodes.
+The event loop would wait minutes for an unresponsive address, so if a name resolves to several
+nodes, one dead machine would keep the client from reaching the others.
 
 Invariants: "connection refused" is reported only if no address timed out. Each name has at most one
 lookup in progress, because a hung lookup occupies a resolver thread even after its caller has timed

@@ -1,11 +1,12 @@
 """The handshake between nodes: identity checks and mutual proof of the cluster secret.
 
 Pure and stateless; the caller supplies nonces. Both sides exchange identities and challenges. The
-dialler proves the secret first, so an unauthenticated caller gets nothing to brute-force offline.
-Each proof covers both nonces, both node ids and the prover's role, so it cannot be replayed,
-reflected or used for another node.
+dialler proves first that it knows the secret, so an unauthenticated caller never receives a proof
+from which it could guess the secret offline. Each proof covers both nonces, both node ids and the
+prover's role, so it cannot be replayed, reflected or used for another node.
 
-During secret rotation a node accepts and proves two secrets; one in common is enough.
+While the secret is being rotated, a node uses two secrets. Two nodes can connect if they have at
+least one secret in common.
 
 In the first release, the acceptor sent its proof first, in the hello response. That order is
 supported while `accepts_older` is true.
@@ -147,10 +148,10 @@ def check_response(
     request: peer_pb2.PeerHelloRequest,
     response: peer_pb2.PeerHelloResponse,
 ) -> tuple[PeerHello, Proven | None]:
-    """Validate a hello response and return the peer's identity and proven secret.
+    """Validate a hello response; return the peer's identity and the secret that it has proved.
 
     The secret is None if the peer is not yet authenticated. In that case, send `dialler_proof`,
-    then call `check_acceptor_proof`. Raises PeerRefusedError if the peer is rejected,
+    then call `check_acceptor_proof`. Raises PeerRefusedError if the peer is rejected, and
     RemoteProtocolError if the response is malformed.
     """
     if len(response.nonce) != NONCE_BYTES:
@@ -205,11 +206,11 @@ def check_acceptor_proof(
 def answer_hello(
     me: PeerIdentity, request: peer_pb2.PeerHelloRequest, nonce: bytes
 ) -> tuple[PeerHello, peer_pb2.PeerHelloResponse]:
-    """Validate a hello and return the dialler's unauthenticated identity and the response.
+    """Validate a hello; return the identity that the dialler claims, and the response to send.
 
     If the dialler uses the old handshake (`proves_first` is unset), the response includes our proof
     of the oldest secret. Raises PeerRefusedError or UnsupportedVersionError if the peer is
-    rejected, RemoteProtocolError if the hello is malformed.
+    rejected, and RemoteProtocolError if the hello is malformed.
     """
     if len(request.nonce) != NONCE_BYTES:
         raise RemoteProtocolError(f"a challenge of {len(request.nonce)} bytes")

@@ -27,7 +27,8 @@ _IDLE_S_MAX = 32_767
 def start_keepalive(transport: asyncio.Transport | None, idle_s: int) -> bool:
     """Make the kernel probe the peer after `idle_s` without traffic; return False if it cannot."""
     sock = None if transport is None else transport.get_extra_info("socket")
-    # Only the simulator's sockets have a `platform` attribute: the system that they imitate.
+    # Only the simulator's sockets have a `platform` attribute. It names the operating system that
+    # they imitate.
     if sock is None or getattr(sock, "platform", sys.platform) != "linux":
         return False
     try:

@@ -183,8 +183,8 @@ class PeerLinks:
         """Whether the last dial was refused, which means that the node is dead, not slow.
 
         The result is False if any of the node's addresses timed out. It is also False if the node
-        is connected to us. In that case the node is alive, and a firewall or a wrong address caused
-        the refusal.
+        has an incoming link to this one. The node is then alive, so a firewall or a wrong address
+        caused the refusal.
         """
         link = self._links.get(node)
         return link is not None and link.is_refused and not self._has_incoming_link(node)
@@ -279,8 +279,8 @@ class PeerLinks:
     ) -> tuple[PeerHello, bytes]:
         """Send one request to an address over a temporary connection.
 
-        The dial and handshake have short timeouts, even if `deadline` is far off. Raises like
-        `request`, and also PeerRefusedError or UnsupportedVersionError.
+        The dial and handshake have short timeouts, even if `deadline` is far off. Raises the same
+        errors as `request`, and also PeerRefusedError or UnsupportedVersionError.
         """
         channel = await self._dial(address, _deadline_in(limits.PEER_DIAL_TIMEOUT_MS, deadline))
         try:
@@ -369,9 +369,9 @@ class PeerLinks:
     async def _ping(self, link: _Link, channel: Channel) -> None:
         """Ping until the link fails, then raise the reason.
 
-        Silence is counted in pings, not seconds, so a local stall does not abort the link. The peer
-        also counts as alive while our write buffer drains, but for at most `_UNANSWERED_PINGS_MAX`
-        unanswered pings.
+        The peer's silence is measured in pings instead of seconds, so that a stall of this process
+        does not abort the link. The peer also counts as alive while our write buffer is draining,
+        but only until `_UNANSWERED_PINGS_MAX` pings have gone unanswered.
         """
         loop = asyncio.get_running_loop()
         silent = unanswered = 0
@@ -388,7 +388,8 @@ class PeerLinks:
                 if channel.messages_received != received:
                     silent = unanswered = 0
                 else:
-                    # The write buffer drains only if the peer's TCP stack acknowledges data.
+                    # A draining write buffer is a sign of life, because the buffer drains only if
+                    # the peer's TCP stack acknowledges data.
                     given = waiting + link.sent_bytes - sent_bytes
                     is_draining = waiting > 0 and channel.outbound_bytes < given
                     unanswered += 1

@@ -1,8 +1,8 @@
 """Fair sharing of a bounded resource, so that no client can exhaust it. Pure.
 
-A client may hold at most `limits.SHARE_TIMES_LEFT` times the remaining capacity. One client can
-thus take eight ninths of the total, and two clients nearly half each. This leaves slots for
-newcomers, needs no configuration and limits no client while there is enough capacity. Memory is
+A client may hold at most `limits.SHARE_TIMES_LEFT` times as many slots as are still free. One
+client can thus take eight ninths of the total, and two clients nearly half each. This leaves slots
+for newcomers, needs no configuration and limits no client while there is enough capacity. Memory is
 proportional to the slots in use.
 """
 
@@ -36,11 +36,11 @@ class Shares(Generic[K]):
         return self._of[client]
 
     def may_acquire(self, client: K, spare: int = 0) -> bool:
-        """Whether a client may acquire another slot, given `spare` extra capacity."""
+        """Whether a client may acquire another slot if the capacity is raised by `spare` slots."""
         return self._of[client] < limits.SHARE_TIMES_LEFT * (self.room + spare - self._taken)
 
     def is_fair(self, client: K, room: int) -> bool:
-        """Whether a client could have acquired its last slot if the capacity were `room`."""
+        """Whether a client would have been allowed its latest slot if the capacity were `room`."""
         return self._of[client] - 1 < limits.SHARE_TIMES_LEFT * (room - self._taken + 1)
 
     def check(self, client: K, what: str) -> None:

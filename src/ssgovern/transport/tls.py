@@ -1,12 +1,12 @@
 """A TLS layer between a socket's transport and the application protocol.
 
-Verification policy comes from the caller's SSL contexts. This replaces asyncio's TLS layer because
-our limits need the true write buffer size, and because listeners must reload certificates and send
-plaintext clients an error.
+Verification policy comes from the caller's SSL contexts. This module is used instead of asyncio's
+TLS layer, because our limits need the true write buffer size, and because listeners must reload
+certificates and send plaintext clients an error.
 
 Invariants:
-- The application protocol sees a connection only after the handshake, and it behaves like plain
-  TCP.
+- The application protocol sees a connection only after the handshake, and the connection behaves
+  like plain TCP.
 - Decrypted data is delivered immediately, not buffered.
 - A handshake ends within `TLS_HANDSHAKE_MS`. A listener runs at most `TLS_HANDSHAKES_MAX` at a
   time, shared fairly among client addresses.
@@ -322,8 +322,8 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
         self._stage = _Stage.CLOSING
         self._stop_timer()
         if was_open:
-            # `unwrap` sends our close_notify, then raises because the peer's has not arrived. We do
-            # not wait for the peer's.
+            # `unwrap` sends our close_notify alert, and then raises because the peer's alert has
+            # not arrived yet. Ignore that error instead of waiting for the peer.
             with contextlib.suppress(ssl.SSLError):
                 self._ssl.unwrap()
             self._flush()
