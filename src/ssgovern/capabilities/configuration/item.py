@@ -79,7 +79,8 @@ def topics_named(encoded: bytes) -> tuple[ServiceKey, ServiceKey]:
 
 @lru_cache(maxsize=1_024)
 def _group_topic(namespace: str, group: str) -> ServiceKey:
-    # Cached to save memory: all items of a group share the same namespace and group strings.
+    # The result is cached to save memory, so that all items of a group share the same namespace and
+    # group strings.
     return topic_of(CONFIG, ServiceKey(namespace, group, ""))
 
 
@@ -191,8 +192,8 @@ class Item(Topic[PushedVersion]):
     def compact(self, kept: int, kept_after_ms: int) -> None:
         """Drop old versions and pack superseded ones. Call after each `append`.
 
-        The newest `kept` versions, those published after `kept_after_ms` and the present version
-        are retained, up to `limits.CONFIG_VERSIONS_MAX` in total.
+        This keeps the newest `kept` versions, the versions published after `kept_after_ms`, and the
+        present version, up to `limits.CONFIG_VERSIONS_MAX` in total.
         """
         versions = self.stored
         if TRIAL in self.documents and PRESENT in self.documents:

@@ -1,7 +1,7 @@
 """The configuration centre's state machine: applies log entries to the items of one shard.
 
-Pure. Conditions, schema versions and approvals are decided here, when an entry is applied. An item
-with a version prepared for a release (`preparing`) accepts no other version until it is settled.
+Pure. Conditions, schema versions and approvals are decided here, when an entry is applied. While an
+item has a version prepared for a release (see `preparing`), the item accepts no other version.
 """
 
 from __future__ import annotations

@@ -57,7 +57,8 @@ def _propose(call: NativeRequest[pb.PublishConfigRequest], draft: VersionDraft) 
     accepted_as = "propose" if service.is_protected(name) else action
     answer = partial(_answer_publish, call, name, target, accepted_as)
     call.propose(partial(service.publish, request, draft), answer, target, action=action)
-    # The log entry has its own copy of the content, so free the request before the commit.
+    # The log entry has its own copy of the content, so free the request now instead of holding it
+    # until the commit.
     del call.request
 
 
@@ -111,8 +112,8 @@ def _validated(
         then(call, draft)
         return
     if validation.secret and not is_publish:
-        # In a dry run, do not check a schema against its secret item: a caller could probe the
-        # secret with crafted schemas and leave no audit entry.
+        # In a dry run, do not check a new schema against the secret item that it describes.
+        # Otherwise a caller could probe the secret with crafted schemas and leave no audit entry.
         validation = validation._replace(present=None)
 
     def on_valid(compiled: bytes) -> None:

@@ -1,9 +1,9 @@
 """Packs superseded versions into shared in-memory blocks, to limit heap fragmentation. Pure.
 
-A version is allocated among short-lived request buffers. Once freed, those buffers leave holes too
-small for the next version; with 1 KB versions the holes take a quarter of the heap. Packing copies
-several versions into one block and frees the originals. An item's list of versions then holds that
-same block at the index of each packed version.
+Each version is allocated on the heap between short-lived request buffers. When those buffers are
+freed, they leave holes that are too small for the next version. With 1 KB versions, the holes take
+up a quarter of the heap. Packing copies several versions into one block and frees the originals. An
+item's list of versions then holds that same block at the index of each packed version.
 """
 
 from __future__ import annotations

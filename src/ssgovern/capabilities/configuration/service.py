@@ -144,7 +144,7 @@ class ConfigService:
         return name, shard, entry
 
     def publish_plain(self, shard: ShardId, entry: bytes, waiter: Waiter) -> None:
-        """Propose a plain draft, in the same turn of the event loop in which it was made."""
+        """Propose a plain draft. Call this in the event loop iteration that made the draft."""
         self._registry.propose_encoded(shard, len(entry), CONFIG, entry, waiter)
         self.publishes += 1
 
@@ -201,7 +201,7 @@ class ConfigService:
     ) -> Validation | None:
         """Return the validation of an item whose format another capability defines.
 
-        The group's schema is for the group's own items, so it does not apply.
+        The group's default schema does not apply to such an item.
         """
         key, counterpart, name = location
         item = self._item(key)
@@ -216,7 +216,8 @@ class ConfigService:
         version.service_revision = 0 if service is None else service.revision
         text = text_of(key, source)
         if source is None or text is None:
-            # The state machine rejects restoring a version that is missing or a deletion.
+            # No validation is needed: the version to restore is missing or is a deletion, so the
+            # state machine will reject the entry.
             return None
         if item is not None and version.restores and version.restores == item.number_of(PRESENT):
             version.compiled = source.compiled

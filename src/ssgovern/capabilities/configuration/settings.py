@@ -36,7 +36,7 @@ class ConfigurationSettings(Section):
             description="also keep versions from the last N days, up to 1000 versions; 0: off",
         ),
     ] = 0
-    # Excluded from dumps and reprs, like `cluster.secret`.
+    # This field is excluded from dumps and reprs, like `cluster.secret`.
     keys: Annotated[
         str,
         AfterValidator(secret_keys),

@@ -41,7 +41,8 @@ def publish_plain(connection: NativeConnection, request_id: int, body: bytes) ->
         connection.take_slot()
         service.publish_plain(shard, entry, _PlainReply(connection, request_id, name))
     except SsGovernError:
-        # The general path finds the error again, and reports and audits it.
+        # Fall back to the general path, which will hit the same error, and then report and audit
+        # it.
         return False
     connection.in_flight += 1
     return True
@@ -67,8 +68,8 @@ class _PlainReply:
         if not outcome.instance_revision:
             host = connection.host
             changes = partial(host.services[CONFIG].changes_of, name, outcome)
-            # Skip the wrapper `audit.note`. It only filters out requests from nodes, and this path
-            # serves none.
+            # Call the audit log directly instead of through the wrapper `audit.note`. The wrapper
+            # only filters out requests from other nodes, and those never take this path.
             host.audit.note(
                 connection.principal,
                 connection.peer,

@@ -150,7 +150,7 @@ async def get(target: Target, name: str, version: int | None) -> int:
     if target.json:
         print_json(document(name, found) | {"content": found.text})
     else:
-        # Write bytes, because an item of type text may have been published in any encoding.
+        # Write bytes, because an item of type `text` may have been published in any encoding.
         click.echo(found.text if found.content is None else found.content, nl=False)
     return EXIT_OK
 

@@ -176,7 +176,7 @@ def _template(path: Path) -> Template:
         loader=FileSystemLoader(path.parent),
         undefined=StrictUndefined,
         keep_trailing_newline=True,
-        # The output is an arbitrary file, not HTML.
+        # Do not escape values: the output may be any kind of file, not just HTML.
         autoescape=False,
     )
     try:

@@ -63,8 +63,8 @@ class PlannedChange(NamedTuple):
     def verb(self) -> str:
         """The label to print for this change.
 
-        A secret gets "compare secret": its checksum is hidden, so only publishing it shows whether
-        it differs.
+        The label of a secret item is "compare secret". Its checksum is hidden, so the only way to
+        find out whether it differs is to publish it.
         """
         if self.wanted is None:
             return "delete"
@@ -90,7 +90,7 @@ def changes(
     ]
     gone = sorted(present.keys() - wanted.keys()) if prune else []
     if not any(map(claim_on, wanted)):
-        # No desired item is a traffic rule, so do not prune the existing rules. Rules are usually
+        # If no desired item is a traffic rule, do not prune the existing rules. Rules are usually
         # kept in a separate folder and applied with a separate command.
         gone = [name for name in gone if claim_on(name) is None]
     for name in sorted((*changed, *gone), key=lambda each: not each.endswith(SCHEMA)):
@@ -110,7 +110,7 @@ class ItemSync:
         dry_run: bool,
         comment: str = "",
     ) -> None:
-        """`source` labels the new side of each diff."""
+        """`source` is the label for the new side of each diff."""
         self._target = target
         self._configuration = configuration
         self._source = source
@@ -225,7 +225,10 @@ class ItemSync:
         )
 
     def _to_release(self, change: PlannedChange, content: bytes | None) -> ToRelease:
-        """Convert a change to a release member that fails if the item changed since the diff."""
+        """Convert a change to a release member.
+
+        The release fails if the item changed since the diff.
+        """
         wanted, present = change.wanted, change.present
         number = 0 if present is None else present.version
         if wanted is None or content is None:

@@ -95,7 +95,8 @@ def _copied(source: Configuration, group: str, item: ConfigItem) -> DesiredItem:
         version.type,
         version.description,
         version.labels,
-        # None rather than False, so that an item that is secret at the destination stays secret.
+        # Pass None instead of False, so that an item that is secret at the destination stays
+        # secret.
         True if version.secret else None,
     )
 

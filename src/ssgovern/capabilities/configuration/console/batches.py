@@ -1,7 +1,7 @@
 """Previews and publishes many items at once, for the import and copy pages.
 
-Invariant: exactly the previewed changes are published. If the source or the destination has
-changed since the preview, nothing is.
+Invariant: exactly the previewed changes are published. If the source or the destination has changed
+since the preview, nothing is published.
 """
 
 from __future__ import annotations
@@ -216,6 +216,6 @@ def _version(item: Unpacked, comment: str = "") -> pb.ConfigVersion:
 
 
 def _fingerprint(changes: Sequence[PreviewedChange]) -> str:
-    """Hash the changes, to verify that the published ones are those previewed."""
+    """Hash the changes, so that publishing can verify that they match the preview."""
     values = [(each.key, each.present, each.item) for each in changes]
     return hashlib.sha256(repr(values).encode()).hexdigest()

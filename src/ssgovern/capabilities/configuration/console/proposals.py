@@ -33,7 +33,7 @@ class ProposalPreview(NamedTuple):
 
 
 def of_proposals(namespace: str, group: str, reach: Reach | None = None) -> tuple[object, ...]:
-    """Return the cache key of a group's proposals, which a change to them must invalidate."""
+    """Return the cache key of a group's proposals. Invalidate it when they change."""
     return "config-proposals", namespace, group, reach
 
 

@@ -56,7 +56,8 @@ def _text(version: pb.ConfigVersion) -> list[str]:
 def _lines(old: list[str], new: list[str]) -> Iterator[Changed]:
     """Yield the changed lines.
 
-    A removed line has its line number in the old text; any other has its number in the new text.
+    A removed line has its line number in the old text; every other line has its number in the new
+    text.
     """
     head = _common_prefix(old, new)
     tail = _common_prefix(old[head:][::-1], new[head:][::-1])

@@ -1,4 +1,4 @@
-"""Converts a configuration file, however an editor saved it, to UTF-8 with LF line endings. Pure.
+"""Converts a configuration file from any common encoding to UTF-8 with LF line endings. Pure.
 
 An encoding is guessed only if the bytes are typical of that encoding and of no other common one.
 Callers show the result's `form`, so that no conversion is silent.
@@ -24,7 +24,7 @@ _HANGUL_LEAD_MAX = 0xC8
 _HANGUL_CHARS_MIN = 8
 _ACCENTS_IN_A_ROW_MAX = 3
 _ESCAPING = ("idna", "punycode", "raw-unicode-escape", "unicode-escape", "utf-7")
-"""Python codecs that no editor saves, and whose result may not be valid Unicode."""
+"""Python codecs that are rejected: no editor uses them, and they may yield invalid Unicode."""
 _NAMES = {"gb18030": "GBK", "cp1252": "Windows-1252", "iso8859-1": "Latin-1"}
 
 
@@ -118,7 +118,8 @@ def _is_chinese(raw: bytes) -> bool:
         return False
     characters = [each.encode("gb18030") for each in set(raw.decode("gb18030")) if each > "\x7f"]
     common = [each for each in characters if _COMMON_CHINESE.fullmatch(each)]
-    # Korean in EUC-KR looks like Chinese that uses only the first half of the common characters.
+    # Korean text in EUC-KR also decodes as Chinese, but then uses only the first half of the common
+    # characters. Use that to tell the two apart.
     is_korean = len(common) >= _HANGUL_CHARS_MIN and max(common)[0] <= _HANGUL_LEAD_MAX
     return len(common) >= _COMMON_SHARE_MIN * len(characters) and not is_korean
 

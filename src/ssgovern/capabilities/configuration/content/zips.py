@@ -69,7 +69,7 @@ class Archive:
         """Open an archive.
 
         `layout` is "nacos" or "apollo"; if empty, it is detected. `environment` applies only to
-        Apollo archives. `encoding` has the meaning of `read_saved`.
+        Apollo archives. `encoding` has the same meaning as in `read_saved`.
         """
         _check_directory(file)
         try:
@@ -171,10 +171,10 @@ class Archive:
     def content(self, item: Packed) -> PackedContent:
         """Return an item's content.
 
-        Apollo's key-value lists are converted to content. In other archives, an item that the
-        metadata lists keeps its bytes if it is UTF-8 or has the type `text`. Any other file is
-        converted with `read_saved`. If that fails, an item of type `text` keeps its bytes, because
-        it may be binary.
+        Apollo's key-value lists are converted to content. In other archives, an item listed in the
+        metadata keeps its bytes if it is UTF-8 or has the type `text`. Any other file is converted
+        with `read_saved`. If that fails, an item of type `text` keeps its bytes, because it may be
+        binary.
         """
         raw = self._read(item.entry)
         if self._is_apollo:

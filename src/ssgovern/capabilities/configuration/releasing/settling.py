@@ -90,7 +90,7 @@ async def _settle(
         key=topic_of(CONFIG, release),
     )
     if LogPosition(found.epoch, found.revision) < attempt.began:
-        # Stale answer: that node has not applied the attempt's first entry yet.
+        # The answer is stale: the node that sent it has not applied the attempt's first entry yet.
         return
     settled = pb.ConfigSettled(item=key_to_wire(key), attempt=attempt_to_wire(attempt))
     if found.HasField("attempt") and attempt_from_wire(found.attempt) == attempt:

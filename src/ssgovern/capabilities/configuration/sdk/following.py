@@ -149,11 +149,11 @@ class ItemFollower:
 
     @property
     def views(self) -> list[ServiceView]:
-        """The pushed state of each item, which may be ahead of `versions`."""
+        """The state that the nodes have pushed for each item. It may be newer than `versions`."""
         return [view for watch in self._opened for view in watch.views.values()]
 
     def revision_of(self, name: str) -> int:
-        """Return the shard revision up to which `versions` includes all changes to an item."""
+        """Return the shard revision up to which an item's changes are reflected in `versions`."""
         view, used = self._view_of(name), self._used.get(name)
         if view is not None and name not in self._pending and name not in self._unfetched:
             return view.position.revision
@@ -162,7 +162,8 @@ class ItemFollower:
     async def look_for(self, name: str) -> None:
         """Ask the primary about an item that was not pushed. Raises SsGovernError."""
         if self._view_of(name) is None and (found := await self._find(name)) is not None:
-            # The item is deleted or unreadable, so a prefix subscription will not deliver it.
+            # The item is deleted or this client may not read it, so a prefix subscription will
+            # never deliver it. Use the primary's answer instead.
             self._pending.setdefault(name, found)
             self._apply_pending()
 
@@ -178,7 +179,8 @@ class ItemFollower:
         if received is None or received.version == usage.version:
             return Usage(usage.version)
         if received.content is None and isinstance(self._targets[0], Pattern):
-            # The prefix matches a secret that this program may not read: report no rejection.
+            # The prefix matches a secret item that this program may not read. Do not report that as
+            # a rejected version.
             return Usage(usage.version)
         reason = usage.rejection
         if received.secret or not reason:
@@ -340,7 +342,8 @@ class ItemFollower:
                 # Reread the view, because its log position can advance without a change event.
                 self._receive(view)
             elif (found := await self._find(name)) is not None:
-                # The item is deleted or unreadable, so a prefix subscription will not deliver it.
+                # The item is deleted or this client may not read it, so a prefix subscription will
+                # never deliver it. Use the primary's answer instead.
                 self._pending.setdefault(name, found)
 
     def _view_of(self, name: str) -> ServiceView | None:

@@ -101,7 +101,7 @@ class ConfigLayers(Generic[T]):
         self._in_use: dict[ServiceKey, _Layer] | None = None
         """The layers as they were merged into `value`; None before the first merge."""
         self._fault = ""
-        """The current error that is not specific to one layer; empty if there is none."""
+        """The current error, if it cannot be attributed to a single layer; otherwise empty."""
         self._model = model
         self._value: T | None = None
         self._listeners: list[OnChange[T]] = []
@@ -204,8 +204,8 @@ class ConfigLayers(Generic[T]):
         for name, version in versions.items():
             layer = layers[name]
             layer.fault = ""
-            # A deleted scoped layer falls back to the wider scopes. An unscoped layer was named
-            # explicitly by the program, so its deletion is a fault.
+            # If a scoped layer is deleted, the wider scopes supply its values. But a layer without
+            # a scope was named explicitly by the program, so its deletion is a fault.
             if version is None and not layer.scope:
                 self._on_fault(layer, "it was deleted")
                 continue

@@ -19,7 +19,7 @@ from ssgovern.wire.pb import configuration_pb2 as pb
 def rolled_back(release: ConfigRelease, comment: str = "") -> dict[str, ToRelease]:
     """Return the versions that undo a release.
 
-    Each can be published only if its item has not changed since the release.
+    Each version can be published only if its item has not changed since the release.
     """
     comment = comment or f"rolled back {release.name}"
     return {

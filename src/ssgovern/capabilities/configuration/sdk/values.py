@@ -82,7 +82,8 @@ class ConfigVersion:
     compiled: bytes = field(default=b"", repr=False)
     """For a rule document, the form that clients read."""
     service_revision: int = field(default=0, repr=False)
-    """For a rule document, the revision of its service's instances when it was published."""
+    """For a rule document, the revision of the service's instance list at the time of publishing.
+    """
 
     @property
     def text(self) -> str:

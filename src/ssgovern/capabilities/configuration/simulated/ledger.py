@@ -129,7 +129,8 @@ class ItemsLedger:
         message = published.version
         is_trial = message.HasField("audience")
         if newest is not None and not message.deleted and newest.is_trial == is_trial:
-            # Audiences need no comparison, because all simulated trials use the same one.
+            # There is no need to compare audiences, because all simulated trials use the same
+            # audience.
             again = newest.restores == message.restores
             if again if message.restores else newest.content == message.content:
                 return

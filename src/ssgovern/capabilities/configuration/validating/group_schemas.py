@@ -1,8 +1,8 @@
 """Looks up the default schemas of groups.
 
 The item `.schema.json` applies to every item of its group that has no schema of its own. A node
-that holds its shard reads it directly; any other node fetches it and caches it briefly. If a fetch
-fails, the expired copy stays in use.
+that holds the shard of that item reads it directly; any other node fetches it and caches it
+briefly. If a fetch fails, the expired copy stays in use.
 """
 
 from __future__ import annotations

@@ -62,7 +62,7 @@ def validate(validation: Validation) -> bytes:
         if not compiled or validation.schema is not None:
             _validate(validation.text, validation.schema, validation.present)
     except (ArithmeticError, AttributeError, LookupError, RecursionError, TypeError) as error:
-        # Parser libraries raise these on input that they do not expect.
+        # Parser libraries raise these errors on unexpected input.
         why = "" if validation.secret else f" ({error!r:.200})"
         raise InvalidArgumentError(
             f"{name} cannot be checked{why}: make it simpler", field="content"
