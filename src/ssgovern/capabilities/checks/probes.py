@@ -98,7 +98,8 @@ async def probe(
     try:
         target = parse_target(check.kind, check.target)
     except InvalidArgumentError as error:
-        # The node that accepted this target may run a Python version that parses URLs differently.
+        # A target that was accepted can still fail to parse here, because the node that accepted it
+        # may run a Python version that parses URLs differently.
         return CheckResult(_CRITICAL, f"not probed: {error.message}")
     timeout_s = timeout_ms_of(check) / 1000.0
     if check.kind == model_pb2.CHECK_KIND_GRPC:
@@ -190,7 +191,8 @@ async def _connect(
                 await reader.readexactly(_REST_BYTES_MAX)
         return _http_result(status)
     finally:
-        # A graceful close would wait for the target, and keep the descriptor beyond the probe.
+        # Abort the connection. A graceful close would wait for the target, and would keep the file
+        # descriptor open after the probe has ended.
         writer.transport.abort()
 
 
@@ -255,8 +257,8 @@ async def _call_grpc(
         ("grpc.enable_http_proxy", 0),
         ("grpc.enable_retries", 0),
         ("grpc.max_receive_message_length", _LINE_BYTES_MAX),
-        # gRPC's shared connection pool would remember earlier failures, and back off instead of
-        # connecting.
+        # Use a private connection pool. gRPC's shared pool would remember earlier failures, and
+        # would back off instead of connecting.
         ("grpc.use_local_subchannel_pool", 1),
     ]
     channel = (

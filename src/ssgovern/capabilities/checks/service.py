@@ -183,8 +183,9 @@ class CheckService:
             output = ""
         result = CheckResult(request.state, output)
         is_new = self.timetable.on_report((key, instance_id), check, result, self._now_ms())
-        # If an earlier change (such as an expiry) is not committed yet, log even a report that
-        # repeats the committed result. Otherwise that change would override the newer report.
+        # If an earlier change, such as an expiry, is still uncommitted, log this report even if it
+        # repeats the committed result. Otherwise the earlier change would override this newer
+        # report.
         if is_new or (key, instance_id, check_id) in self._in_flight:
             return entry.encoded, CheckChange(key, instance_id, check_id, 0, result)
         return entry.encoded, None
@@ -255,7 +256,8 @@ class CheckService:
         try:
             self.propose(change, NO_WAITER)
         except SsGovernError as error:
-            # The timetable produces the change again until it is committed.
+            # It is safe to drop the change here: the timetable produces it again until it is
+            # committed.
             _logger.debug("check %r of %s: %s", change.check_id, change.instance_id, error)
 
     def _now_ms(self) -> float:
@@ -263,7 +265,7 @@ class CheckService:
 
 
 class _CheckWaiter:
-    """Counts a check's change as no longer in flight, then calls the wrapped waiter."""
+    """Marks a check's change as no longer in flight, then calls the wrapped waiter."""
 
     __slots__ = ("_in_flight", "_name", "_waiter")
 

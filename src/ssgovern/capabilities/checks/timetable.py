@@ -22,7 +22,7 @@ from ssgovern.wire.pb import model_pb2
 _CRITICAL = model_pb2.CHECK_STATE_CRITICAL
 _JITTER = 0.1
 _FIRST_PROBE_MS = 1_000
-"""A new check is probed within this time, because it is usually critical until then."""
+"""A new check is probed within this time, because it is usually critical until its first probe."""
 _EXPIRY_RETRY_MS = 1_000
 
 InstancePlace = tuple[ServiceKey, str]
@@ -69,7 +69,9 @@ class TimedCheck:
         """The definition, with the committed result."""
         self.due_ms = 0.0
         self.queued_ms: float | None = None
-        """The time under which this check is in the heap; None while a probe waits or runs."""
+        """The due time of this check's entry in the heap; None while its probe is queued or
+        running.
+        """
         self.failures = self.passes = 0
         self.output_ms = float("-inf")
         """The time at which this check's token bucket is full again.
@@ -259,7 +261,8 @@ class Timetable:
         """Restart the timer of a committed TTL check; return whether to log the result."""
         timed = self._shards.get(shard_of(*place[0]), {}).get(place, {}).get(check.id)
         if timed is None:
-            # The shard's takeover is still pending, and will start the timer.
+            # This node has not finished taking over the shard. The timer will be started by the
+            # takeover.
             return result.state != check.state
         self._set_due(timed, now_ms + check.interval_ms + limits.CHECK_TTL_SLACK_MS)
         return _is_worth_logging(timed, result, now_ms)
@@ -272,8 +275,8 @@ def _is_valid(queued_ms: float, timed: TimedCheck) -> bool:
 def _is_worth_logging(timed: TimedCheck, result: CheckResult, now_ms: float) -> bool:
     """Whether a result needs a log entry.
 
-    A new state always does. A new output alone does only if the check's rate limit has a token
-    left; this call then consumes the token.
+    A change of state always needs one. A change of only the output needs one only if the check's
+    rate limit has a token left; this call then consumes the token.
     """
     if result.state != timed.check.state:
         return True

@@ -172,7 +172,7 @@ class BlockingQuery:
 
 
 class EqualQueries:
-    """Groups equal waiting queries, so that the first to see a change answers them all."""
+    """Groups identical waiting queries, so that the first to see a change answers them all."""
 
     def __init__(self) -> None:
         self._waiting: dict[object, dict[BlockingQuery, None]] = {}

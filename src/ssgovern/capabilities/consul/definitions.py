@@ -1,7 +1,7 @@
 """Turns Consul's service and check definitions into an instance. Pure.
 
-Invariant: a field that would change behaviour is either honoured or rejected, never dropped.
-Whatever our model lacks goes into the foreign document (`ConsulExtras`).
+Invariant: a field that would change behaviour is either honoured or rejected, never dropped. Fields
+that our model lacks are stored in the foreign document (`ConsulExtras`).
 """
 
 from __future__ import annotations
@@ -100,7 +100,8 @@ class ConsulExtras:
     private_checks: list[str] = field(default_factory=list)
     """Ids of the checks that have headers or a body.
 
-    Reads omit both, so these checks cannot be copied into a new registration.
+    Reads return neither headers nor bodies, so these checks cannot be copied into a new
+    registration.
     """
 
     def encode(self) -> bytes:
@@ -264,8 +265,8 @@ def read_service(sent: BodyFields, name: str, node: AgentNode) -> Definition:
         node_address=node.address,
         tags=[] if split_tags(joined) == tags else tags,
         meta_tags=meta.pop(TAGS, ""),
-        # For a service without an address, callers use its node's address. The shared agent has no
-        # usable one, so its services always show their host.
+        # If a service has no address, Consul clients use the address of its node. The shared agent
+        # has no usable address, so its services always show their own host.
         lacks_address=not address and node.name != names.SHARED_NODE,
         lacks_port=not port,
         passing=0 if passing == 1 else passing,
@@ -361,7 +362,8 @@ def seen_from_agent(target: str, agent_address: str) -> str:
     except ValueError:
         return target
     if address.version == 6 and address.is_loopback:
-        # The client is on this machine, and its service may listen on IPv4 only.
+        # The client is on this machine, so keep the target as it is. The service may listen only on
+        # IPv4, even if the client connected over IPv6.
         return target
     host = f"[{address}]" if address.version == 6 else str(address)
     return f"{local[1]}{host}{target[local.end() :]}"

@@ -58,8 +58,8 @@ class NodeDirectory:
     async def before_registering(self, node: str, service_id: str) -> ConsulEntry | None:
         """Return the entry that a registration replaces, or None if the ID is new.
 
-        Once the copy has started, this waits for recent writes to reach it only if the ID is
-        already in the copy or in `_expected`.
+        The first call waits for the copy to load. Later calls wait for recent writes to reach the
+        copy only if the ID is already in the copy or in `_expected`.
         """
         name = node, service_id
         if self._followed is None or name in self._expected or self.registered(*name):

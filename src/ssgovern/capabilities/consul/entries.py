@@ -121,8 +121,8 @@ class ConsulEntry:
         foreign = instance.foreign
         extras = ConsulExtras.decode(foreign.document) if foreign.protocol == PROTOCOL else None
         if extras is not None and names.instance_id_of(extras.id, extras.node) != instance.id:
-            # Ignore a document that does not match the instance id. Otherwise a forged document
-            # could make this instance pose as another Consul service.
+            # Ignore a foreign document that does not match the instance id. Otherwise a forged
+            # document could make this instance pose as another Consul service.
             extras = None
         self.is_of_consul = extras is not None
         self.extras = extras or ConsulExtras(
@@ -282,4 +282,4 @@ def _sample() -> ConsulEntry:
 
 
 SAMPLE = _sample()
-"""An entry whose documents show `compile_filter` which selectors exist."""
+"""A sample entry. `compile_filter` inspects its documents to learn which selectors exist."""

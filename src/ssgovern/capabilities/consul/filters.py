@@ -18,7 +18,8 @@ from ssgovern.errors import InvalidArgumentError
 Predicate: TypeAlias = Callable[[Mapping[str, object]], bool]
 
 ANY_KEY = "*"
-"""A placeholder key in a sample. It marks an object whose keys clients choose, such as `Meta`."""
+"""A placeholder key in a sample document. It marks an object with arbitrary keys, such as `Meta`.
+"""
 
 _TOKEN = re.compile(r'\s*("(?:[^"\\]|\\.)*"|`[^`]*`|==|!=|[()\[\]]|[^\s"`()\[\]=!]+)')
 _NOT_WORDS = frozenset(("(", ")", "[", "]", "==", "!=", ""))

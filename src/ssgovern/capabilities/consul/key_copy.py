@@ -117,8 +117,8 @@ class KeyCopy:
     def _wake(self, name: tuple[str, bool]) -> None:
         waiters = list(self._waiters.get(name, ()))
         if len(waiters) > limits.CONSUL_WOKEN_AT_ONCE_MAX:
-            # Wake one query now and the rest after a delay. The first usually answers the rest
-            # through `EqualQueries`, which saves their reads.
+            # Wake one query now and the rest after a delay. The first query usually answers the
+            # others through `EqualQueries`, so they need not read at all.
             delay_s = limits.CONSUL_HEAD_START_MS / 1000.0
             asyncio.get_running_loop().call_later(delay_s, _resume, waiters[1:])
             del waiters[1:]
@@ -129,7 +129,8 @@ class KeyCopy:
         self.versions.pop(key, None)
         self.held.pop(key, None)
         for document in cast("tuple[ReceivedDocument, ...]", view.instances):
-            # Documents with an id are a trial or the marker of a release.
+            # Use only the document with the empty id, which is the present version. The other
+            # documents are a trial version or the marker of a release.
             if not document.id:
                 version = self.versions[key] = pb.ConfigVersion.FromString(document.encoded)
                 if SESSION in version.labels:

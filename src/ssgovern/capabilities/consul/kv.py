@@ -59,8 +59,8 @@ class KeyRoutes:
         self._joinable: dict[_KeyQuery, asyncio.Future[_KeyListing | SsGovernError]] = {}
         """The shared reads that have not started yet.
 
-        A request may join only such a read: one that has started could miss a write that preceded
-        the request.
+        A request must not join a read that has already started, because that read could miss a
+        write that was made before the request arrived.
         """
 
     def routes(self) -> list[ConsulRoute]:
@@ -185,14 +185,14 @@ class KeyRoutes:
                 self._context.audit.note(principal, address, "consul", "read-secret", target)
 
     async def _read(self, wanted: _KeyQuery) -> _KeyListing:
-        """Read once for all requests that one change has woken."""
+        """Read the keys once for all the requests that were woken by the same change."""
         shared = self._joinable.get(wanted)
         if shared is None:
             shared = self._joinable[wanted] = asyncio.get_running_loop().create_future()
             outcome: _KeyListing | SsGovernError = UnavailableError("the read failed: try again")
             try:
                 try:
-                    # Let the requests that the same change has woken join this read.
+                    # Yield, so that the other requests woken by the same change can join this read.
                     await asyncio.sleep(0)
                 finally:
                     del self._joinable[wanted]

@@ -23,7 +23,7 @@ _DELAY = "consul.lock-delay-ms"
 _BEHAVIOR = "consul.behavior"
 _DELAYED_UNTIL = "consul.delayed-until-ms"
 _DELAYED_COMMENT = "; no lock until "
-"""A deletion has no labels, so it keeps the lock delay in its comment."""
+"""A deletion has no labels, so the lock delay is stored in its comment, after this text."""
 RELEASE, DELETE = "release", "delete"
 
 
@@ -36,7 +36,7 @@ class LockHolder(NamedTuple):
 
 
 class KeyState(NamedTuple):
-    """A key as one version of its item shows it. The default is a key that never existed."""
+    """The state of a key in one version of its item. The default means that it never existed."""
 
     exists: bool = False
     revision: int = 0

@@ -75,7 +75,7 @@ async def _authenticated(
 
 async def _unsupported(part: str, _request: Request) -> Response:
     if part == "acl":
-        # Clients skip looking up their token only if they get exactly this response.
+        # Clients stop trying to look up their token only if they get exactly this response.
         return text_response("ACL support disabled", 401)
     return text_response(f"/v1/{part} is not supported by ss-govern", 501)
 
@@ -93,7 +93,8 @@ def _rejection(
         return text_response("Invalid URL path: not a recognized HTTP API endpoint", status)
     if status in (401, 403):
         return text_response(f"Permission denied: {error.message}", 403)
-    # Consul reports every failure of the cluster as 500, which is what its clients retry.
+    # Use 500 for every failure of the cluster, as Consul does, because its clients retry that
+    # status.
     return text_response(error.message, 500 if status > 500 or status == 421 else status)
 
 

@@ -127,8 +127,8 @@ class ServiceReads:
             reach = access.reach(principal, "read")
             variant = call.variant(), None if reach is None else tuple(reach.patterns)
             body = cached(directory.rendered, variant, render_all)
-            # Group only queries of the same principal: two principals with equal rights now may
-            # have different ones after the wait.
+            # Group only queries of the same principal. Two principals with equal rights now may
+            # have different rights after the wait.
             kind, is_first = (call.variant(), index.digest, principal), known is None
             if is_first and index.is_known(body):
                 known = body
@@ -157,7 +157,8 @@ def _next_change(followed: Followed, *, pause: bool) -> Callable[[], Awaitable[N
 
     async def changed() -> None:
         if pause:
-            # Rendering all services for every change of a busy namespace would occupy the node.
+            # Pause between renderings. In a busy namespace, rendering all services after every
+            # change would take up too much of the node's time.
             await asyncio.sleep(limits.CONSUL_PAUSE_MS / 1000.0)
         if followed.changed_at == seen:
             await followed.changed()

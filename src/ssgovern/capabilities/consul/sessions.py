@@ -76,7 +76,8 @@ class ConsulSessions:
         """Set when this node sees a session end; cleared by `KeyStore.free_abandoned`."""
 
     def _key(self, session_id: str) -> ServiceKey:
-        # Sixteen services spread the sessions over shards and keep each list short.
+        # Store the sessions in sixteen services, to spread them over shards and keep each list
+        # short.
         return ServiceKey(self._namespace, GROUP, f"sessions-{session_id[:1]}")
 
     async def copy(self) -> Followed:

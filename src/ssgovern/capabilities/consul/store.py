@@ -62,7 +62,7 @@ class StoredKey(NamedTuple):
 
 
 class UnknownSessionError(Exception):
-    """The session that should acquire a key does not exist."""
+    """The session named in a request to acquire a key does not exist."""
 
 
 class KeyStore:
@@ -78,7 +78,9 @@ class KeyStore:
         topics = Pattern(*topic_of(_CONFIG, ServiceKey(self._namespace, self._group, "")))
         self.copy = KeyCopy(self._gateway, context.catalogue.clock, topics)
         self._writing: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
-        """One lock per key. Without it, this node's writes to a key would keep conflicting."""
+        """One lock per key, to serialize this node's writes. Concurrent writes would keep
+        conflicting.
+        """
 
     def item_of(self, key: str) -> ServiceKey:
         """Return a key's item. Raises InvalidArgumentError if no item can have its name."""
@@ -200,7 +202,8 @@ class KeyStore:
             for _ in range(limits.CONSUL_ATTEMPTS_MAX):
                 found = await self.read(key)
                 if acquirer:
-                    # Read the session after the key, so that it was alive while the key was free.
+                    # Read the session after the key. That order proves that the session was still
+                    # alive at a time when the key was free.
                     session = await self._sessions.find(acquirer)
                     if session is None:
                         raise UnknownSessionError

@@ -80,7 +80,8 @@ def read_query(packet: bytes) -> DnsQuery | None:
         fault = Rcode.BADVERS
     elif class_ not in (INTERNET, ANY):
         fault = Rcode.REFUSED
-    # lower() cannot alter a length byte: those are at most 63, below every ASCII letter.
+    # Lower-casing the wire form is safe: length bytes are at most 63, which is below every ASCII
+    # letter.
     name = packet[_HEADER.size : name_end].lower()
     return DnsQuery(id_, flags, packet[_HEADER.size : end], name, type_, udp_bytes, fault)
 

@@ -32,7 +32,7 @@ class OtherName(NamedTuple):
 
     domain: str
     exists: bool
-    """True also for a name that only has subdomains.
+    """True if the name exists, even if only as the parent of other names.
 
     Resolvers may query a name label by label, and stop at the first NXDOMAIN.
     """

@@ -34,7 +34,8 @@ class RecordSet:
     def rotated(self, draw: float) -> tuple[list[bytes], Iterable[bytes]]:
         """Return answers and additional records, given a random number from 0 to below 1.
 
-        Most clients use the first address, so this is how weights apply to A and AAAA.
+        Most clients use the first address. Choosing the first record by weight therefore makes
+        weights work for A and AAAA records too.
         """
         answers, additional = self._answers, self._additional
         first = bisect_right(self._sums, draw * self._sums[-1]) if answers else 0

@@ -32,7 +32,7 @@ from ssgovern.wire.pb import model_pb2
 
 _SERVED = (messages.A, messages.AAAA, messages.SRV, messages.ANY)
 _LISTING_S = 1.0
-"""How long the list of a namespace's groups is reused."""
+"""How long the list of a namespace's groups is cached."""
 _LISTINGS_MAX = 1_024
 
 
@@ -101,7 +101,8 @@ class Resolver:
         if service not in group.spellings:
             selector, _, service = service.partition(".")
         keys = group.spellings.get(service)
-        # Services that differ only in case share their records, so all must be readable.
+        # Services whose names differ only in case share their records, so the caller must be
+        # allowed to read all of them.
         if not keys or not all(self._context.access.allows(principal, "read", key) for key in keys):
             return self._negative(query, name.domain, name.is_also_parent, over_tcp=over_tcp)
         records = self._records(group, service, selector, query.type, name.domain)

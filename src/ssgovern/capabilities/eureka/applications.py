@@ -1,7 +1,7 @@
 """One namespace as Eureka clients see it: applications, their hash, and recent changes. Pure.
 
-Invariant: every response is rendered from one state, so a client that applies a delta to any list
-fetched within the delta window computes the hash that the delta carries.
+Invariant: every response is rendered from one state, so the hash in a delta is always correct: a
+client gets that hash if it applies the delta to any list fetched within the delta window.
 """
 
 from __future__ import annotations
@@ -83,7 +83,9 @@ class Applications:
     def __init__(self) -> None:
         self._apps: dict[str, dict[str, ListedInstance]] = {}
         self._hidden: dict[tuple[str, str], dict[str, ListedInstance]] = {}
-        """Instances shadowed by the same id in a service whose name differs only in case."""
+        """Instances that are hidden because a service of the same application has the same instance
+        id.
+        """
         self._statuses: Counter[str] = Counter()
         self._recent: OrderedDict[tuple[str, str], tuple[int, ListedInstance]] = OrderedDict()
         """The last change of each instance and its time, oldest first."""

@@ -1,7 +1,7 @@
 """Translates between our instances and Eureka's InstanceInfo. Pure.
 
-Invariant: whatever was registered, and through whichever protocol, an exported InstanceInfo has
-only fields and types that Spring's strict reader accepts. One bad instance would fail every fetch.
+Invariant: an exported InstanceInfo has only fields and types that Spring's strict reader accepts,
+no matter how the instance was registered. One bad instance would fail every fetch.
 """
 
 from __future__ import annotations
@@ -183,7 +183,8 @@ def info_of(service: str, instance: model_pb2.Instance, extras: Extras | None) -
             "renewalIntervalInSecs": extras.renewal_s,
             "durationInSecs": extras.duration_s,
             "registrationTimestamp": since_ms,
-            # Renewals are not logged, so only one node would know the true time.
+            # Use a fixed time here. Renewals are not logged, so only one node knows the time of the
+            # last renewal.
             "lastRenewalTimestamp": since_ms,
             "evictionTimestamp": 0,
             "serviceUpTimestamp": since_ms if instance.status == model_pb2.STATUS_UP else 0,

@@ -175,7 +175,8 @@ class EurekaRoutes:
         else:
             change.metadata_set[document.OVERRIDE_KEY] = value
         if value == document.UP and listed.instance.status == model_pb2.STATUS_STOPPING:
-            # The client has since adopted the override as its own status, so reset that too.
+            # The client has meanwhile adopted the override as its own status, so reset that status
+            # too.
             change.status = model_pb2.STATUS_UP
         return await self._change(call, listed, change)
 
@@ -245,7 +246,8 @@ class EurekaRoutes:
     async def _delta(self, call: _Call) -> Response:
         view, reach = await self._readable(call)
         now_ms = self._context.backend.runtime.wall_ms()
-        # Rounded to the second, so that nodes agree unless something changed within this second.
+        # Round the time down to the second, so that all nodes give the same version unless
+        # something changed within this second.
         version = max(view.followed.changed_at, now_ms - now_ms % 1000)
         return _listing(call, view, reach, version, lambda: view.applications.recent(now_ms))
 

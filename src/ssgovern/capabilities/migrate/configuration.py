@@ -17,7 +17,10 @@ from ssgovern.errors import (
 
 _TEXT = "text"
 _ADOPTED = "ssg-adopted"
-"""A label that is set for `ItemStep.ADOPT`. Without it, equal content would create no version."""
+"""The label that `ItemStep.ADOPT` sets.
+
+Without a changed label, publishing the same content would create no new version.
+"""
 
 
 class ItemCopier:
@@ -40,7 +43,9 @@ class ItemCopier:
         self._progress = progress
         self._is_dry = is_dry
         self._settled: dict[tuple[str, str], tuple[str, int]] = {}
-        """The items already handled, with the old registry's checksum and our version then."""
+        """The items already handled, each with the old registry's checksum and our version at that
+        time.
+        """
 
     async def step(self) -> None:
         """Compare both sides once, and publish the items that may be copied."""
@@ -73,7 +78,8 @@ class ItemCopier:
             try:
                 await self._copy(old[key], listed)
             except RevisionConflictError:
-                # An operator or a second bridge was faster; the next step compares again.
+                # An operator or a second bridge has changed the item first. The next step compares
+                # it again.
                 return
             except SsGovernError as error:
                 if is_outage(error):

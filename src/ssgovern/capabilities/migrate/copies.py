@@ -1,8 +1,8 @@
 """Originals, and the copies that a bridge makes of them in another registry. Pure.
 
 Invariant: a copy's id differs from its original's. When an instance moves to the other registry,
-its new registration is therefore separate from the copy there. It does not replace the copy, become
-a second owner of it, or inherit its operator overrides.
+its new registration is therefore separate from the copy there. The new registration does not
+replace the copy, become a second owner of it, or inherit its operator overrides.
 """
 
 from __future__ import annotations
@@ -30,7 +30,8 @@ _ID_CHARS_MAX = 120
 _UNSAFE_IN_ID = re.compile(r"[^A-Za-z0-9.]")
 _COPY_ID = re.compile(r"copy-.*-[0-9]+-[0-9a-f]{12}")
 _UNKNOWN_ORIGIN = "?"
-"""The origin of a copy whose `MARKS` an operator removed, so that only its id shows it is one."""
+"""The origin of a copy whose `MARKS` an operator has removed. Only its id shows that it is a copy.
+"""
 
 
 class ServiceAddress(NamedTuple):

@@ -1,6 +1,6 @@
 """Decides whether a configuration item of the old registry may be copied into ours. Pure.
 
-Invariant: a version that the bridge did not publish is never replaced by other content.
+Invariant: the bridge overwrites content only if the bridge itself published that content.
 """
 
 from __future__ import annotations

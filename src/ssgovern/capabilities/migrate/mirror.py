@@ -16,7 +16,7 @@ from typing import NamedTuple, TypeAlias
 from ssgovern.capabilities.migrate.copies import ServiceAddress, SideInstance, copy_of, own_copy
 
 MASS_LOSS_MIN = 5
-"""The fewest originals that must vanish at once for the bridge to suspect data loss.
+"""The minimum number of originals that must vanish at once for the bridge to suspect data loss.
 
 They must also be more than half of the copied instances. Their copies are then kept for `hold_s`.
 """
@@ -68,7 +68,9 @@ class Mirror:
         """The number of copies kept although the source no longer lists their originals."""
         self._written: dict[ServiceAddress, _Written] = {}
         self._held_until_s: dict[ServiceAddress, float] = {}
-        """Until when each copy is kept, so that its original can re-register after an outage."""
+        """For each copy, the time until which it is kept so that its original can register again
+        after an outage.
+        """
 
     def __repr__(self) -> str:
         return f"<Mirror {self.origin} copies={len(self.copies)} held={self.held}>"
@@ -141,8 +143,9 @@ class Mirror:
             return {each.key for each in target if each.origin != self.origin}
         occupied = set()
         for each in target:
-            # An unhealthy registration does not block the copy of a healthy instance. It is left
-            # over from an instance that moved away, and Consul never removes it.
+            # An unhealthy registration does not block the copy of a healthy instance. Such a
+            # registration is left over from an instance that moved away, and Consul never removes
+            # it.
             living = originals.get(each.key) or self.copies.get(each.key)
             is_leftover = not each.instance.healthy and living and living.instance.healthy
             if not each.origin and not is_leftover:

@@ -42,7 +42,7 @@ def identity_of(
 
 
 class _ItemView(ServiceView):
-    """Items have a separate view class to get their own gateway client and subscription limit."""
+    """A separate view class, so that items get their own gateway client and subscription limit."""
 
     __slots__ = ()
 
@@ -152,7 +152,8 @@ class ItemCopies:
     async def note_write(self, key: ServiceKey, revision: int) -> None:
         """Make the next reads of an item wait for a revision. Does nothing for revision 0."""
         if revision:
-            # At the subscription limit the item has no copy, so nothing can be stale.
+            # At the subscription limit, no copy of the item is made. That is harmless here, because
+            # without a copy no read can be stale.
             with suppress(OverloadedError):
                 copy = await self._open(key)
                 until_s = self._loop.time() + limits.FOREIGN_OWN_WRITE_MS / 1000.0
@@ -196,7 +197,7 @@ class ItemCopies:
         return copy
 
     def _make_room(self) -> None:
-        # A copy that was used just now may still be awaited by a request.
+        # Keep recently used copies, because a request may still be waiting for one of them to load.
         before_s = self._loop.time() - 2 * limits.FOREIGN_LOAD_MS / 1000.0
         copies = self._copies.values()
         unused = next((each for each in copies if not each.listeners), None)

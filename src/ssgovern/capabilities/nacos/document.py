@@ -36,7 +36,7 @@ class NacosExtras(NamedTuple):
     holder: str = ""
     """The gRPC connection that registered the instance."""
     weight: float = 0.0
-    """Nacos's weight, if ours cannot express it."""
+    """The original Nacos weight, stored only if our weight cannot represent it."""
     is_portless: bool = False
 
 
@@ -101,7 +101,7 @@ def read_instance(fields: Fields, holder: str = "") -> model_pb2.Instance:
         zone="" if cluster in (DEFAULT_CLUSTER, "None") else cluster,
     )
     if metadata:
-        # Faster than passing the map to the constructor.
+        # Fill the map afterwards, which is faster than passing it to the constructor.
         pairs = instance.metadata
         for name, value in metadata.items():
             pairs[name] = value

@@ -51,7 +51,9 @@ class Publication(NamedTuple):
 
     content: bytes
     type: str
-    """Our content type; `text` also means unspecified, because Java clients send it by default."""
+    """Our content type. `text` may also mean "unspecified", because Java clients send it by
+    default.
+    """
     description: str
     labels: Mapping[str, str]
     addresses: list[str]
@@ -141,7 +143,7 @@ class NacosItems:
         version.content = wanted.content
         version.type = wanted.type if wanted.type != _TEXT else before.type or type_of(key.service)
         version.description = wanted.description or before.description
-        # Drop the old data key, which is valid only for the old content.
+        # Drop the old encryption data key, which is valid only for the old content.
         kept = {name: value for name, value in before.labels.items() if name != KEY_LABEL}
         version.labels.update({**kept, **wanted.labels})
         if wanted.addresses:
@@ -208,7 +210,8 @@ class NacosItems:
             changes = [(each.name, each.before, each.after) for each in response.changes]
             self._note(caller, "propose" if is_proposal else action, key, changes)
         if is_proposal:
-            # Reporting success would make the client believe that the version is live.
+            # If the version was only proposed for approval, report an error. Success would make the
+            # client believe that the version is live.
             number = response.version.proposal
             raise RevisionConflictError(
                 f"{key.service} requires approval: the change waits as proposal {number}, until "

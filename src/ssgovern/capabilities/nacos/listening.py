@@ -50,6 +50,7 @@ async def changed_items(
             if await copies.md5(caller, copy, identity) != known[item]:
                 changed.append(item)
         except PermissionDeniedError:
-            # The item is secret. The client gets this error when it reads the item.
+            # Skip a secret item that the client may not read. The client gets this error when it
+            # tries to read the item.
             continue
     return changed

@@ -30,7 +30,7 @@ class NacosNames(NamedTuple):
     """The name mapping of one port. Methods that return a name raise InvalidArgumentError."""
 
     public: str
-    """Our namespace for Nacos's `public`."""
+    """The ss-govern namespace that stands for Nacos's namespace `public`."""
 
     def namespace(self, written: str) -> str:
         """Return our name of a namespace."""

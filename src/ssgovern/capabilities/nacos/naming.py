@@ -25,7 +25,8 @@ from ssgovern.model.instance import instance_id
 from ssgovern.wire.pb import model_pb2, native_pb2
 
 _POLL_MS = 1_000
-"""How often HTTP clients reread a list. They get no UDP pushes."""
+"""How often HTTP clients are told to reread a list. They must poll, because we send no UDP pushes.
+"""
 _RESYNC_MS = 10_000
 
 ChangeOf = Callable[[model_pb2.Instance], native_pb2.InstanceChange]
@@ -36,7 +37,7 @@ class ServiceSelection(NamedTuple):
 
     service: Spelled
     clusters: str = ""
-    """Separated by commas; empty: all."""
+    """Cluster names separated by commas; empty for all clusters."""
     healthy_only: bool = False
 
     def hosts(self, copy: ServiceCopy) -> bytes:
@@ -112,7 +113,7 @@ class Naming:
         reach = self._context.access.reach(caller.principal, "read")
         group = our_group(fields.text("groupName"))
         size = fields.whole("pageSize", 20)
-        # Dubbo asks for page 0.
+        # Pages count from 1, but Dubbo asks for page 0. Treat that as the first page.
         start = max(fields.whole("pageNo", 1) - 1, 0) * size
         check_name("namespace", namespace)
         check_name("group", group)

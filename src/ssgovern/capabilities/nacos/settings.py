@@ -9,7 +9,7 @@ from pydantic import Field
 from ssgovern.node.config.keys import ProtocolSection
 
 GRPC_PORT_OFFSET = 1000
-"""Clients derive the gRPC port from the HTTP port."""
+"""Clients find the gRPC port by adding this offset to the HTTP port."""
 
 
 class NacosSettings(ProtocolSection):

@@ -89,8 +89,8 @@ class ConsulSide:
             path = f"/v1/agent/service/maintenance/{_id(copy)}"
             self._http.checked(await self._send("PUT", path, query))
         if previous is not None:
-            # Consul keeps a check's status when it is registered again. The TTL check may have
-            # expired, so pass it now.
+            # Consul keeps a check's old status when the check is registered again. The TTL check
+            # may have expired, so mark it as passing now.
             await self._pass(copy)
         return True
 
@@ -101,7 +101,7 @@ class ConsulSide:
         )
 
     async def renew(self, copies: Sequence[SideInstance]) -> list[SideInstance]:
-        """Pass the TTL check of each copy."""
+        """Mark the TTL check of each copy as passing."""
         return await lost_among(copies, self._pass)
 
     async def read_items(self, wanted: NameFilter) -> list[OldItem]:
@@ -205,7 +205,8 @@ def _meta(metadata: Mapping[str, str]) -> dict[str, str]:
         for key, value in pairs
         if not key.startswith("consul-") and len(value.encode()) <= _META_VALUE_BYTES_MAX
     ]
-    # Reversed, so that a mark wins if sanitizing gives another key the same name.
+    # Reverse the order, so that the marks come last. A mark then wins if sanitizing has given
+    # another key the same name.
     return dict(reversed(allowed[:_META_PAIRS_MAX]))
 
 

@@ -61,7 +61,10 @@ class EurekaSide:
         return [each for each in read_eureka(self._http.json_of(answer)) if wanted(each.service)]
 
     async def put(self, copy: SideInstance, previous: SideInstance | None) -> bool:
-        """Register a copy. Only an override switches Eureka between UP and OUT_OF_SERVICE."""
+        """Register a copy.
+
+        In Eureka, only a status override can switch an instance between UP and OUT_OF_SERVICE.
+        """
         info = eureka_info(copy, self._ttl_s, self._wall_ms())
         status, path = {"value": info["status"]}, _path(copy)
         is_out = info["status"] == _OUT_OF_SERVICE
@@ -136,7 +139,8 @@ def eureka_info(copy: SideInstance, ttl_s: int, now_ms: int) -> dict[str, Any]:
             "renewalIntervalInSecs": max(1, min(_RENEWAL_S, ttl_s // 3)),
             "durationInSecs": ttl_s,
         },
-        # Eureka writes keys as XML element names, and one bad name breaks every XML reader.
+        # Eureka writes metadata keys as XML element names, so one invalid name would break every
+        # client that reads XML.
         "metadata": {
             key: _NOT_IN_XML.sub("", value)
             for key, value in metadata.items()

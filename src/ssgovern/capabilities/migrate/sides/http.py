@@ -139,7 +139,8 @@ class OldRegistryHttp:
             message += "; give credentials with enough rights, for example with --credentials-file"
         elif answer.status in (404, 405, 410) or 300 <= answer.status < 400:
             message += "; check the URL, with its scheme and path, and the kind of registry"
-        # Only reads indicate an outage: registries also answer 500 to writes of a bad instance.
+        # Treat a server error as an outage only for a read. Registries also answer 500 when an
+        # invalid instance is written.
         is_outage = answer.request.startswith("GET") and answer.status in (429, *range(500, 600))
         raise (OldRegistryDownError if is_outage else OldRegistryError)(message)
 

@@ -110,9 +110,9 @@ class NacosSide:
         form = self._names(place) | nacos_fields(copy, self._ttl_ms)
         self._http.checked(await self._send("POST", _INSTANCE, form=form))
         if previous is not None and previous.digest == copy.digest and previous.instance.healthy:
-            # The original is unchanged, so an operator must have changed the copy. Only a Nacos
-            # update could undo that. But Nacos keeps an update after the copy is gone, and would
-            # apply it to an original that later registers at this address.
+            # The original is unchanged, so an operator must have changed the copy. Only Nacos's
+            # update operation could undo that change. But Nacos remembers an update after the copy
+            # is gone, and would apply it to an original that later registers at this address.
             raise OldRegistryError("an operator has changed this copy in Nacos; undo that there")
         return True
 
@@ -158,12 +158,14 @@ class NacosSide:
             if not isinstance(more, list):
                 break
             rows += more
-            # Some versions report the page's size as the total, so trust only a larger total.
+            # Some Nacos versions report the page's size as the total, so trust the total only if it
+            # is larger than that.
             total = number_in(page.get(total_key), 0)
             if len(more) < _PAGE_SIZE or _PAGE_SIZE < total <= len(rows):
                 return rows
             if rows[: len(more)] == more and number > 1:
-                # Other versions answer a page beyond the end with the first page.
+                # Some Nacos versions return the first page again when asked for a page beyond the
+                # end.
                 return rows[: -len(more)]
         raise unexpected(rows_key)
 
@@ -235,7 +237,7 @@ class NacosSide:
 def read_nacos(service: str, document: object) -> list[SideInstance]:
     """Return the instances in a ServiceInfo. Raises OldRegistryError."""
     hosts = objects_in(object_in(document, "hosts").get("hosts"), "hosts")
-    # Dubbo registers its consumers with port 0, and nothing calls them.
+    # Skip entries with port 0. Dubbo registers its consumers that way, and they are never called.
     return [_listing(service, host) for host in hosts if host.get("port") != 0]
 
 
@@ -263,7 +265,8 @@ def nacos_fields(copy: SideInstance, ttl_ms: int) -> dict[str, str]:
     instance = copy.instance
     metadata = metadata_for_export(instance) | dict.fromkeys(_LIFETIMES, str(ttl_ms))
     metadata[_BEAT_INTERVAL] = str(ttl_ms // 4)
-    # Every beat makes an instance healthy, so a copy that must get no traffic is disabled.
+    # Disable a copy that must get no traffic. Marking it unhealthy would not last, because every
+    # heartbeat makes an instance healthy again.
     enabled = str(instance.healthy and instance.enabled and instance.status is Status.UP).lower()
     return {
         "weight": str(instance.weight / OUR_WEIGHT_OF_ONE),

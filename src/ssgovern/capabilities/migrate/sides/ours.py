@@ -50,7 +50,8 @@ class OurSide:
     async def read(self, wanted: NameFilter) -> list[SideInstance]:
         """List the services, and read the ones that changed."""
         registry = await self._gateway.registry(self._namespace)
-        # A failure empties the cache, because a restored node may reuse revisions.
+        # Take the cache out, so that it stays empty if this read fails. After an outage, the node
+        # may have been restored from a backup and may reuse revisions.
         known, self._unchanged = self._unchanged, {}
 
         async def read_one(summary: ServiceSummary) -> list[SideInstance]:
@@ -86,7 +87,8 @@ class OurSide:
     async def remove(self, copy: SideInstance) -> None:
         """Deregister a copy using its own lease, so other owners' registrations are untouched."""
         target = InstanceRef(self._key(copy), copy.instance.id, self._lease(copy))
-        # NotOwnerError means that another client owns an instance that is marked as a copy.
+        # NotOwnerError means that the instance is marked as a copy but belongs to another client.
+        # Leave it alone.
         with suppress(NotOwnerError):
             await self._registrar.deregister(target)
 

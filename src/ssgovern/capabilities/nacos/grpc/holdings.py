@@ -120,7 +120,8 @@ class NacosHoldings:
         """Remove the connection's instances from a service. Raises `SsGovernError`s."""
         holder = self._holders.get(session)
         if (holder is None or key not in holder.services) and instance.has("ip"):
-            # The client registered on an earlier connection, and not yet on this one.
+            # The client may have registered the instance on an earlier connection, and not yet on
+            # this one.
             address = document.address_in(instance)
             for each in await self._naming.instances_at(caller, "register", key, address):
                 await self._take_over(session, caller, key, each)
@@ -244,7 +245,8 @@ class NacosHoldings:
                     model_pb2.Instance.FromString(encoded),
                     _lifetime_of(session),
                     holder=session.id,
-                    # Join as the oldest owner, so that a newer registration stays visible.
+                    # Join as the oldest owner, so that a newer registration of the same instance
+                    # remains the visible one.
                     condition=native_pb2.Condition(none=True, or_joins=True),
                 )
 

@@ -39,7 +39,8 @@ _WINDOW_MAX = (1 << 31) - 1
 _OUR_WINDOW = 1 << 20
 _FIXED_SIZES = {_RESET: 4, _PING: 8, WINDOW: 4}
 
-# The first byte sets our unused HPACK table to size 0, which satisfies any limit of the client.
+# The first byte sets the size of our HPACK table to 0. We do not use the table, and size 0
+# satisfies any limit that the client sets.
 _RESPONSE_HEADERS = b"\x20\x88" + literal(b"content-type", b"application/grpc")
 
 
@@ -77,7 +78,10 @@ class GrpcCall:
         self.id = id_
         self.path = path
         self.credit = 0
-        """The call's send window minus the initial window size, which SETTINGS may change."""
+        """The call's send window, relative to the initial window size.
+
+        It is relative because a SETTINGS frame may change the initial size.
+        """
         self.input = bytearray()
         self.unreturned = 0
         """Received bytes not yet credited back to the client with a WINDOW_UPDATE."""

@@ -1,8 +1,8 @@
 """The gRPC port: accepts connections, drives their HTTP/2 state, and closes the dead ones.
 
-Invariants: a session ends together with its TCP connection, because some clients treat a connection
-without a session as healthy; the stream of pushes never ends with the status OK, because the
-Python client would then not reconnect.
+Invariants: a session ends together with its TCP connection, because some clients would not notice
+that the session of an open connection had ended; the stream of pushes never ends with the status
+OK, because the Python client would then not reconnect.
 """
 
 from __future__ import annotations
@@ -191,7 +191,7 @@ class GrpcConnection(asyncio.Protocol):
         if transport is None:
             return
         if reason:
-            # A peer without a session may be a port scanner, which must not fill the log.
+            # A peer without a session may be a port scanner, so log it only at debug level.
             level = logging.DEBUG if self.session is None else logging.INFO
             log.log(level, "closing the Nacos connection of %s: %s", self.address, reason)
         if self._stream is not None:
@@ -228,7 +228,8 @@ class GrpcConnection(asyncio.Protocol):
                 if self._transport is None:
                     return
                 if self.session is not None:
-                    # Only calls prove liveness: gRPC answers pings even if the application hangs.
+                    # Count only calls as signs of life, because gRPC answers pings even if the
+                    # application hangs.
                     self._received_s = self._port.loop.time()
                 if call.path == _STREAM:
                     self._on_stream(call, message)
@@ -281,7 +282,8 @@ class GrpcConnection(asyncio.Protocol):
         version = body.text("clientVersion")
         self.session = NacosSession(self._id, version, identity, self._push, self.close)
         self._received_s = self._port.loop.time()
-        # Clients that send an ability table wait for this acknowledgement; others cannot parse it.
+        # Clients that send an ability table wait for this acknowledgement. Other clients cannot
+        # parse it.
         if body.has("abilityTable"):
             fields = {"abilityTable": _ABILITIES}
             self._push(self._port.subscriptions.new_push("SetupAckRequest", fields).message)

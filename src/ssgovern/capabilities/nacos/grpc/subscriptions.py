@@ -1,7 +1,8 @@
 """Pushes the changes of services and items to the connections that subscribed to them.
 
 Invariants: a service's changes are merged, and each push is encoded once for all subscribers of the
-same selection; every push of a service has a higher `lastRefTime` than anything sent before it.
+same selection; every push of a service has a higher `lastRefTime` than every list of that service
+sent earlier.
 """
 
 from __future__ import annotations
@@ -81,7 +82,7 @@ class NacosSubscriptions:
         key, catalogue = selection.service.key, self._context.catalogue
         self._context.check_read(caller, key)
         followed = await catalogue.follow(key)
-        # The right may have been revoked during the wait.
+        # Check again, because the right may have been revoked during the wait.
         self._context.check_read(caller, key)
         if session.is_open:
             mine = self._services.setdefault(session, {})

@@ -52,7 +52,7 @@ class NacosCall(NamedTuple):
         return Response(200, body, JSON)
 
     def json(self, value: object) -> Response:
-        """Encode a value as JSON and return it as `encoded` does."""
+        """Encode a value as JSON, and return a response as `encoded` does."""
         return self.encoded(json_bytes(value))
 
     def ok(self) -> Response:

@@ -161,10 +161,10 @@ async def _readiness(parts: NacosParts, _request: Request) -> Response:
 
 def _rejection(request: Request, status: int, error: SsGovernError | None) -> Response:
     if status == HTTPStatus.UNAUTHORIZED:
-        # Clients log in again after 403.
+        # Answer 403, because that status makes clients log in again.
         status = HTTPStatus.FORBIDDEN
     elif status == HTTPStatus.MISDIRECTED_REQUEST or status > HTTPStatus.SERVICE_UNAVAILABLE:
-        # Clients try their next server only after 500, 502 and 503.
+        # Answer 503, because clients try their next server only after 500, 502 or 503.
         status = HTTPStatus.SERVICE_UNAVAILABLE
     detail = "ss-govern does not serve this route" if error is None else error.message
     if "/v2/" not in request.raw_path and "/v3/" not in request.raw_path:

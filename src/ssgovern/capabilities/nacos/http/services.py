@@ -42,7 +42,8 @@ async def beat(call: NacosCall) -> Response:
     described = call.fields.inner("beat")
     fields = Fields({**call.fields.values, **described.values})
     beating = document.beating_of(fields.pairs("metadata"))
-    # A persistent instance needs no beats, and must not become ephemeral through one.
+    # Do not register a persistent instance from a beat. It needs no beats, and registering it here
+    # would make it ephemeral.
     is_known = not fields.flag("ephemeral", default=True)
     is_known = is_known or await naming.beat(call.caller, key, fields, beating)
     if not is_known and described.values:
