@@ -211,7 +211,7 @@ def print_error(error: SsGovernError, *, as_json: bool) -> None:
     """Print an error and the suggested next step to standard error, as text or JSON."""
     next_step = _NEXT.get(error.code, "")
     if error.code is ErrorCode.UNAVAILABLE and error.retry is Retry.NEVER:
-        # A node answered, and its message names the real cause.
+        # Suggest no next step: a node answered, and its message names the real cause.
         next_step = ""
     if as_json:
         body = {
@@ -224,7 +224,7 @@ def print_error(error: SsGovernError, *, as_json: bool) -> None:
         return
     message = error.message.rstrip(".")
     if error.code is ErrorCode.NOT_FOUND and message.endswith("?"):
-        # The message already suggests the name that was meant.
+        # Suggest no next step: the message already offers the name that was probably meant.
         next_step = ""
     sentence = f"{message}{'; ' if next_step else ''}{next_step}"
     end = "" if "\n" in message or sentence.endswith("?") else "."

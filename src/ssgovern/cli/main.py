@@ -10,7 +10,8 @@ from ssgovern.cli.exits import EXIT_USAGE
 
 def main() -> None:
     """Run the command line and exit with its code."""
-    # Objects created by imports are never freed, so garbage collection would only slow startup.
+    # Collect garbage less often. The objects that imports create are never freed, so collections
+    # during startup would only slow it down.
     gc.set_threshold(200_000)
     try:
         import click  # noqa: F401

@@ -171,7 +171,7 @@ def run_server(config: ServerConfig, source: str, failpoints: str) -> int:
             from ssgovern.cli.processes.secret import with_secret
             from ssgovern.cli.processes.supervisor import ProcessSupervisor
 
-            _nodes_of(config)  # Reject a wrong configuration before writing a secret.
+            _nodes_of(config)  # Validate the configuration before a secret is written to disk.
             return ProcessSupervisor(
                 _nodes_of(with_secret(config)),
                 failpoints=failpoints,

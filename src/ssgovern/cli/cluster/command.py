@@ -167,7 +167,7 @@ async def _until_gone(registry: Registry, node_id: int) -> None:
         except (PermissionDeniedError, UnauthenticatedError):
             raise
         except SsGovernError as error:
-            # The node we are connected to may be the one that is leaving.
+            # Retry, because the node that we are connected to may be the node that is leaving.
             click.echo(f"no answer ({error.message}); retrying", err=True)
             await asyncio.sleep(_POLL_S)
             continue

@@ -166,7 +166,7 @@ async def _next_id(seeds: str, timeout_s: float, tls: TlsOption) -> int:
     name = f"ss-govern/{__version__}"
     async with connect(seeds, client_name=name, timeout=timeout_s, tls=tls) as registry:
         found = await registry.cluster_status()
-    # Ids of removed nodes are never reused.
+    # Choose an id above all earlier ids, because the ids of removed nodes are never reused.
     return max([found.node_id_next, *(1 + node.node_id % PROCESS_ID_STEP for node in found.nodes)])
 
 

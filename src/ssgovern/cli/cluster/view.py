@@ -35,8 +35,8 @@ class HealthSummary(NamedTuple):
 def health_of(status: ClusterStatus) -> HealthSummary:
     """Rate a cluster's health as good, degraded or bad.
 
-    Bad means that the cluster rejects requests; degraded, that one more failure could cause that.
-    Rejected writes are detected only if `status` was fetched with `shards=True`.
+    Bad means that the cluster rejects requests. Degraded means that one more failure could make it
+    reject requests. Rejected writes are detected only if `status` was fetched with `shards=True`.
     """
     missing = [node for node in status.awaited if not node.live]
     if missing:
@@ -92,7 +92,7 @@ def _not_founded(missing: Sequence[ClusterNode]) -> HealthSummary:
 
 
 def _too_few_candidates(status: ClusterStatus) -> str:
-    """Return advice if another number of candidates would tolerate more failures, else "".
+    """Return advice if a different number of candidates would tolerate more failures, else "".
 
     Candidates are the nodes that elect the controller. In a cluster of two nodes one candidate is
     best, because two candidates would both have to be up.
@@ -125,7 +125,7 @@ def _copies(status: ClusterStatus) -> str:
 
 
 def _staying(status: ClusterStatus) -> int:
-    """Count the machines that can hold a copy."""
+    """Count the machines that can hold a copy: they have a live node that is not leaving."""
     return len({n.machine or n.node_id for n in status.nodes if n.live and not n.leaving})
 
 

@@ -52,7 +52,7 @@ _PROCESSES = (
 )
 _PAID, _DEFERRED = "paid", "to be paid later"
 _RATE_PER_S, _BURST = 5, 10
-"""As in `shop/rules/limit.yaml`."""
+"""These values must match `shop/rules/limit.yaml`."""
 _RECOMMENDED = "Recommended for you"
 _SWITCH = ("switch", "recommendations", "rush-hour")
 _POLL_S = 0.1

@@ -39,7 +39,7 @@ class Shoppers:
     """Sends requests to the shop at `url`."""
 
     def __init__(self, url: str) -> None:
-        # A proxy in the environment must not receive requests to this machine.
+        # Ignore proxy settings in the environment, because these requests go to this machine.
         self.http = httpx.AsyncClient(base_url=url, timeout=_TIMEOUT_S, trust_env=False)
 
     async def visit(self, method: str, path: str, user: str, field: str = "") -> Visit:

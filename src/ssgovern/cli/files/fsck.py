@@ -71,7 +71,7 @@ def fsck(
 async def _run(
     stopped: Stopped, data_dir: Path, line: ProgressLine, *, do_repair: bool, accept_loss: bool
 ) -> tuple[Report, Repaired | str | None]:
-    # Acquiring the lock proves that the node is stopped.
+    # Opening the directory locks it, which proves that the node is stopped.
     stopped.open_existing(data_dir)
 
     def on_progress(progress: StartProgress) -> None:

@@ -32,7 +32,7 @@ log = logging.getLogger("ssgovern.supervisor")
 _FIRST_DELAY_S = 0.5
 _DELAY_S_MAX = 10.0
 _STEADY_S = 30.0
-"""A node that ran this long is restarted at once; otherwise the delay doubles each time."""
+"""A node that ran this long is restarted at once. Otherwise the restart delay doubles each time."""
 
 
 class NodeProcessHandle:
@@ -70,8 +70,8 @@ class NodeProcessHandle:
         self._socket, theirs = socket.socketpair()
         program = f"import {child.__name__} as node; node.run_with_descriptor()"
         with theirs:
-            # -P keeps modules in the working directory from shadowing ours. With a session of its
-            # own, the process does not receive the supervisor's Ctrl-C.
+            # -P keeps modules in the working directory from shadowing ours. A new session keeps the
+            # terminal's Ctrl-C from reaching the process.
             self._process = subprocess.Popen(
                 [sys.executable, "-P", "-c", program, str(theirs.fileno()), str(self)],
                 stdin=subprocess.DEVNULL,

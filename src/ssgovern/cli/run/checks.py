@@ -82,8 +82,8 @@ class Readiness:
         except ConnectionRefusedError:
             return False
         except OSError:
-            # Remote callers may still get through. Some routers do not let a machine reach its own
-            # public address.
+            # This failure proves nothing, because remote callers may still get through. Some
+            # routers do not let a machine reach its own public address.
             return True
         writer.close()
         return True

@@ -136,8 +136,8 @@ async def run(
     readiness = Readiness(port, place.get("host"), parsed, timeout_s=interval_s)
 
     def announce(sentence: str) -> None:
-        # Standard output belongs to the program. A closed standard error must not keep us from
-        # supervising it.
+        # Write to standard error, because standard output belongs to the program. Ignore write
+        # errors, so that we keep supervising the program even if standard error is closed.
         with suppress(OSError):
             if target.json:
                 print_json({"ss-govern": sentence}, stream=sys.stderr)

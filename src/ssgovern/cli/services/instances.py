@@ -169,7 +169,8 @@ async def register(
             async with stop_requested() as stop:
                 _print_event(target, "registered", service, name, "stays until Ctrl-C")
                 await stop.wait()
-                # If disconnected, leave the removal to session expiry.
+                # If the client is disconnected, do not deregister. The instance is removed when the
+                # session expires.
                 stays = persistent or not registry.connection.connected
                 if not stays:
                     try:
