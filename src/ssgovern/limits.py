@@ -42,7 +42,7 @@ CONFIG_WRITTEN_OUT_MAX = 2 * CONFIG_CONTENT_BYTES_MAX
 CONFIG_PUSH_BYTES_MAX = 32 << 10
 """The largest content pushed to subscribers. They fetch larger content themselves."""
 LONG_READERS_MAX = 128
-"""Concurrent downloads of large content; further clients must retry."""
+"""Concurrent downloads of large content. Further clients are told to retry."""
 CONFIG_AUDITED_BYTES_MAX = 128 << 10
 """The largest content whose changes are shown in the audit log. For larger content, the log records
 the size instead.
@@ -151,37 +151,40 @@ LOST_CHECKS_MAX = 2_000
 The first bounds the instances removed, and the second the instances examined.
 """
 OWNERS_PER_INSTANCE_MAX = 256
-"""Sessions and leases that own one instance. A further owner evicts the oldest."""
+"""Sessions and leases that own one instance. At the limit, a new owner evicts the oldest owner."""
 SUBSCRIPTIONS_PER_SESSION_MAX = 10_000
 SERVICES_PER_PATTERN_MAX = 100_000
 HISTORY_CHANGES_PER_SHARD = 512
 """Changes kept for resuming subscribers. Subscribers further behind get a snapshot."""
 CHANGES_INSTANCES_MAX = 1_000
-"""Instances per response to a changes request. The shard that reaches the limit is still included
-in full.
+"""Instances per response to a changes request. A response may exceed this limit, because its last
+shard is always included in full.
 """
 CHANGES_SCAN_MAX = 20_000
 """Services scanned per changes response."""
 
 SESSION_ENDS_PER_TICK = 8_192
-"""Work spent on expiring sessions per tick: one unit per session and one per shard that it uses.
-Remaining sessions wait for the next tick, so that a mass expiry does not block the loop.
+"""Units of work spent on expiring sessions per tick. Each session costs one unit, plus one for each
+shard that it uses. Remaining sessions wait for the next tick, so that a mass expiry does not block
+the loop.
 """
 SESSION_CLAIM_BATCH_MAX = 2_048
 """Sessions that a new primary adopts per loop iteration, rounded up to whole shards."""
 ENDING_INSTANCES_MAX = 2_048
-"""Total instances in the large session-end entries that a node has proposed but not applied.
+"""Limits how many instances a node is removing at once because their sessions have ended.
 
-Beyond it, sessions with many instances wait to be ended. Otherwise they could stall every copy of
-the shard, which applies all committed entries in one iteration of its event loop.
+It counts the instances in large session-end entries that are proposed but not yet applied.
+
+At the limit, sessions with many instances wait to be ended. Otherwise they could stall every copy
+of the shard, which applies all committed entries in one iteration of its event loop.
 """
 SMALL_END_INSTANCES_MAX = 8
 """`ENDING_INSTANCES_MAX` never delays a session with at most this many instances in a shard."""
 ENDS_RETRIED_MAX = 1024
 """Session-end entries retried per tick after their shard rejected them."""
 EPOCH_STARTS_KEPT = 64
-"""Epochs per shard whose first revision is remembered. A subscriber resuming from an older epoch
-gets a snapshot.
+"""How many epochs of a shard have their first revision remembered. A subscriber resuming from an
+older epoch gets a snapshot.
 """
 CATCH_UP_SLICE = 128
 """Services sent to a subscriber that is catching up, before the node yields to the event loop."""
@@ -274,7 +277,7 @@ OUTBOUND_STALL_MS = 30_000
 FAN_OUT_SLICE = 512
 """Subscribers written to before yielding to the loop."""
 APPLIED_SERVICES_MAX = 2_048
-"""Services per subscriber for which a node caches the log position that the subscriber has applied.
+"""How many applied log positions a node caches per subscriber. There is one position per service.
 An evicted position is requested again when it is needed.
 """
 REJECTION_CHARS_MAX = 200
@@ -284,7 +287,7 @@ truncated.
 APPLIED_PER_MESSAGE_MAX = 1_000
 """Services per `Applied` message."""
 APPLIED_CHANGES_MAX = 1_024
-"""Services whose recent commit times a node keeps."""
+"""The number of services for which a node remembers the times of recent commits."""
 APPLIED_CHANGES_PER_SERVICE_MAX = 16
 APPLIED_SCAN_MAX = 20_000
 """Subscribers scanned per metrics scrape to find the maximum lag."""
@@ -431,7 +434,7 @@ ACCESS_ROLE_BYTES_MAX = 32 << 10
 REACH_PATTERNS_MAX = ACCESS_GRANTS_MAX * ACCESS_ROLES_EACH_MAX
 """Service patterns that one user or token can be granted for one action."""
 REACHES_KEPT_MAX = 64
-"""Sets of access patterns (`Reach`) for which a node caches the list of matching services."""
+"""A node caches the list of matching services for at most this many `Reach` pattern sets."""
 ACCESS_NAME_BYTES_MAX = 64
 ACCESS_NOTE_BYTES_MAX = 256
 ACCESS_PASSWORD_BYTES_MAX = 256
@@ -530,7 +533,9 @@ BACKUP_READS_MAX = 16
 BACKUP_READ_IDLE_MS = 60_000
 """Idle time after which a backup must restart reading a shard."""
 EPOCH_JUMP = 1 << 16
-"""How far epochs and similar counters are advanced after a restore or a repair that lost data."""
+"""How far epochs and similar counters are advanced after a restore, or after a repair that lost
+data.
+"""
 
 # --- the controller and its nodes ---------------------------------------------------------
 NODE_HEARTBEAT_MS = 500
@@ -544,7 +549,7 @@ controller.
 NODE_LEASE_MS = 3_000
 """Duration of the lease granted with each heartbeat, counted from when the heartbeat was sent."""
 NODE_GONE_AFTER_MS = NODE_LEASE_MS + 200
-"""The silence after which a node may be fenced, if its process is known to have exited."""
+"""If a node's process is known to have exited, the node may be fenced after this much silence."""
 NODE_CUT_OFF_AFTER_MS = 2_000
 """How long a node waits after its lease expires before it redirects its subscribers to other
 nodes.
@@ -568,8 +573,8 @@ CONTROLLER_PASS_MS = 250
 CONTROLLER_CONFIRMED_MS = 1_000
 """A controller grants leases only if a majority confirmed its leadership within this time."""
 CONTROLLER_FENCING_MARGIN_MS = 500
-"""Safety margin that a new controller waits, after the leases granted by its predecessor have
-expired, before it fences any node.
+"""Extra time that a new controller waits before it fences any node. The wait starts when the leases
+granted by the previous controller have expired.
 """
 CONTROLLER_REQUESTS_MAX = 1024
 """Requests queued at the controller. Further requests fail with `OverloadedError`."""
@@ -597,9 +602,9 @@ METADATA_UNRESOLVED_MS = 3_000
 """How long a deposed leader waits to learn whether its last append committed."""
 METADATA_LOG_ENTRIES_MAX = 2_000
 METADATA_LOG_BYTES_MAX = 8 << 20
-"""The log is compacted into a snapshot when it exceeds either limit."""
+"""The metadata log is compacted into a snapshot when it exceeds either of these two limits."""
 METADATA_LOG_ENTRIES_KEPT = 500
-"""Entries before a snapshot that stay in memory for slightly lagging followers."""
+"""Entries that stay in memory after a snapshot covers them, for followers that lag slightly."""
 METADATA_SEGMENT_BYTES = 4 << 20
 METADATA_RETRY_MS = 500
 """Pause before writing again to a disk that was full."""
@@ -625,7 +630,7 @@ PEER_PING_MS = 500
 PEER_SILENT_PINGS_MAX = 4
 """Consecutive pings without any activity from the peer before the link is reconnected."""
 PEER_SILENCE_MS = 3_000
-"""The accepting end aborts a link that is silent for this long."""
+"""The node that accepted a link aborts it after this much silence."""
 PEER_DIAL_TIMEOUT_MS = 1_000
 HOSTS_REMEMBERED_MAX = 1_024
 """Host names whose addresses are cached for use when a DNS lookup is slow."""
@@ -670,8 +675,8 @@ REPLICATION_BATCH_MESSAGES_MAX = 16_384
 REPLICATION_REQUESTS_MAX = 8
 """Concurrent requests from this node's primaries to the controller."""
 COMMIT_ANNOUNCED_MS = 5
-"""How long a primary waits for an append to carry a new commit position to its replicas before it
-sends the position in a separate message.
+"""How long a primary waits for an append that can carry a new commit position to its replicas. If
+no append comes, it sends the position in a separate message.
 """
 SHARD_TRANSFERS_MAX = 2
 """Concurrent snapshot transfers to replicas."""
@@ -684,9 +689,9 @@ CHECKS_PER_INSTANCE_MAX = 8
 CHECK_ID_BYTES_MAX = 512
 CHECK_TARGET_BYTES_MAX = 1024
 CHECK_REQUEST_BYTES_MAX = 4096
-"""Headers and body of one HTTP check."""
+"""Combined size of the headers and the body of one HTTP check."""
 CHECK_OUTPUT_BYTES_MAX = 1024
-"""A longer output is cut."""
+"""Size of a check's output. A longer output is truncated."""
 CHECK_INTERVAL_MS_MIN = 1_000
 CHECK_INTERVAL_MS_MAX = 7 * 86_400_000
 CHECK_TIMEOUT_MS_DEFAULT = 10_000
@@ -700,14 +705,18 @@ CHECK_OUTPUT_BURST = 5
 This many are written to the log in a burst; after that, one per `CHECK_OUTPUT_EVERY_MS`.
 """
 CHECK_TAKEOVER_MS = 35_000
-"""A new primary waits at least this long for a TTL report, because clients must first find it."""
+"""A new primary waits at least this long for a TTL report, because clients need time to find the
+new primary.
+"""
 CHECK_TTL_SLACK_MS = 400
-"""Added to a time to live, so that a report that has arrived is read before the check expires."""
+"""Added to a check's time to live, so that a report that has already arrived is processed before
+the check expires.
+"""
 CHECK_PROBES_MAX = 256
 CHECK_PROBES_PER_ORIGIN_MAX = 64
 """Concurrent probes per node: in total, and per registering address. Further probes wait."""
 CHECKS_PER_TICK_MAX = 2_000
-"""Due checks that one tick handles. Further ones wait for the next."""
+"""Due checks handled per tick. The rest wait for the next tick."""
 
 # --- the protocols of other registries ---------------------------------------------------------
 
@@ -727,7 +736,7 @@ FOREIGN_UNUSED_MS = 240_000
 FOREIGN_LOAD_MS = 4_000
 """How long the first read of a service or group waits for its lists."""
 FOREIGN_OWN_WRITE_MS = 1_000
-"""How long a read waits for a write that went through the same node."""
+"""How long a read waits for this node's copy to include a write made through the same node."""
 FOREIGN_CLOCK_AHEAD_MS = 60_000
 """How far the clock of another node may be ahead of this one's."""
 
@@ -737,17 +746,20 @@ CONSUL_WAIT_MS_MAX = 600_000
 CONSUL_LAG_MS = 250
 """How long a request waits for this node's copy to show a change made through another node."""
 CONSUL_PAUSE_MS = 100
-"""Pause of a blocking query on all services after a change that did not affect its response."""
+"""How long a blocking query on all services pauses after a change that did not affect its response.
+"""
 CONSUL_RENDERED_MAX = 16
-"""Encoded responses, for different queries, that are kept per service or list."""
+"""Encoded responses cached per service or list. Each belongs to a different query."""
 CONSUL_ENTRIES_CACHED = 8_192
-"""Instances whose Consul documents are kept, so that a change encodes only the changed ones."""
+"""Instances whose Consul documents are cached, so that only changed instances are encoded again."""
 CONSUL_EXPECTED_MAX = 4_096
 """New registrations that a node remembers until its copy shows them."""
 CONSUL_FILTER_CHARS_MAX = 2_048
 CONSUL_FILTER_DEPTH_MAX = 16
 CONSUL_KEY_CHANGES_KEPT = 4_096
-"""Recently changed keys. A blocking query with an older index is answered at once."""
+"""Recent key changes that a node remembers. A blocking query whose index is older than all of them
+is answered at once.
+"""
 CONSUL_WOKEN_AT_ONCE_MAX = 8
 CONSUL_HEAD_START_MS = 15
 """How much earlier one blocking query is woken than the others that wait for the same key.
@@ -779,11 +791,13 @@ Beyond it, connections that buffer more than `NACOS_BUFFERED_BYTES_FREE` are clo
 """
 NACOS_BUFFERED_BYTES_FREE = 64 << 10
 NACOS_IDLE_MS = 20_000
-"""Silence after which a client is probed, or closed if it has not set up its connection."""
+"""After this much silence, the node probes a client. If the client has not set up its connection
+yet, the node closes the connection instead.
+"""
 NACOS_ACKNOWLEDGE_MS = 5_000
 """How long a probe or a push waits for its acknowledgement."""
 NACOS_MERGE_MS = 100
-"""Changes of a service within this time share one push."""
+"""Changes to a service within this time are merged into one push."""
 NACOS_RENEW_MS = 10_000
 """How often a node renews the leases of its connections' instances."""
 NACOS_BATCH_MAX = 1_000
@@ -805,20 +819,24 @@ NACOS_PAGE_BYTES_MAX = 32 << 20
 # --- governed calls (per process) ----------------------------------------------------------
 
 CALLED_SERVICES_MAX = 1_000
-"""Services that a governor follows. Beyond it, the oldest is dropped until its next call."""
+"""Services that a governor follows. At the limit, the oldest service is dropped, and is followed
+again when it is next called.
+"""
 EXTERNAL_HOSTS_MAX = 256
 """Like `CALLED_SERVICES_MAX`, but for host names that are not services."""
 LIMIT_KEYS_MAX = 10_000
 """Per-key counters of one limit rule with `by`. Beyond it, the least recently used is dropped."""
 LIMIT_KEY_CHARS_MAX = 128
-"""A longer key is replaced by its hash."""
+"""Length of a counter's key under a limit with `by`. A longer key is replaced by its hash."""
 BULKHEAD_WAITING_MAX = 1_000
 """Calls that wait for a place under one key. Further ones are rejected."""
 METHOD_BREAKERS_MAX = 1_000
-"""Methods under one breaker rule. Beyond it, closed breakers are dropped."""
+"""Per-method breakers under one breaker rule. At the limit, the closed breakers are dropped."""
 CALL_SERIES_MAX = 10_000
 CALL_SERIES_PER_CALLEE_MAX = 1_000
-"""Histograms of calls. Further calls are counted under `{other}`."""
+"""Histograms of calls, in total and per callee. Calls that would need a further histogram are
+counted under `{other}`.
+"""
 ROUTE_CHARS_MAX = 128
 BAGGAGE_CHARS_MAX = 8_192
 TRACESTATE_CHARS_MAX = 512
@@ -842,7 +860,7 @@ If they average 17 bytes or more, a request reaches `TELEMETRY_BODY_BYTES_MAX` f
 TELEMETRY_COMMIT_MS = 20
 """The least time between two commits, so that small requests share one."""
 TELEMETRY_GATHER_MS = 250
-"""The longest time between two commits while a loaded collector gathers a row group."""
+"""The longest time between two commits while a busy collector waits to fill a row group."""
 TELEMETRY_ROW_GROUP_ROWS = 8_192
 """Spans or logs in a row group of DuckDB.
 
@@ -857,11 +875,15 @@ TELEMETRY_RECORD_BYTES_MAX = 32 << 10
 """Size of one stored span, resource or attribute set. Excess attributes and events are dropped."""
 TELEMETRY_PAST_S = 86_400
 TELEMETRY_FUTURE_S = 300
-"""A time further in the past or future is replaced by the time of arrival."""
+"""How far a timestamp may lie in the past and in the future. A timestamp outside this range is
+replaced by the time of arrival.
+"""
 TELEMETRY_SKEW_MS = 30_000
-"""A reporter's clock is corrected if it is off by more."""
+"""The times in a report are corrected if the sender's clock is off by more than this."""
 TELEMETRY_SERVICE_NAMES_MAX = 5_000
-"""Kinds of calls of one service in a day. Further routes, and then peers, become `(other)`."""
+"""Kinds of calls stored per service and day. Beyond the limit, new routes are stored as `(other)`.
+If the number keeps growing, new peers are too.
+"""
 TELEMETRY_NAMES_MAX = 200_000
 """Kinds of calls that a collector stores per day. Sampled series have the same limit."""
 TELEMETRY_RECEIPTS_MAX = 200_000
@@ -892,11 +914,15 @@ TELEMETRY_FORWARD_BYTES_MAX = 32 << 20
 """Total size of requests waiting to be forwarded. Further ones are dropped and counted."""
 TELEMETRY_SPAN_NAMES_MAX = 5_000
 TELEMETRY_SUBSCRIPTIONS_MAX = 10_000
-"""Subscriptions, and instances, that a node reads for the topology's dotted edges."""
+"""The most subscriptions, and the most instances, that a node reads to draw the dotted edges of the
+topology.
+"""
 TELEMETRY_PAGE_WAIT_MS = 2_000
 """How long loading a console page waits for the collectors."""
 TELEMETRY_PAGE_TEXT_BYTES_MAX = 150_000
-"""Text from services in one list of a console page; the rest is on the next page."""
+"""Size of the text from services that one list on a console page shows. The rest goes to the next
+page.
+"""
 TELEMETRY_CONNECT_MS = 2_000
 TELEMETRY_RIGHTS_MS = 5_000
 """How often a collector renews its admission, and how long it caches the rights of a token."""
@@ -907,7 +933,7 @@ TELEMETRY_TOKENS_MAX = 10_000
 ALARMS_ROUND_MS = 3_000
 """How often each collector reads the alarm ledger."""
 ALARMS_LAG_MS = 15_000
-"""How long after its end an interval is evaluated, so that its reports have arrived."""
+"""An interval is evaluated this long after its end, so that its reports have time to arrive."""
 ALARMS_CATCH_UP_MS = 300_000
 """The longest backlog that an evaluator catches up on.
 
@@ -916,7 +942,9 @@ After a longer gap, the time that a condition must last (an alarm's `for`) is co
 ALARMS_CHECKPOINT_MS = 30_000
 """The minimum time between ledger writes, unless there is an urgent change such as an event."""
 ALARMS_NO_DATA_S = 90
-"""Silence after which an alarm has no data. It exceeds OpenTelemetry's one-minute sample period."""
+"""An alarm has no data after this long without a reading. The value exceeds OpenTelemetry's sample
+period of one minute.
+"""
 ALARMS_FORGET_S = 3_600
 """An alarm is ended after this long without data from its subject.
 
@@ -925,7 +953,7 @@ This applies to alarms about one instance or machine, and to those from a rule f
 """
 ALARMS_MAX = 20_000
 ALARMS_STORED_MAX = 2_000
-"""Alarms that are not ok. Further ones are evaluated, but not listed."""
+"""Alarms stored in a phase other than `ok`. Further alarms are evaluated, but not listed."""
 ALARMS_OPEN_MAX = 500
 """Alarms that have fired and are not resolved. Further ones stay pending."""
 ALARMS_RULES_LISTED_MAX = 2_000
@@ -946,7 +974,9 @@ ALARMS_SEND_S = 10
 """How long a receiver may take to accept a connection, and then to answer."""
 
 REPORT_INBOX_MAX = 2_048
-"""Spans, and log lines, that wait for the reporter's thread. Further ones are dropped."""
+"""The most spans, and the most log lines, waiting for the reporter's thread. Further items are
+dropped.
+"""
 REPORT_SPANS_MAX = 2_048
 """Unsent spans of a service, counted separately for sampled and other spans.
 
@@ -975,13 +1005,13 @@ QUOTA_LEASE_MS = 1_000
 After that the primary reassigns the share, and the client does what the rule's `alone` field says.
 """
 QUOTA_RECOVERY_MS = 5_000
-"""How long a new primary reserves the shares of clients that have not reported to it yet. It covers
-a client's pause between two attempts to connect.
+"""How long a new primary reserves the shares of clients that have not reported to it yet. The value
+is long enough to cover a client's pause between two attempts to connect.
 """
 QUOTA_ASK_MS = 20
 """How long a call waits for the primary under a limit that is too small to divide."""
 QUOTA_REPORTS_MAX = 256
-"""Limits in one report."""
+"""The number of shared limits that one report may cover."""
 QUOTA_HOLDERS_MAX = 100_000
 """Shares tracked by one node. Further clients do what the rule's `alone` field says."""
 QUOTA_SESSION_HOLDERS_MAX = 4_096
@@ -992,6 +1022,8 @@ QUOTA_COUNTERS_MAX = 200_000
 Beyond it, the service with the most counters loses its oldest one.
 """
 QUOTA_CLIENT_KEYS_MAX = 10_000
-"""Keys of one rule that a client remembers; the most recently used stay."""
+"""Keys per rule for which a client remembers counters. The least recently used key is dropped."""
 QUOTA_CLIENT_REQUESTS_MAX = 256
-"""Unanswered requests of one client for one service. Further calls use the rule's `alone`."""
+"""Unanswered requests of one client for one service. Further calls are decided by the rule's
+`alone` field.
+"""
