@@ -75,7 +75,8 @@ def coerce(value: object, kind: object, choices: Iterable[str] = ()) -> object:
     if kind is str and type(value) is int:
         return str(value)
     if kind is int and isinstance(value, float) and value.is_integer():
-        # Accept whole floats, because encoders with a single number type write 8080 as 8080.0.
+        # Accept floats with no fractional part, because encoders that have only one number type
+        # write 8080 as 8080.0.
         return int(value)
     if not isinstance(value, str):
         return value

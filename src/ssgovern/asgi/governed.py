@@ -94,7 +94,7 @@ class Governed(GuardedApplication):
         try:
             served.identify(port)
         except SsGovernError:
-            # Do not raise here: the lifespan's startup fails with the same error and reports it.
+            # Do not raise here. The lifespan's startup will hit the same error and report it.
             self._guarded = frozenset()
 
     def __repr__(self) -> str:
@@ -215,7 +215,8 @@ class _Lifespan:
         task, self._task = self._task, None
         if task is not None:
             await cancelled(task)
-            # A task that was cancelled before it started never runs its own `release`.
+            # Release here too, because a task that is cancelled before it starts never gets to call
+            # `release`.
             self._stopping.release()
 
     async def _run(self) -> None:

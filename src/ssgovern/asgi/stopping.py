@@ -1,8 +1,8 @@
 """Delays the signal that stops a server until the program has been drained.
 
-uvicorn, hypercorn and gunicorn's workers close their sockets before they notify the application.
-So this module intercepts what makes them stop: a signal or, for hypercorn's workers, an event. The
-server's handlers are restored before the signal is raised again.
+uvicorn, hypercorn and gunicorn's workers close their sockets before they notify the application. So
+this module intercepts their stop signal or, for hypercorn's workers, their stop event. The server's
+handlers are restored before the signal is raised again.
 
 Invariants: nothing is intercepted after `release`; other signals are never affected.
 """
@@ -54,7 +54,8 @@ class Stopping:
             # hypercorn's worker polls `is_set` ten times a second to learn when to stop.
             self._event.is_set = self._is_event_due
         if threading.current_thread() is not threading.main_thread():
-            # A server in another thread gets no signals; the code that started it stops it.
+            # A server outside the main thread gets no signals, so there is nothing to intercept. It
+            # is stopped by the code that started it.
             return
         for number in _ENDING:
             handler = signal.getsignal(number)
@@ -86,7 +87,8 @@ class Stopping:
         self._ours = None
         present_fd = signal.set_wakeup_fd(self._loops_fd, warn_on_full_buffer=False)
         if present_fd != writer.fileno():
-            # The loop has installed a new wakeup descriptor in the meantime.
+            # The loop has installed a new wakeup descriptor in the meantime, so keep that
+            # descriptor.
             signal.set_wakeup_fd(present_fd, warn_on_full_buffer=False)
         self._loop.remove_reader(reader)
         reader.close()
@@ -123,7 +125,8 @@ class Stopping:
 
 def _hypercorn_event() -> Any:
     """Return the event by which hypercorn's parent process stops this worker, if it has one."""
-    # A multiprocessing worker has already imported this module; avoid the slow import elsewhere.
+    # Look the module up instead of importing it. A multiprocessing worker has already imported it,
+    # and other processes should not pay for the slow import.
     processes = sys.modules.get("multiprocessing.process")
     arguments = getattr(processes and processes.current_process(), "_kwargs", {})
     return arguments.get("shutdown_event")

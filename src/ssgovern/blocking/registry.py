@@ -62,7 +62,7 @@ class Registry(BlockingConfigCalls):
         thread.check_caller()
         atexit.unregister(self.close)
         try:
-            # Another thread may be closing too, and finish first.
+            # Another thread may be closing the client too, and may finish first.
             with contextlib.suppress(ClosedError):
                 thread.call(inner.close(), CLOSE_TIMEOUT_S)
         finally:
@@ -107,7 +107,7 @@ class Registry(BlockingConfigCalls):
         group: str = DEFAULT_GROUP,
         timeout: float | None = None,
     ) -> list[Registration | SsGovernError]:
-        """Register pairs of service and instance in few requests; one outcome for each."""
+        """Register (service, instance) pairs in a few requests; return one outcome per pair."""
         thread, inner = self._opened()
         wanted = list(instances)
         return [

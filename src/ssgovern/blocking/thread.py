@@ -27,8 +27,8 @@ class LoopThread:
 
     def __init__(self) -> None:
         self._loop = asyncio.new_event_loop()
-        # A dedicated executor for DNS lookups: shutting down the loop's default one needs a new
-        # thread, which may not start at interpreter exit.
+        # Use a dedicated executor for DNS lookups. Shutting down the loop's default executor needs
+        # a new thread, and Python may refuse to start one at interpreter exit.
         self._names = concurrent.futures.ThreadPoolExecutor(thread_name_prefix="ssgovern names")
         self._loop.set_default_executor(self._names)
         self._process = os.getpid()
@@ -87,7 +87,8 @@ class LoopThread:
             try:
                 return self.call(run())
             except ClosedError:
-                # Either another thread ended the loop, or `function` itself raised this.
+                # ClosedError has two causes. If another thread has ended the loop, continue below.
+                # Otherwise `function` itself raised the error.
                 if not self._ending:
                     raise
         self._thread.join(CLOSE_TIMEOUT_S)
@@ -96,7 +97,8 @@ class LoopThread:
     def end(self) -> None:
         """Cancel the remaining tasks, stop the loop and join the thread."""
         with self._lock:
-            # Calls that got the lock earlier are already scheduled; `_cancel_all` cancels them.
+            # Any call that got the lock before this point is already scheduled, so `_cancel_all`
+            # will cancel it.
             if not self._ending:
                 self._ending = True
                 self._loop.call_soon_threadsafe(self._loop.stop)

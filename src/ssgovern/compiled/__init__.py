@@ -1,4 +1,4 @@
-"""The seam between Python and the optional compiled hot path (ADR 26).
+"""The interface between Python and the optional compiled hot path (ADR 26).
 
 A function marked `@twin` also has a C version in `c/`, called its twin. The twin handles the common
 cases and passes all other calls to the Python function, which is called the reference. Without the
