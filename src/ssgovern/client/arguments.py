@@ -1,8 +1,8 @@
 """Converts callers' arguments to their types, or raises an error that names the argument.
 
 Pure. Callers may have no type checker and often read values from the environment or YAML, so a
-number may be given as a string. Nothing is converted to a string: `2.10` would become `2.1`. Ranges
-and formats are checked where a value is used.
+number may be given as a string. The reverse is rejected, because a version given as the number
+`2.10` would become the string `2.1`. Ranges and formats are checked where a value is used.
 """
 
 from __future__ import annotations

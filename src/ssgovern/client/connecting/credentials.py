@@ -32,7 +32,7 @@ class ChallengeResponder(NamedTuple):
     answer: Callable[[bytes, bytes, int], str]
     """Called with the session id, the challenge and the id of the challenging node."""
     older: Callable[[bytes], str]
-    """Called with the session id if the node is too old to support challenges."""
+    """Called instead of `answer`, with the session id, if the node is too old for challenges."""
 
 
 TokenSource = str | Callable[[bytes], str] | ChallengeResponder
@@ -56,8 +56,9 @@ class Credential:
     async def show(self, channel: Channel, expected_node: int, deadline: float) -> str:
         """Return the token to send in the hello of a new connection.
 
-        `expected_node` is 0 if unknown. Raises UnavailableError if the challenge names a different
-        node: the peer could be relaying it, to authenticate to that node with our response.
+        `expected_node` is the id of the node that was dialled, or 0 if it is unknown. Raises
+        UnavailableError if the challenge names a different node. The peer could be relaying that
+        node's challenge, in order to log in there with our response.
         """
         if isinstance(self._source, ChallengeResponder):
             return await self._answer(self._source, channel, expected_node, deadline)

@@ -1,9 +1,10 @@
 """Connections that a forked child must not keep open.
 
-A child inherits every descriptor, and a connection closes only with its last copy, so a killed
-parent would still look connected. In the child, each descriptor is redirected to the null device
-instead of being closed. That leaves the parent's selector and TLS state intact, sends nothing, and
-keeps the number from being reused while Python objects still refer to it.
+A child inherits every descriptor, and a connection closes only when all copies of its descriptor
+are closed. So a killed parent would still look connected. In the child, each descriptor is
+redirected to the null device instead of being closed. That leaves the parent's selector and TLS
+state intact, sends nothing, and keeps the descriptor's number from being reused while Python
+objects still refer to it.
 """
 
 from __future__ import annotations

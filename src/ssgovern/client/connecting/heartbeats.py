@@ -10,7 +10,8 @@ network works.
 
 Invariants: a silent node is detected early enough to reconnect before the session expires, if the
 time to live allows it; a connection is quiet only while the node's latest response permits it, and
-only if a broken path is detected before the node may drop the subscriber.
+only if the client could still detect a broken network path before the node stops waiting for this
+subscriber.
 """
 
 from __future__ import annotations
@@ -55,8 +56,9 @@ class HeartbeatSchedule:
     def __init__(self, hello: native_pb2.HelloResponse) -> None:
         interval_ms = max(hello.heartbeat_interval_ms, _INTERVAL_MS_MIN)
         self.interval_s = interval_ms / 1000.0
-        # After a response come the one-way beats, then the unanswered requests. At least one
-        # interval of the time to live must be left for reconnecting.
+        # Compute how many beats may pass between two requests. Those beats and the unanswered
+        # requests that reveal a silent node must fit into the time to live, with one interval left
+        # for reconnecting.
         fitting = hello.session_ttl_ms // interval_ms - SILENT_BEATS_MAX - 1
         most = _BEATS_PER_REQUEST_MAX if hello.one_way_heartbeats else 1
         self._beats_per_request = max(1, min(fitting, most))
@@ -116,8 +118,9 @@ class HeartbeatSchedule:
         """Handle an unanswered request; `received` is whether the node sent anything else."""
         self.silent = 0 if received else self.silent + 1
         if self.silent and self._until_overdue_s(last_packet_s) <= 0.0:
-            # Give up at once instead of asking again. Asking again helps if the node is only
-            # stalled, but then its kernel would still answer TCP keepalive, and it does not.
+            # Declare the node silent at once instead of sending another request. Another request
+            # would help only if the node's process were merely stalled. But in that case its kernel
+            # would still answer TCP keepalive probes, and those answers have stopped.
             self.silent = SILENT_BEATS_MAX
         self.probe()
 

@@ -4,9 +4,9 @@ Handles dialling, hellos, heartbeats and backoff. The owner decides which connec
 prepares them for use. All connections share one session.
 
 Invariants: while no connection is open, all known addresses, including the caller's, are tried in
-turn; there is always a pause between two rounds; at most one task dials a node. After a hello goes
-unanswered, the next hello's `resumed` flag is not trusted: the first hello may have created a new,
-empty session.
+turn; there is always a pause between two rounds; at most one task dials a node. If a hello goes
+unanswered, the `resumed` flag in the response to the next hello is not trusted, because the first
+hello may have created a new, empty session.
 """
 
 from __future__ import annotations
@@ -215,7 +215,8 @@ class _PushForwarder:
         self.link: NodeLink | None = None
 
     def __call__(self, type_: int, request_id: int, body: bytes) -> None:
-        del request_id  # A push names its topic, and may serve several subscriptions.
+        # The id is not needed, because a push names its topic and may serve several subscriptions.
+        del request_id
         if self.link is None:
             return
         try:
@@ -295,7 +296,8 @@ class NodeLinks:
         loop = asyncio.get_running_loop()
         rng = self._runtime.rng
         backoff = Backoff(rng, first_s=REDIAL_FIRST_S, most_s=REDIAL_MOST_S)
-        # Start at a random address, because many clients share the same list.
+        # Start at a random address, so that the many clients with the same list do not all dial the
+        # same node.
         number = rng.randrange(len(self._owner.known_addresses()))
         tried = 0
         while not self._closing.is_set():
@@ -335,8 +337,9 @@ class NodeLinks:
             if within_s and link.open is None:
                 await self._until_urgent(link, self._runtime.rng.uniform(0.0, within_s))
             if loop.time() - link.lost_s < REDIAL_FIRST_S:
-                # Do not redial immediately: a dying node may accept the hello and never respond,
-                # and after an unanswered hello all registrations must be restored.
+                # Do not redial immediately. A dying node may accept the connection but never answer
+                # the hello, and an unanswered hello forces the client to restore all its
+                # registrations.
                 await self._sleep(backoff.next_pause_s())
             while not self._closing.is_set() and self._owner.is_needed(link):
                 if link.open is not None:
@@ -411,7 +414,7 @@ class NodeLinks:
             link = forwarder.link = self._adopt(channel, address, expected, hello)
             if hello.wants_applied:
                 # Announce that this client reports applied positions. Do so before subscribing,
-                # because the node waits only for subscribers that have announced it.
+                # because a node waits for a subscriber's reports only after this announcement.
                 channel.send(link.feeder.applied.begin())
             beats = link.beats = HeartbeatSchedule(hello)
             async with TaskGroup() as group:
@@ -442,8 +445,9 @@ class NodeLinks:
             channel, meant_for or self._owner.node_at(address), deadline
         )
         lost = self._unanswered.get(address)
-        # Track this hello until it is answered. It may create a new, empty session; if its response
-        # is lost, the node reports that session as resumed to the next hello.
+        # Track this hello until it is answered. The hello may create a new, empty session. If its
+        # response is lost, the node tells the next hello that the session was resumed, although the
+        # session has none of our registrations.
         if lost is not None and lost[0] != meant_for:
             meant_for = NodeId(0)
         self._unanswered[address] = meant_for, channel
@@ -467,8 +471,8 @@ class NodeLinks:
         node_id = NodeId(hello.node_id)
         if expected is not None and expected.node_id != node_id:
             if expected.open is None and expected.address == address:
-                # The address leads to several nodes. Stop using it for this link: a hello that
-                # reaches the wrong node replaces our existing connection to that node.
+                # The address leads to several nodes, so stop using it for this link. A hello that
+                # reaches the wrong node would replace our existing connection to that node.
                 expected.address = None
             raise UnavailableError(
                 f"expected node {expected.node_id} at {address}, but node {node_id} answered"

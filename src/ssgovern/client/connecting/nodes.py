@@ -2,8 +2,8 @@
 
 Decides which nodes are needed, picks the home node (which supplies the map and serves requests that
 have no key), and reacts to map changes and lost nodes. A node at which the client has instances is
-preferred as the home node: its connection needs frequent heartbeats anyway, so the other
-connections can stay quiet.
+preferred as the home node. The connection to such a node needs frequent heartbeats anyway, so the
+other connections can stay quiet.
 
 Invariants: the session is connected as long as any node responds; the map is fetched at most a few
 times per second; a node of another cluster is rejected, unless it is at one of the caller's
@@ -51,9 +51,9 @@ MAP_TIMEOUT_S = 1.0
 MAP_PAUSE_S = 0.2
 MAP_STUCK_FETCHES = 3
 MAP_STUCK_WITHIN_S = 2.0
-"""The map counts as stuck after `MAP_STUCK_FETCHES` fetches in a row change nothing.
+"""The longest pause between two map fetches that still count as being in a row.
 
-A longer pause than this between two fetches restarts the count.
+The map counts as stuck after `MAP_STUCK_FETCHES` fetches in a row change nothing.
 """
 MAP_SOURCES_MAX = 3
 """While the map is stuck, further nodes are dialled until this many are connected."""
@@ -164,8 +164,8 @@ class Nodes:
                 if fruitless >= MAP_STUCK_FETCHES:
                     self._consult_another()
                 if self.home is not None and not self.home.follows and not self.map.is_single:
-                    # The home node pushes map changes only after a request with `follow`, so keep
-                    # fetching until it has received one.
+                    # The home node pushes map changes only after it has received a request with
+                    # `follow` set. Keep fetching the map until such a request has reached it.
                     self.want_map()
             await asyncio.sleep(MAP_PAUSE_S)
 
@@ -260,8 +260,8 @@ class Nodes:
             shard = shard_of(*key)
             link = self.links.by_node.get(self.map.primary_of(shard))
             if link and not link.feeder.is_wanted and self._holdings_of().has_shard(shard):
-                # The instance keeps us connected to this node, so moving feeds here may save a
-                # connection to another node.
+                # Our instance keeps us connected to this node anyway. Moving subscriptions to this
+                # node may therefore save a connection to another node.
                 self._watches.rebalance_later()
             row = self.map.rows.get(shard)
             if row is not None and position.epoch < row.epoch and self._claims.on_led([shard]):
@@ -332,7 +332,8 @@ class Nodes:
                 )
             _logger.warning("%s now belongs to another cluster: starting over", address)
             self.map.start_over(hello.cluster_id)
-            # A node restored from a backup knows the session but may lack its later registrations.
+            # Do not trust that our session was resumed. A node restored from a backup knows the
+            # session, but may lack the registrations made after the backup.
             for each in self.links.by_node.values():
                 each.unsure = True
         self.map.cluster_id = hello.cluster_id
@@ -417,12 +418,14 @@ class Nodes:
         elif type_ == MessageType.HEARTBEAT:
             link.probe()
         elif type_ == MessageType.APPLIED:
-            # A request on the node is waiting for our applied positions.
+            # The node wants our applied positions now, because another client's request is waiting
+            # for them.
             now_s = asyncio.get_running_loop().time()
             if link.open is not None and (frames := link.feeder.applied.all_frames(now_s)):
                 link.open.send(frames)
         elif type_ == MessageType.DEREGISTER:
-            # Another client removed the instance: a later claim must not bring it back.
+            # Another client removed the instance. Forget it, so that a later claim does not
+            # register it again.
             removed = decode(native_pb2.DeregisterRequest, body)
             key = key_from_wire(removed.service)
             # Drop the instance on the next loop iteration: if the response to its registration has

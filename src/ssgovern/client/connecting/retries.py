@@ -1,7 +1,7 @@
 """The retry schedule of one call, up to its deadline.
 
-Decides when to retry; the caller decides whether a retry is safe. After an error that needs a newer
-shard map, any map change since the last attempt ends the pause.
+Decides when to retry; the caller decides whether a retry is safe. If an attempt failed because the
+shard map was out of date, the pause ends as soon as the map has changed.
 """
 
 from __future__ import annotations

@@ -72,7 +72,10 @@ class ClientMap:
         self.nodes: dict[NodeId, MapNode] = {}
         self.rows: dict[ShardId, ShardRoute] = {}
         self.is_single = True
-        """Whether at most one node is known, leaving no other to route to or to fail over to."""
+        """Whether at most one node is known.
+
+        If so, there is no other node to route or fail over to.
+        """
 
     def __repr__(self) -> str:
         return f"<ClientMap version={self.version} nodes={len(self.nodes)} rows={len(self.rows)}>"
@@ -127,7 +130,8 @@ class ClientMap:
             if old == row:
                 continue
             if old is not None and row.epoch < old.epoch and self.version:
-                # A newer update may contain an older row; epochs never decrease.
+                # Ignore a row with an older epoch. Even a newer update may contain one, but a
+                # shard's epoch must never decrease.
                 continue
             changed.append(shard)
             self.rows[shard] = row

@@ -1,10 +1,11 @@
 """Chooses the nodes that this client reads from: few of them, and different ones for each client.
 
-Pure. Every live, in-sync copy of a shard can serve it, so the choice is a set cover, solved
-greedily. The cover starts with the primaries of the client's own instances, which are connected
-anyway. Each client also ranks the nodes by rendezvous hashing of session and node. A higher rank
-can outweigh a small difference in coverage; otherwise all clients with the same subscriptions would
-choose the same nodes. A lost node is avoided for a while.
+Pure. Every live, in-sync copy of a shard can serve that shard, so finding few nodes that serve all
+needed shards is a set cover problem. It is solved greedily, starting with the primaries of the
+client's own instances, to which the client is connected anyway. Each client also ranks the nodes by
+rendezvous hashing of session and node. A node with a higher rank can win over one that serves
+slightly more shards. Otherwise all clients with the same subscriptions would choose the same nodes.
+A lost node is avoided for a while.
 
 Invariant: `improve` proposes a change only to fewer nodes, or to the same number of nodes with
 higher ranks, so the choice never oscillates.
@@ -19,7 +20,10 @@ from ssgovern.client.connecting.shard_map import NOBODY, ClientMap
 from ssgovern.model import NodeId, ShardId
 
 _RANK_WEIGHT = 2.0
-"""The score that the highest rank adds to a node; each shard that the node covers adds 1."""
+"""The weight of a node's rank in its score.
+
+The highest rank adds this much to the score, whereas each shard that the node can serve adds 1.
+"""
 
 
 class Spread:
@@ -39,7 +43,7 @@ class Spread:
         """Returns the shards in which the client has instances."""
         self._ranks: dict[NodeId, float] = {}
         self._avoided: dict[NodeId, tuple[float, float]] = {}
-        """For each node, when to stop avoiding it and when it failed, both in loop time."""
+        """For each avoided node, two loop times: when to stop avoiding it, and when it failed."""
 
     def avoid(self, node: NodeId, now_s: float, until_s: float) -> None:
         """Avoid a node until `until_s`."""
@@ -149,8 +153,8 @@ class Spread:
         """Return this client's preference for a node, from 0 to 1."""
         rank = self._ranks.get(node)
         if rank is None:
-            # A CRC would not do as the hash. It is linear, so all clients would rank the nodes
-            # almost alike.
+            # Do not use a CRC as the hash. A CRC is linear, so all clients would rank the nodes in
+            # almost the same order.
             digest = blake2b(self._session_id + node.to_bytes(8, "big"), digest_size=8).digest()
             rank = self._ranks[node] = int.from_bytes(digest, "big") / (1 << 64)
         return rank

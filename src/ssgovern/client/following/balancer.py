@@ -1,9 +1,9 @@
 """Client-side load balancing: chooses the instance for the next call.
 
 Pure: lists, time and randomness are passed in. All strategies choose among available instances. If
-there are none, they fall back to instances that are only unhealthy, because a health measurement
-can be wrong, unlike a reported status or an operator's decision. Recently failed instances are
-skipped while others remain.
+there are none, they fall back to instances that are unavailable only because they are unhealthy. A
+health measurement can be wrong, whereas an instance's own status and an operator's decision are
+deliberate. Instances that failed recently are skipped as long as there are others.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ AVOID_FIRST_S = 5.0
 """How long an instance is skipped after a failed call; doubles with each further failure."""
 AVOID_MOST_S = 60.0
 SAME_MOMENT_S = 1.0
-"""Failures this close together are assumed to share a cause outside the instances."""
+"""Failures within this many seconds are assumed to have one cause outside the instances."""
 
 
 class Strategy(StrEnum):
@@ -79,7 +79,8 @@ class Balancer:
             if near is not None:
                 return near
         chosen = self._pick(self._far, strategy, now_s)
-        # If all failed recently, choose among those that have had longest to recover.
+        # If all instances failed recently, choose among those that have had the most time to
+        # recover.
         return chosen or self._choose_least_recently_failed(now_s)
 
     def report_failure(self, instance_id: str, now_s: float) -> None:
@@ -88,7 +89,7 @@ class Balancer:
         if now_s > failure.avoid_until_s + AVOID_MOST_S:
             failure.count = 0
         elif now_s < failure.avoid_until_s:
-            # Calls that were already in flight fail together; count them once.
+            # Calls that were already in flight tend to fail together, so count them as one failure.
             failure.at_s = now_s
             return
         avoid_s = min(AVOID_MOST_S, AVOID_FIRST_S * 2.0**failure.count)
@@ -128,15 +129,16 @@ class Balancer:
         failed_s = {
             instance_id: f.at_s
             for instance_id, f in self._failures.items()
-            # Ignore old failures, or the one instance that never failed would get every call.
+            # Ignore old failures. Otherwise a single instance that has never failed would get every
+            # call.
             if now_s <= f.avoid_until_s + AVOID_MOST_S
         }
         chosen = self._far.weighted_random(failed_s.keys())
         if chosen is not None or not self._far.instances:
             return chosen
-        # All instances have failed. Choose among those that failed earliest, not just the first,
-        # which could not carry the load alone. The group widens as time passes since the latest
-        # failure.
+        # All instances have failed. Choose among a group of those that failed earliest, because the
+        # very first one could not carry the load alone. The more time has passed since the latest
+        # failure, the larger the group.
         at_s = [failed_s[instance.id] for instance in self._far.instances]
         until_s = min(at_s) + max(SAME_MOMENT_S, now_s - max(at_s))
         return self._far.weighted_random({i for i, at in failed_s.items() if at >= until_s})
@@ -187,10 +189,10 @@ class WeightedPool(Generic[W]):
         return instances[min(index, len(instances) - 1)]
 
     def next_in_turn(self, avoided: set[str]) -> W | None:
-        """Stride scheduling: pick the instance with the fewest calls relative to its weight.
+        """Pick the instance with the fewest calls relative to its weight.
 
-        Equal weights give plain round robin. Starting offsets are random, so that callers that
-        start together do not all call the same instance first.
+        This is known as stride scheduling. Equal weights give plain round robin. Starting offsets
+        are random, so that callers that start together do not all call the same instance first.
         """
         if self._schedule is None:
             self._schedule = self._new_schedule([])
@@ -206,7 +208,8 @@ class WeightedPool(Generic[W]):
             passed_over.append((usage, instance_id, instance))
         now = schedule[0][0] if schedule else 0.0
         for usage, instance_id, instance in passed_over:
-            # Advance a skipped instance's counter, or it would get every call until it caught up.
+            # Advance the counter of a skipped instance. Otherwise it would later get every call
+            # until its counter had caught up with the others.
             heapq.heappush(schedule, (max(usage, now), instance_id, instance))
         return chosen
 

@@ -53,7 +53,7 @@ _ENCODE_SLICE = 256
 _ASIDE = ".aside"
 _STAGED = ".staged"
 _COMMIT = "batch.commit"
-"""While this file exists, the staged files are complete and replace their predecessors."""
+"""A marker file. If it exists, the staged files are complete and must replace the old files."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,11 +135,15 @@ class Cache:
         self._note(view.key, (view, cluster_id))
 
     def hold(self, service: ServiceKey) -> None:
-        """Write neither a service's list nor its companions until `release`."""
+        """Stop writing a service's list and its companions to disk until `release` is called."""
         self._holds[service] += 1
 
     def release(self, service: ServiceKey, *, agrees: bool) -> None:
-        """End a hold. Unless the list and its companions agree now, discard their changes."""
+        """End a hold.
+
+        `agrees` says whether the list and its companions are now consistent with each other. If
+        they are not, their pending writes are discarded.
+        """
         if not agrees:
             for key in [key for key in self._dirty if self._is_held(key, {service})]:
                 del self._dirty[key]
@@ -208,12 +212,12 @@ class Cache:
 
     async def _flush(self) -> None:
         whole = [name for name, is_noted in self._whole.items() if not is_noted]
-        # A copy of the keys, so that constant changes cannot prolong the flush.
+        # Work on a copy of the keys, so that a steady stream of changes cannot prolong the flush.
         keys = list(self._dirty)
         try:
             await self._flush_singly(keys)
-            # Write the markers of rules before the batch: a cached list is usable only if its rules
-            # are marked as complete.
+            # Write the completeness markers of rules before the batch, because a cached list is
+            # usable only if its rules are marked as complete.
             await self._flush_markers([each for each in whole if each not in self._of_services])
             await self._flush_batch()
             await self._flush_markers([each for each in whole if each in self._of_services])
@@ -256,7 +260,8 @@ class Cache:
         }
         if not batch:
             return
-        # Write rules before instances, because other clients may read the directory meanwhile.
+        # Write rules before instances. Another client may read the directory meanwhile, and must
+        # not find new instances with old rules.
         copies = [self._copy_of(*batch[key]) for key in sorted(batch, key=_is_list)]
         for key in batch:
             del self._dirty[key]
@@ -346,8 +351,8 @@ class Cache:
         try:
             await self._disk.append(aside, [content], sync=True)
         except OSError:
-            # If the temporary file cannot be removed, the next write appends to it. Readers ignore
-            # the result, because its checksum is wrong.
+            # If the temporary file cannot be removed, the next write appends to it. Readers then
+            # ignore the resulting file, because its checksum is wrong.
             with contextlib.suppress(OSError):
                 await self._disk.remove(aside)
             raise

@@ -1,10 +1,11 @@
 """Maintains this client's subscriptions on one node, across reconnects.
 
-A feed covers some shards of a watch on one node; `Watches` chooses the node.
+A feed is the part of a watch that one node supplies, and covers some of the watch's shards.
+`Watches` chooses the node.
 
-Invariants: a feed is current only after the node has sent each of its services on this connection,
-at a position no older than the client's view and its own acknowledged writes; a lagging node is
-polled with backoff until it has caught up.
+Invariants: a feed is current only after the node has sent each of the feed's services on this
+connection, at a position that is older than neither the client's view nor the client's acknowledged
+writes; a lagging node is polled with backoff until it has caught up.
 """
 
 from __future__ import annotations
@@ -262,10 +263,12 @@ class Feeder:
     ) -> None:
         """Determine which services of a pattern the node has yet to send.
 
-        The node pushes services one by one with no end marker, so list them and wait for those not
-        yet received. The node does not push a service that is empty in its copy, unless the
-        subscribe request named that service. If another node has sent us such a service since the
-        request, fetch the service from this node with a GET.
+        The node pushes services one by one and does not mark the last one. So this method asks the
+        node for a list of the services, and the feed then waits for those that have not arrived.
+
+        The node does not push a service that is empty in its copy, unless the subscribe request
+        named that service. If another node has sent us such a service since the request, the
+        service is fetched from this node with a GET.
         """
         listed = dict.fromkeys(await self._list(channel, pattern, self._mask(feed)))
         while feed.received is not None:
@@ -281,8 +284,8 @@ class Feeder:
         if feed.received is None:
             # The feed was stopped for a resubscription in the meantime.
             return
-        # A request to a single node has no shard mask, so the response may include other feeds'
-        # shards.
+        # Filter by shard. A request to a single node has no shard mask, so the response may include
+        # services that belong to other feeds.
         mine = (key for key in listed if shard_of(*key) in feed.shards)
         expected = (*mine, *self._owner.loaded_of(feed))
         feed.awaited = {key: None for key in expected if key not in feed.received}

@@ -5,12 +5,14 @@ changes the list, so an outage never empties it; the position never decreases un
 switches clusters; a delta is applied only if it follows the current position, and any other newer
 delta is a gap that requires a snapshot.
 
-Several nodes, some lagging, may push the same service. They share one log, so positions compare as
-(epoch, revision): a newer epoch wins even with a lower revision, because the old epoch's later
-entries were truncated. A snapshot, delta or `Current` older than the view changes nothing and does
-not make the feed current (`Feed.behind`). Each node sends deltas without gaps after its first
-message. They can therefore be applied once the view has reached the position of that message,
-whichever node brought the view there.
+Several nodes, some lagging, may push the same service. All these nodes have copies of one log, so
+their positions can be compared as (epoch, revision). A newer epoch wins even with a lower revision,
+because the old epoch's later entries were truncated. A snapshot, delta or `Current` older than the
+view changes nothing and does not make the feed current (`Feed.behind`).
+
+After its first message, each node sends deltas without gaps. So a node's deltas can be applied once
+the view has reached the position of that first message, even if it was another node that brought
+the view up to that position.
 """
 
 from __future__ import annotations
@@ -40,7 +42,7 @@ class CompanionRevisions(NamedTuple):
     revision: int
     """The revision of the list."""
     needed: Mapping[str, int]
-    """By name, the revision that the client's copy of each companion must have reached."""
+    """For each companion's name, the revision that the client's copy of it must have reached."""
 
 
 class ServiceView:
@@ -63,7 +65,10 @@ class ServiceView:
         """The position of the list; ORIGIN if it belongs to no known log."""
         self.loaded = False
         self.users: tuple[Callable[[str], Usage | None], ...] = ()
-        """Readers that may reject a version. Each is called with the topic's name; see `usage`."""
+        """One callback for each reader that may reject a version; see `usage`.
+
+        Each callback receives the topic's name.
+        """
         self.companions: CompanionRevisions | None = None
         self._by_id: dict[str, Instance] = {}
         self._ordered: tuple[Instance, ...] | None = ()
@@ -79,7 +84,8 @@ class ServiceView:
     def instances(self) -> tuple[Instance, ...]:
         """The list, in the order of ids. The same object until it changes."""
         if self._ordered is None:
-            # Store the dict sorted too: nearly sorted input makes the next sort fast.
+            # Keep the dict sorted as well. It is then nearly sorted after the next change, which
+            # makes the next sort fast.
             by_id = self._by_id
             self._by_id = {each: by_id[each] for each in sorted(by_id)}
             self._ordered = tuple(self._by_id.values())
@@ -125,7 +131,7 @@ class ServiceView:
         """Record the companion revisions of the push just handled, unless the push was ignored."""
         if position == self.position:
             # A companion may have changed after the list's revision. The list does not depend on
-            # such a change, so cap each revision.
+            # such a change, so limit each companion's revision to the list's revision.
             needed = {name: min(revision, position.revision) for name, revision in changed_at}
             self.companions = CompanionRevisions(position.revision, needed)
 
@@ -180,12 +186,13 @@ class ServiceView:
     def on_current(self, position: LogPosition) -> Gap | None:
         """Note that the list is still the same at `position`."""
         if not self.loaded or self.known == ORIGIN:
-            # The node reports "unchanged", but we have no list at a known position to confirm.
+            # The node reports that the list is unchanged, but we have no list at a known position
+            # that this report could refer to.
             self._gap = True
             return GAP
         if position > self.position and position.revision < self.position.revision:
-            # A newer epoch with a lower revision: our list includes entries, received from another
-            # node, that have since been truncated.
+            # The position has a newer epoch but a lower revision than ours. So our list includes
+            # entries that we received from another node and that have since been truncated.
             self._gap = True
             return GAP
         self.position = max(self.position, position)
@@ -261,7 +268,10 @@ class PositionView(ServiceView):
         upserted: Iterable[Instance],
         removed_ids: Iterable[str],
     ) -> Change | Gap | None:
-        """Advance the position and mark the list as not empty: empty lists come as snapshots."""
+        """Advance the position, and mark the list as not empty.
+
+        A delta never empties a list, because nodes send an empty list as a snapshot.
+        """
         outcome = super().on_delta(since, position, (), ())
         if isinstance(outcome, Change):
             self._is_empty = False

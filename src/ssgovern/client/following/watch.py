@@ -30,7 +30,7 @@ Target: TypeAlias = ServiceKey | Pattern
 
 @dataclass(frozen=True, slots=True)
 class ShardPattern(Pattern):
-    """A pattern `@SERVICE/...`, followed only in the shard of that service."""
+    """A pattern of the form `@SERVICE/...`, which is followed only in the shard of SERVICE."""
 
     features: str = ""
     """Reported to the node with the subscription."""
@@ -121,8 +121,8 @@ class Watch:
     def is_loaded(self) -> bool:
         """Whether there is a list to show, current or not.
 
-        A pattern counts as loaded only once all its services were loaded, not when other watches
-        happen to have loaded some of them.
+        A pattern counts as loaded only once all its services have been loaded. It is not enough
+        that other watches happen to have loaded some of them.
         """
         if isinstance(self.target, Pattern):
             return self.was_whole
@@ -226,7 +226,7 @@ class Feed:
         self.awaited = self.received = None
 
     def narrow(self) -> bool:
-        """Stop waiting for shards that moved to other feeds; return True if the feed settles."""
+        """Stop waiting for shards that moved to other feeds; return True if that ends the wait."""
         if self.is_current or not (self.awaited or self.behind or self.outdated):
             return False
         shards = self.shards
@@ -266,7 +266,8 @@ class Feed:
             # resubscribe.
             self.feeder.ask(self)
         elif target is not None and at >= target[0]:
-            # Revisions are per shard, so any service shows how far the node has caught up.
+            # All services of a shard share one sequence of revisions, so a push for any of them
+            # shows that the node has caught up.
             del self.behind[shard]
 
     def expect(self, key: ServiceKey) -> None:

@@ -50,11 +50,14 @@ KNOWN_BYTES_MAX = 512 << 10
 EMPTY_KEPT_S = 600.0
 """Pattern watches evict a service after it has been empty this long.
 
-The time is chosen to be longer than any replica's lag.
+This time is longer than any replica's lag.
 """
 REBALANCE_FIRST_S = 5.0
 REBALANCE_LAST_S = 30.0
-"""The longest delay before working feeds are moved; random, so clients do not move at once."""
+"""The longest delay before feeds that work are moved to better nodes.
+
+The actual delay is random, so that clients do not all move at once.
+"""
 
 
 class FeederHost(Protocol):
@@ -159,7 +162,8 @@ class Watches:
     def _outdated(self, watch: Watch) -> Iterator[_Entry]:
         target, acknowledged = watch.target, self._acknowledged
         for key in acknowledged.within(target) if isinstance(target, Pattern) else [target]:
-            # Create the entry if necessary: a lagging node would not list the service.
+            # Create the entry if there is none yet. A lagging node would not list the service, so
+            # no push would create it.
             entry = self._entry(key)
             if entry.view.position < acknowledged.of(key):
                 yield entry
@@ -238,8 +242,9 @@ class Watches:
         if self.cache is None:
             return
         if isinstance(watch.target, ShardPattern):
-            # Most such patterns match no topic, so the loop below would never check the marker.
-            # With the marker, the empty result is usable without a node.
+            # Check the completeness marker here. Most such patterns match no topic, so the loop
+            # below would never check it. If the marker exists, the empty result can be used without
+            # asking a node.
             watch.was_whole = self.cache.has_all(watch.target)
         if isinstance(watch.target, Pattern):
             for kept in self.cache.load_matching(watch.target):
@@ -319,7 +324,7 @@ class Watches:
             self._rebalancing = asyncio.get_running_loop().call_later(pause_s, self.rebalance)
 
     def _place(self, watches: Iterable[Watch], only: Collection[NodeId] | None = None) -> None:
-        """Find nodes for shards without a good feed, and for those on nodes outside `only`.
+        """Find nodes for the shards that have no good feed, or whose node is not in `only`.
 
         Old feeds serve until the new ones are current.
         """
@@ -421,7 +426,7 @@ class Watches:
             return
         _logger.warning("subscription to %s was refused: %s", watch.target, error)
         self._drop(watch)
-        # The watch may have been current through another node until now.
+        # Mark the watch as stale from now on. Until now another node may have kept it current.
         watch.became_stale(self._runtime.wall_ms())
         watch.fail(error)
 
@@ -533,7 +538,8 @@ class Watches:
             for feed in overtaken:
                 feeder.ask(feed)
             return
-        # Slice the protobuf containers for speed: a direct loop ends with an internal IndexError.
+        # Slice the protobuf containers for speed. A direct loop over one ends by raising an
+        # IndexError internally, which is slow.
         upserted = entry.view.read(push.upserted[:], push.service_revision)
         outcome = entry.view.on_delta(push.since, position, upserted, push.removed[:])
         if push.HasField("companions"):

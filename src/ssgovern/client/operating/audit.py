@@ -1,8 +1,8 @@
 """Merges the audit logs of all nodes into pages, newest first.
 
-Each node numbers its own entries. Invariants: paging returns each entry that existed at the first
-page exactly once, regardless of clock skew and concurrent writes; a node that does not respond is
-reported, and its entries appear on a later page if it recovers.
+Each node numbers its own entries. Invariants: every entry that existed when the first page was read
+is returned exactly once, regardless of clock skew and concurrent writes; a node that does not
+respond is reported, and its entries appear on a later page if it recovers.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from ssgovern.wire.pb import native_pb2
 _PLACE = re.compile(r"([0-9]{1,10})\.([0-9]{1,19})")
 
 Places = Mapping[int, int]
-"""A cursor per node: entries below this number have not been returned yet."""
+"""For each node, a cursor: the node's entries below this number have not been returned yet."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,7 +114,7 @@ class AuditTail:
 
         Raises only errors that a retry cannot fix.
         """
-        # Every call counts as the first until a node has responded.
+        # Until some node has responded, treat every call as the first call.
         is_first = not self._last_numbers
         if not self._began_ms:
             self._began_ms = self._session.runtime.wall_ms()

@@ -1,8 +1,8 @@
 """Lists the subscribers of a topic, and waits until all of them have applied a change.
 
 Each node reports only on its own subscribers, so all live nodes are queried. Invariants: no call
-outlives its deadline; a delivery is complete only if every live node confirmed it within
-`CONFIRM_S`, so that no subscriber can have moved between two nodes unnoticed.
+outlives its deadline; a delivery is complete only if all live nodes confirmed it within one period
+of `CONFIRM_S`, so that no subscriber can have moved between two nodes unnoticed.
 """
 
 from __future__ import annotations
@@ -55,7 +55,10 @@ MARGIN_S = 0.3
 """Nodes are asked to respond this long before the caller's deadline."""
 PAUSE_S = 0.1
 REJECTED_S = 1.5
-"""Minimum wait before reporting a rejection: a subscriber may withdraw it with its next beat."""
+"""The minimum time to wait before reporting that a subscriber rejected a version.
+
+The subscriber may still withdraw its rejection with its next heartbeat.
+"""
 
 
 def queried_nodes(session: ClientSession) -> list[NodeId]:
@@ -183,7 +186,8 @@ def _delivery(
         and all(each.applied for each in responses.values()),
         subscribers=sum(each.subscribers_total for each in responses.values()),
         lacking=merged(lacking),
-        # A subscriber may be counted by two nodes: subtract the duplicates found in the samples.
+        # Two nodes may count the same subscriber, so subtract the duplicates that appear in the
+        # nodes' lists of named subscribers.
         lacking_total=sum(each.lacking_total for each in responses.values())
         - (len(lacking) - len(named)),
         silent=merged(silent),
@@ -201,7 +205,7 @@ def _is_older(error: SsGovernError) -> bool:
 
 
 def _raise_if_refused(error: SsGovernError) -> None:
-    """Raise `error` if neither a retry nor another node would avoid it."""
+    """Raise `error` if it is permanent: neither a retry nor asking another node would help."""
     if (
         error.retry is Retry.NEVER
         and not _is_older(error)

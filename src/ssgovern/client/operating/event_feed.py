@@ -1,11 +1,11 @@
 """Streams the events of the whole cluster, across failovers and without duplicates.
 
-One task per live node long-polls it from a cursor. Events from before the feed opened are skipped,
-even when a node joins later.
+For each live node, one task long-polls the node's events and keeps a cursor into them. Events from
+before the feed opened are skipped, even when a node joins later.
 
 Invariants: the queue is bounded, and polling pauses while it is full; if events are evicted before
 they are read, the reader gets a MISSED event; the feed fails only when all nodes reject it, because
-one node may not have received a new permission yet.
+a single node may simply not have learned of a new permission yet.
 """
 
 from __future__ import annotations

@@ -256,7 +256,7 @@ class EventFilter:
 
 
 class SeenEvents:
-    """Detects duplicates by remembering, per shard, the newest position and the events at it."""
+    """Detects duplicate events by remembering each shard's newest position and its events."""
 
     __slots__ = ("_places",)
 
@@ -272,7 +272,8 @@ class SeenEvents:
         if event.position < position:
             return False
         if event.position > position:
-            # A newer epoch counts as later even with a lower revision, as after log truncation.
+            # A position with a newer epoch counts as later even if its revision is lower, which
+            # happens after the log was truncated.
             self._places[place] = event.position, {which: None}
             return True
         if which in seen:

@@ -38,7 +38,8 @@ class BatchRegistration:
         self._by_shard = False
         """Whether to send a separate batch for each shard.
 
-        A node rejects a whole request if one of its shards is unavailable.
+        This is needed because a node rejects a whole request if any shard in the request is
+        unavailable.
         """
 
     async def register(self, wanted: Sequence[Wanted], deadline: float) -> list[Outcome]:

@@ -1,12 +1,13 @@
 """Restores this client's registrations after a lost session or a failover.
 
-There are two paths. If a node opened a new session, the instances it lacks are registered again
-before any other request, unless its disk is full. If a shard has a new primary, the client sends a
-claim: the node lists the missing instances, and only those are registered.
+There are two paths. If a node has opened a new session, the client registers the missing instances
+again before it sends any other request, unless the node's disk is full. If a shard has a new
+primary, the client sends a claim: the node lists the missing instances, and only those are
+registered.
 
 Invariants: a shard stays due (in need of a claim) until its current primary has responded; an
 instance that the caller removed, or that another client has since replaced, is never registered
-again; claims are jittered across the clients of a failed node.
+again; the clients of a failed node send their claims after random delays.
 """
 
 from __future__ import annotations
@@ -79,8 +80,8 @@ class ShardClaims:
         self._due: dict[ShardId, object] = {}
         """Shards that need a claim.
 
-        The value is replaced whenever a shard becomes due, so a running claim can detect that
-        another one is needed.
+        The value is a marker object, which is replaced each time the shard needs a claim. A claim
+        in progress can thus detect that another claim is needed after it.
         """
         self._conflicts: dict[ShardId, float] = {}
         """Shards in which another session owns one of our instances, and when to stop claiming."""
@@ -141,10 +142,12 @@ class ShardClaims:
             for shard in shards:
                 self._due.pop(shard, None)
                 self._conflicts.pop(shard, None)
-            # Bound the wait: a disk may stay full for long, and the node can still serve reads.
+            # Limit the time spent on restoring. The node's disk may stay full for a long time, and
+            # the node could serve our reads meanwhile.
             until_s = asyncio.get_running_loop().time() + RESTORE_TIMEOUT_S
             if claim_first:
-                # Re-register only missing instances, so later updates to the others are kept.
+                # Register only the missing instances again, so that later updates to the other
+                # instances are not overwritten.
                 for claimed in _in_claims(held):
                     try:
                         await self._claim_batch(channel, claimed, until_s)
@@ -195,8 +198,8 @@ class ShardClaims:
             settled = [await self._claim(channel, [shard]) for shard in shards]
             return all(settled)
         for shard, cause in due.items():
-            # A different marker means that the shard became due again during the claim, because its
-            # primary changed or a registration failed.
+            # If the marker has changed, the shard became due again during this claim, because its
+            # primary changed or a registration failed. The shard then stays due.
             if self._due.get(shard) is cause:
                 self._due.pop(shard, None)
                 self._conflicts.pop(shard, None)
@@ -248,8 +251,8 @@ class ShardClaims:
             while (held := await self._register_once(channel, held)) and loop.time() < until_s:
                 await channel.wait_lost(backoff.next_pause_s())
         except DeadlineExceededError as error:
-            # Writes hang on the node, for example on a stalled disk. Keep the connection for other
-            # requests.
+            # Writes hang on this node, for example because its disk has stalled. Keep the
+            # connection, because other requests may still succeed.
             _logger.warning("%d instances were not registered again yet: %s", len(held), error)
         self._make_due(shard_of(*key) for key, _ in held)
 

@@ -45,8 +45,8 @@ async def drain_instance(
 ) -> tuple[Delivery, native_pb2.DeregisterResponse | None]:
     """Drain an instance; return the result of the wait, and any deregister response."""
     if as_owner:
-        # An owner sets the status instead of `out_of_service`, which survives re-registration and
-        # would keep the restarted process out of traffic too.
+        # An owner sets the status instead of `out_of_service`. That flag would survive a new
+        # registration, and so would keep the restarted process out of traffic too.
         change = native_pb2.InstanceChange(status=model_pb2.STATUS_STOPPING)
     else:
         change = native_pb2.InstanceChange(out_of_service=True)

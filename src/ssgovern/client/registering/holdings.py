@@ -67,7 +67,10 @@ class Holdings:
     def registrations(
         self, held: Iterable[tuple[ServiceKey, str]], made: dict[tuple[ServiceKey, str], Instance]
     ) -> Iterator[native_pb2.Registration]:
-        """Lazily yield messages for the instances still held; record the values used in `made`."""
+        """Lazily yield a registration for each instance that is still held.
+
+        The value that each registration was built from is stored in `made`.
+        """
         for each in held:
             if (instance := self._held.get(each)) is not None:
                 made[each] = instance

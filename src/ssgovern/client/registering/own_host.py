@@ -68,7 +68,8 @@ class OwnHost:
     def on_moved(self, old: str, new: str) -> None:
         """Start moving instances from the old local address to the new one."""
         is_running = self.task is not None and not self.task.done()
-        # A move in progress may still put an instance at the old address.
+        # There is nothing to do if no instance is at the old address, unless a move is in progress:
+        # that move may still put an instance there.
         if not is_running and all(each.instance.host != old for each in self._following.values()):
             return
         if self._moves.get(old) == new:

@@ -26,7 +26,7 @@ from ssgovern.runtime.tasks import cancelled
 DRAIN_S = 5.0
 """How long a drain waits for subscribers; below the 10 s that Docker allows for stopping."""
 GRACE_S = 1.0
-"""Time for calls that were in flight when the last subscriber applied the change."""
+"""The time allowed for calls that were in flight when the last subscriber applied the change."""
 _PAUSE_S = 2.0
 _AWAY_S = 2.0
 """How long shutdown waits for a connection; enough for a node to restart."""
@@ -53,8 +53,8 @@ class Presence:
     the block also opens and closes the client.
 
     `log` receives a `logging` level and a message for operators. `listens_at` checks whether the
-    program is reachable at a local address. Raises the errors that `register` would raise for these
-    values.
+    program is reachable at a local address. The constructor raises the errors that `register` would
+    raise for the same arguments.
     """
 
     def __init__(

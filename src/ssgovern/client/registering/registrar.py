@@ -1,8 +1,9 @@
 """Registers instances and keeps them alive on behalf of clients that have no session. Not public.
 
-The HTTP API and the simulator's lease client both use it; it knows nothing of HTTP. An owner proves
-itself with the secret of a lease. The instances do not belong to the session that carries the
-requests: they are neither registered again when it is lost nor removed when it closes.
+The HTTP API and the simulator's lease client both use this module, which knows nothing of HTTP. A
+client proves that it owns an instance by presenting the secret of a lease. The instances do not
+belong to the session that carries the requests: they are not registered again when that session is
+lost, and not removed when it closes.
 
 Every request goes to the shard's primary, which validates it. A conditional request is not retried
 after a lost response: its condition would be checked against the result of the first attempt.
