@@ -504,17 +504,17 @@ class Node:
         )
 
     def _restore_sessions(self) -> None:
-        """Give every session that owns something a full time to live on this node.
+        """Give a full time to live to every session that owns something on this node.
 
-        Called just before listening, so that recovery time does not count against clients that
-        could not send heartbeats.
+        This is called just before the node listens. Clients cannot send heartbeats during recovery,
+        so that time must not count against them.
         """
         now_ms = asyncio.get_running_loop().time() * 1000.0
         self.registry.sessions.start(now_ms)
         self.registry.claim_shards(self.host.primaries, now_ms)
         if self._config.durability_interval_ms:
-            # Writes are acknowledged before the fsync, so a power cut may have lost any session's
-            # latest registrations.
+            # In this mode writes are acknowledged before the fsync, so a power cut may have lost
+            # the latest registrations of any session.
             self.registry.sessions.mark_all_incomplete()
 
     # --- serving ---------------------------------------------------------------------------

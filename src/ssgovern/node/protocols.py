@@ -1,7 +1,7 @@
 """Opens a port for each enabled protocol of another registry.
 
-It needs the HTTP libraries, so it is imported only if there is such a port. Invariant: the ports
-are open only while the node serves, so that at other times clients move on to the next node.
+This module needs the HTTP libraries, so it is imported only if there is such a port. Invariant: the
+ports are open only while the node serves, so that at other times clients move on to the next node.
 """
 
 from __future__ import annotations

@@ -69,8 +69,8 @@ class PushDriver:
     async def _check_waits(self, server: NativeServer) -> None:
         """Check the requests that wait for subscribers, one per loop iteration.
 
-        A check may scan thousands of subscribers. So after each check, this task sends pushes for
-        as long as the check took.
+        A check may scan thousands of subscribers. So that pushes are not starved, this task spends
+        up to the same amount of time on pushes after each check.
         """
         applied, now = self._push.applied, asyncio.get_running_loop().time
         for wait in applied.waiting():
@@ -93,8 +93,8 @@ class PushDriver:
         for start in range(0, len(audience), limits.FAN_OUT_SLICE):
             batch = audience[start : start + limits.FAN_OUT_SLICE]
             if self._sent + len(batch) > limits.FAN_OUT_SLICE:
-                # `_sent` carries over from one change to the next, so that many changes with few
-                # subscribers each also yield to the event loop.
+                # Yield to the event loop. `_sent` is not reset between changes, so the task also
+                # yields if there are many changes with only a few subscribers each.
                 await asyncio.sleep(0)
                 self._sent = 0
             self._sent += len(batch)

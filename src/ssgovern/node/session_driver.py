@@ -24,7 +24,7 @@ log = logging.getLogger("ssgovern.sessions")
 
 _USUAL_LATENESS_S = 0.002
 _TICKS_UNTIL_LOST = 20
-"""Ticks between scans for persistent instances past their retention."""
+"""Ticks between two scans for persistent instances whose retention time has expired."""
 
 
 class SessionDriver:

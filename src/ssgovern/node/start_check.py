@@ -1,8 +1,8 @@
 """Implements `ss-govern server --check`: finds faults that would keep a node from starting.
 
 It checks certificates, directories, the owner of the data, access control, and addresses.
-Invariants: nothing is created or changed; a node that is running with this configuration is not a
-fault, although it uses the data directory and the ports.
+Invariants: nothing is created or changed; if a node is already running with this configuration, its
+use of the data directory and the ports is not reported as a fault.
 """
 
 from __future__ import annotations

@@ -59,7 +59,7 @@ def follow(access: Access, metadata: Metadata) -> None:
 
 
 def know_nodes(access: Access, me: PeerIdentity, secrets: ClusterSecrets) -> None:
-    """Authenticate other nodes with the same secrets on peer links and client connections."""
+    """Keep the peer links' secrets equal to the accepted ones, and let `access` report them."""
 
     def on_change(accepted: Secrets) -> None:
         me.secrets = accepted

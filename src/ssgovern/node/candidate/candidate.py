@@ -34,7 +34,8 @@ GROUP = b"metadata"
 def settings_at_founding(config: ServerConfig, voters: int) -> ClusterSettings:
     """Return the settings of a new cluster.
 
-    They select the newest format, because a new cluster has no nodes that run an older release.
+    These settings select the newest format version, because a new cluster has no nodes that run an
+    older release.
     """
     return ClusterSettings(
         capabilities=with_entries(built_in=True),
@@ -131,8 +132,8 @@ class Candidate:
             settings=SETTINGS,
         )
         if tuple(raft.log.config.all_voters()) == (me.node_id,) and not config.cluster.join:
-            # No other node can lead, so there is no election timeout to wait for. A node with
-            # `cluster.join` still waits, so that it has time to dial the nodes listed there and
+            # This node is the only voter, so it need not wait for an election timeout. A node with
+            # `cluster.join` waits anyway. That gives it time to dial the nodes listed there, and to
             # report if they belong to another cluster.
             raft.campaign()
         settings = settings_at_founding(config, len(voters))

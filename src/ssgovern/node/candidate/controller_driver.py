@@ -4,14 +4,16 @@ Decisions are made one at a time, because each must see the result of the previo
 is appended directly after the last replayed entry, and must be replayed before the next one is
 made. Heartbeats wait neither for decisions nor for the disk.
 
-Leases (the arithmetic is in `controller.settings`) are granted only if a majority confirmed this
-leader within `CONTROLLER_CONFIRMED_MS`. Any successor is elected after that confirmation, so it
-knows how long to wait until all earlier leases have expired. This holds even if the old controller
-is partitioned, paused or unaware of being replaced. A node gets no lease while its fencing is being
-appended. Stalls of the local event loop do not count towards heartbeat timeouts.
+Leases are granted only if a majority confirmed this leader within the last
+`CONTROLLER_CONFIRMED_MS`. Any successor is elected after that confirmation, so the successor knows
+how long to wait until all earlier leases have expired (see `controller.settings`). This holds even
+if the old controller is partitioned, paused or unaware of being replaced. A node gets no lease
+while the entry that fences it is being appended. Stalls of the local event loop do not count
+towards heartbeat timeouts.
 
 If the outcome of an append is unknown, the controller steps down. The next controller, here or
-elsewhere, finds the outcome in the log. Consensus and links are behind interfaces.
+elsewhere, finds the outcome in the log. This module uses Raft and the peer links only through
+interfaces.
 """
 
 from __future__ import annotations
@@ -176,8 +178,8 @@ class ControllerDriver:
     def _note_running(self) -> float:
         """Extend deadlines by the length of any event loop stall, and return the current time.
 
-        Called before every timeout check, because after a stall that check may run before
-        `_watch_stalls` does.
+        This is called before every timeout check. After a stall, such a check may run before
+        `_watch_stalls` has noticed the stall.
         """
         now_ms = self._now_ms()
         late_ms = now_ms - self._last_run_ms - limits.CONTROLLER_PASS_MS
@@ -396,8 +398,8 @@ class ControllerDriver:
         request = _request_of(type_, body)
         _check_source(source, request.node)
         if isinstance(request, NodeRegistration):
-            # Raft membership decides whether the node is a candidate, whatever its own
-            # configuration says.
+            # The node counts as a candidate if it is a Raft member, regardless of its own
+            # configuration.
             request = replace(request, candidate=request.node in self._members())
         sentence, index = await self._decide(request)
         if not isinstance(request, NodeRegistration):
@@ -423,7 +425,7 @@ class ControllerDriver:
         if node in controller.state.retired:
             raise FencedError(f"node {node} has left the cluster", node=node, left=1)
         if known is None or known.session < heartbeat.session:
-            # This controller does not know the session, so a newer controller granted it.
+            # This controller does not know the session, so a newer controller must have granted it.
             raise self._not_controller()
         now_ms = self._note_running()
         positions = {

@@ -37,12 +37,13 @@ class Founder:
         claims: Callable[[], Mapping[NodeId, Claim]],
         inherited: Callable[[], tuple[NodeRegistration, ShardMap] | None] = lambda: None,
     ) -> None:
-        """Prepare to found a cluster with `settings`. It places shards once all candidates join.
+        """Prepare to found a cluster with `settings`.
 
-        `claims` returns the cluster ids of every connected candidate, including this one.
-        `inherited` returns this node's registration and shard map from its time as a single node,
-        or None if the node has none or has not read them yet. That callback raises ConfigError if
-        the cluster would lack a required admin.
+        The new cluster places its shards once all candidates have joined. `claims` returns the
+        cluster ids of every connected candidate, including this one. `inherited` returns this
+        node's registration and shard map from its time as a single node, or None if the node has
+        none or has not read them yet. That callback raises ConfigError if the cluster would lack a
+        required admin.
         """
         check_settings(settings)
         self.trouble = ""

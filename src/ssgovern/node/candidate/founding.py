@@ -1,9 +1,9 @@
 """Decides when a cluster may be founded, and with which id. Pure.
 
 The leader waits for every candidate, to be sure that none already belongs to a cluster and to learn
-which have single-node data. At most one candidate may have such data, since data cannot be merged.
-The cluster adopts that node's cluster id and data, and that node must lead the founding, because
-only it knows the epochs of its shards.
+which of them have data from running as a single node. At most one candidate may have such data,
+since data cannot be merged. The cluster adopts that node's cluster id and data, and that node must
+lead the founding, because only it knows the epochs of its shards.
 """
 
 from __future__ import annotations

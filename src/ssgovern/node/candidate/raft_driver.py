@@ -117,7 +117,7 @@ class RaftDriver:
         self._tick_times: deque[float] = deque(
             [self._loop.time()], maxlen=4 * raft.state.settings.election_ticks
         )
-        """The loop time of each recent tick. The last one is that of the core's current tick."""
+        """The loop time at which each recent tick happened. The core's current tick comes last."""
         self._role = (raft.term, raft.leader_id, False)
         self._waiters: dict[int, _Waiter] = {}
         self._reads = 0
@@ -162,7 +162,7 @@ class RaftDriver:
 
     @property
     def confirmed_at(self) -> float:
-        """Return the `loop.time()` as of which this node's leadership is confirmed.
+        """Return the latest `loop.time()` at which this node is known to have been the leader.
 
         A majority acknowledged this leader after the returned time, so no successor had been
         elected by then. Only the local clock is used. Returns 0.0 if this node is not the leader.
@@ -200,7 +200,7 @@ class RaftDriver:
     # --- requests --------------------------------------------------------------------------
 
     async def append(self, body: bytes, *, after: int) -> int:
-        """Commit an entry, provided no record follows index `after`. See `MetadataLog.append`."""
+        """Commit an entry, unless the log has a record after `after`. See `MetadataLog.append`."""
         assert body, "an empty body is reserved for Raft's internal entries"
         if len(body) > limits.METADATA_ENTRY_BYTES_MAX:
             raise LimitExceededError(
@@ -231,7 +231,8 @@ class RaftDriver:
         if result is Refusal.NOT_CAUGHT_UP and set(voters) <= {*self.candidates, *self.learners}:
             raise OverloadedError("a learner has not caught up yet; nothing was done")
         index = await self._outcome(self._accepted(result))
-        # Joint consensus: the final configuration follows once the joint one commits.
+        # With joint consensus, a change takes two entries. The final configuration is appended once
+        # the joint configuration has committed, so wait for the final one too.
         raft_log = self._raft.log
         last, term = raft_log.config_index, raft_log.term_at(raft_log.config_index)
         if last > self.applied_index and term is not None:

@@ -110,8 +110,8 @@ class RaftStorage:
         storage._snapshot_index = snapshot.index
         replay.check(snapshot)
         if not replay.continues(snapshot):
-            # The node crashed after it stored a received snapshot, but before it wrote the record
-            # that restarts the log there.
+            # The node crashed after it had stored a received snapshot, but before it wrote the
+            # record that restarts the log at the snapshot's index. Write that record now.
             await wal.append_first([_begins_anew(snapshot)])
             replay.entries.clear()
         return storage, Recovered(replay.hard, snapshot, replay.entries)
@@ -170,9 +170,10 @@ class RaftStorage:
         self._promises += 1
 
     async def mark(self) -> None:
-        """Record that the last batch is durable, to distinguish corruption from a torn write.
+        """Record that the last batch is durable.
 
-        Raises DiskFullError (nothing is lost), StorageFailedError.
+        Recovery needs this record to tell corruption from a torn write. Raises DiskFullError
+        (nothing is lost), StorageFailedError.
         """
         async with self._wal_lock:
             await self._wal.mark()

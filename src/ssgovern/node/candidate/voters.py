@@ -58,9 +58,10 @@ async def _add(
     record: Callable[[tuple[NodeId, ...]], Awaitable[None]],
 ) -> str:
     if node not in state.nodes:
-        # The node may have just registered: a follower can list it before the controller has
-        # applied its registration. To wait for that, record the unchanged candidates: the call
-        # returns only after the decision in progress has been applied.
+        # The node may have registered just now, because a follower can list a node before the
+        # controller has applied its registration. Recording the unchanged candidates is a way to
+        # wait for that registration: the call returns only after the decision in progress has been
+        # applied.
         await record((*members.candidates, *members.learners))
     known = _known(state, node)
     if node in members.candidates:

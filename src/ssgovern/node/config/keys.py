@@ -110,7 +110,7 @@ class PortSection(Section):
 
 
 class ProtocolSection(PortSection):
-    """The keys that every protocol of another registry has. It is off while its port is 0."""
+    """The keys that all protocols of other registries share. Port 0 turns a protocol off."""
 
     host: Annotated[
         str,
@@ -235,7 +235,8 @@ class ClusterConfig(Section):
         Allowed("host:port of nodes of the cluster, separated by commas", several=True),
         Field(description="nodes of a running cluster, for a node that does not vote"),
     ] = ""
-    # Excluded from every dump and repr: it must not get into logs or onto screens.
+    # The secret is excluded from every dump and repr, so that it never appears in logs or on
+    # screens.
     secret: Annotated[
         str,
         AfterValidator(values.secret),

@@ -18,7 +18,7 @@ from ssgovern.node.config.keys import Section, ServerConfig
 from ssgovern.node.config.topology import Address, is_any, parse_address
 
 PORT_STEP = 2
-"""The distance between two processes' ports, which leaves room for the HTTP port between them."""
+"""The distance between the native ports of two processes. An HTTP port fits in between."""
 LEFT = ".left"
 """The suffix of the directory of a process that has left the cluster. Its id is never reused."""
 

@@ -13,7 +13,7 @@ from ssgovern.model.hosts import Address, is_any, is_loopback
 __all__ = ["Address", "is_any", "is_loopback"]
 
 CANDIDATE_COUNTS = (1, 3, 5)
-"""The allowed numbers of voters. An even number would add a voter but no fault tolerance."""
+"""The allowed numbers of voters. An even number tolerates no more failures than one fewer."""
 
 
 class CandidateAddress(NamedTuple):

@@ -99,13 +99,14 @@ class ClusterMembership:
         self._identity_lock = asyncio.Lock()
         self._joined = asyncio.Event()
         self._joining = False
-        # True once opening Raft has begun. Raft must never be opened twice on one disk.
+        # True from the moment this node begins to open Raft, which must never be opened twice on
+        # one disk.
         self._voting = False
         self._voted_out = False
         self.has_left = False
         """Whether the node stops because the cluster has removed it for good."""
         self._callers: dict[NodeId, str] = {}
-        """The addresses of the last few nodes that connected without being in the metadata."""
+        """The addresses of the last few nodes that connected but are not listed in the metadata."""
         # Set by `attach`.
         self._group: TaskGroup
         self._host: ShardHost
@@ -447,8 +448,8 @@ class ClusterMembership:
         self, request: native_pb2.ClusterStatusRequest
     ) -> native_pb2.ClusterStatusResponse:
         """Describe the cluster as this node knows it."""
-        # Use the local Raft's list of voters only if it knows a leader. Otherwise the list may be
-        # stale, for example because this node was removed from it.
+        # Use the local Raft's list of voters only if the local Raft knows a leader. Otherwise the
+        # list may be stale, for example because this node has been removed from the voters.
         voting = self.candidate if self._leader() else None
         me = self.identity.node_id
         status = self.metadata.cluster_status(

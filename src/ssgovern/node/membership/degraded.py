@@ -2,9 +2,9 @@
 
 A write waits for all in-sync copies. A disk that takes seconds per write, or a machine that stalls
 every few seconds, would slow the whole cluster without ever being fenced. Such a node ends its
-session as if it were stopping. It keeps replicating outside the in-sync sets, so it still has disk
-writes by which to measure its speed. It registers again when it has recovered or the cluster needs
-it.
+session as if it were stopping. It keeps replicating without being in the in-sync sets, so it can
+still measure its speed by its disk writes. It registers again when it has recovered, or when the
+cluster needs it.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ CHECK_INTERVAL_S: Final = 0.5
 """Interval between checks."""
 
 _SLOW_CHECKS: Final = 8
-"""The node is slow once failed checks outnumber passed ones by this many."""
+"""The node counts as slow once it has failed this many more checks than it has passed."""
 _MISSED_MAX: Final = 4
 """One event loop stall counts as at most this many failed checks."""
 _RECOVERY_CHECKS: Final = 60
@@ -136,9 +136,9 @@ async def shed_subscribers(
 ) -> None:
     """Disconnect subscribers when this node is partitioned, slow or rejected by the cluster.
 
-    The node's data is then stale or absent. A client that finds no other node may reconnect, and is
-    then served, unless the cluster rejects this node. `shed` closes the connections and returns
-    their number. Runs until cancelled.
+    The node's data is then stale or absent. If a client finds no other node, it may reconnect to
+    this one. This node then serves the client, unless the cluster has rejected this node. `shed`
+    closes the connections and returns their number. Runs until cancelled.
     """
     loop = asyncio.get_running_loop()
     is_shed = False

@@ -37,7 +37,8 @@ class Identity(NamedTuple):
     peers: tuple[tuple[NodeId, str], ...] = ()
     """Candidate addresses that are not in the configuration, but may be needed to reach a majority.
 
-    Updated only while the node has a session, because its metadata may otherwise be stale.
+    They are updated only while the node has a session, because the node's metadata may be stale at
+    other times.
     """
     directories: tuple[tuple[NodeId, bytes], ...] = ()
     """The other candidates' directory ids, used to reject a candidate that lost its directory.

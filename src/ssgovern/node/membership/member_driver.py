@@ -3,9 +3,10 @@
 Finds the controller through local Raft, metadata pushes, redirects or the seeds; registers until it
 gets a session; then sends a heartbeat every half second.
 
-A lease counts from just before its heartbeat was sent, so it never expires later on this node than
-the controller assumes, however long the messages take. Heartbeats run concurrently, so that one
-unanswered heartbeat does not block the next ones until the lease expires.
+This node measures its lease from just before it sent the heartbeat that was answered with the
+lease. So the lease never ends later on this node than the controller assumes, however long the
+messages take. Heartbeats run concurrently, so that one unanswered heartbeat does not block the next
+ones until the lease expires.
 """
 
 from __future__ import annotations
@@ -95,9 +96,12 @@ class MemberDriver:
         """The driver calls `registration` for each new session and `positions` for each heartbeat.
 
         No heartbeats are sent while `is_able` is false, so that other nodes take over. `is_full`
-        reports a full disk. `positions` may return all log tails or only the changed ones. `leader`
-        returns the local Raft's leader: 0 if unknown, None if this node runs no Raft. Without a
-        leader, the node relies on metadata pushes and fetches any gaps.
+        reports a full disk. `positions` may return the last log position of every shard, or only
+        the positions that changed.
+
+        `leader` returns the leader that the local Raft knows, 0 if it knows none, or None if this
+        node does not run Raft. Without a leader, the node relies on metadata pushes and fetches any
+        entries that it misses.
         """
         self.session = 0
         """The number of the current node session, or 0 if there is none."""
@@ -242,9 +246,9 @@ class MemberDriver:
     def _maybe_left(self, error: SsGovernError) -> None:
         """Call `on_left` if this node was removed from the cluster.
 
-        Exception: a node whose id was already retired at startup keeps running, so that it can show
-        the rejection. That exception does not apply under a supervisor, which must learn that the
-        node is gone.
+        If the node's id was already retired at startup, `on_left` is normally not called, so that
+        the node keeps running and can show why it was rejected. Under a supervisor it is called in
+        that case too, because the supervisor must learn that the node is gone.
         """
         if self._reports_leaving and "left" in error.fields and not self._leaving:
             self._reports_leaving = False
@@ -328,7 +332,8 @@ class MemberDriver:
             return
         self._note_index(answer.index, patience=True)
         if answer.lease_ms == 0:
-            # The responder cannot confirm its leadership: there may be a new controller.
+            # The node that responded cannot confirm that it still leads, so there may be a new
+            # controller.
             self._last_good = _Target(NOBODY, "")
         elif (until_ms := self._lease_end(sent_ms, answer.lease_ms)) > self.lease_until_ms:
             self.lease_until_ms = until_ms
@@ -431,8 +436,8 @@ class MemberDriver:
                 if isinstance(found, UnavailableError):
                     found = error
                 if self._loop.time() >= deadline:
-                    # The deadline has passed. Stop here, or the remaining targets would time out
-                    # immediately and be deprioritized too.
+                    # The deadline has passed. Stop here, because otherwise the remaining targets
+                    # would time out immediately and be deprioritized too.
                     self._deprioritize(target)
                     raise found from None
             except DeadlineExceededError:

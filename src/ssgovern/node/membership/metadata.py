@@ -59,7 +59,8 @@ class Metadata:
         self._entries: deque[tuple[int, bytes]] = deque(maxlen=limits.METADATA_PUSHED_ENTRIES_MAX)
         self._snapshot = (-1, b"")
         """The index and bytes of the last encoded snapshot."""
-        # The map version at which each row last changed, and at which any node last changed.
+        # For each row, the map version at which it last changed; and likewise for the list of
+        # nodes.
         self._rows_changed_at = [0] * shards
         self._nodes_changed_at = 0
 
@@ -294,7 +295,7 @@ class Metadata:
 
 
 def _unused_id(used: Sequence[int]) -> int:
-    """Return an unused node id whose derived ids, for additional processes, are unused too."""
+    """Return an unused node id, such that the ids of the node's extra processes are unused too."""
     return 1 + max((node % limits.PROCESS_ID_STEP for node in used), default=0)
 
 

@@ -1,9 +1,9 @@
 """The membership of a node that is configured without peers: a cluster of one (ADR 35).
 
-With one member there is nothing to agree on, so the metadata is computed at each start and not
-logged: this node is the primary and the whole in-sync set of every shard, at a new epoch. Only
-users, tokens and roles cannot be computed; they are saved in the `access` file. A start therefore
-needs no election, no lease and no free disk space.
+With one member there is nothing to agree on, so the metadata is computed at each start instead of
+being logged. Every shard gets a new epoch, with this node as its primary and as the only member of
+its in-sync set. Only users, tokens and roles cannot be computed; they are saved in the `access`
+file. A start therefore needs no election, no lease and no free disk space.
 """
 
 from __future__ import annotations

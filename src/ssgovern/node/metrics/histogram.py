@@ -1,4 +1,4 @@
-"""A histogram that is cheap enough to update once per batch, but not once per message.
+"""A histogram that is cheap enough to update once per batch, though too slow for every message.
 
 Pure, and independent of any metrics format.
 """

@@ -2,7 +2,7 @@
 
 A scrape reads existing counters and takes a millisecond or two, however many instances there are.
 Invariants: names and units follow Prometheus conventions; the only labels are roles, states, status
-classes, node ids and shard numbers, so cluster size bounds the number of series.
+classes, node ids and shard numbers, so the number of series is bounded by the size of the cluster.
 """
 
 from __future__ import annotations

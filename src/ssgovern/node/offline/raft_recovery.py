@@ -2,10 +2,10 @@
 
 Works on a stopped candidate's directory. Its whole metadata log is treated as committed and
 rewritten as a snapshot, in a new term, with the given voters. The lost majority may have committed
-entries that this node never received, so every monotonic counter is raised by `limits.EPOCH_JUMP`,
-more than that majority can have advanced it: term, log index, map version, shard epochs and
-versions, and node sessions. New decisions thus supersede anything that a node or client has seen.
-All nodes are fenced and register again.
+entries that this node never received, so all counters are raised: the term, the log index, the map
+version, the shards' epochs and versions, and the node sessions. Each is raised by
+`limits.EPOCH_JUMP`, which is more than the lost majority can have added to it. New decisions thus
+supersede anything that a node or client has seen. All nodes are fenced and register again.
 
 The latest decisions may be lost. If a lost decision had removed a node from an in-sync set, that
 node may now be promoted although it lacks the writes made after its removal. As usual, the live
@@ -65,7 +65,7 @@ class Recovery:
     term: int
     index: int
     waiting: tuple[ShardId, ...]
-    """Shards with no copy known to be complete; they need `cluster unclean`."""
+    """The shards of which no copy is known to be complete. They need `cluster unclean`."""
 
 
 async def inspect_candidate(open_disk: OpenDisk, data_dir: str) -> CandidateState:

@@ -162,7 +162,8 @@ async def finish_repair(open_disk: OpenDisk, data_dir: str) -> str:
         disk = open_disk(f"{data_dir}/{directory}")
         await _swap(disk, renamed.get(directory, {}), removed.get(directory, []))
     if "snapshots" in removed:
-        # Without a snapshot list, recovery rejects a log whose first segments are gone.
+        # Write an empty snapshot list. Without any list, recovery would reject a log whose first
+        # segments are gone.
         await list_shards(open_disk(f"{data_dir}/snapshots"), identity.node_uuid, ())
     await markers.remove_marker(root, markers.REPAIRING)
     return str(journal["set_aside"])
@@ -203,7 +204,7 @@ def _story(removed: dict[str, list[str]]) -> bytes:
 
 def _snapshots_to_go(disk: Disk, found: Salvage) -> list[str]:
     bad = {snapshot.name for snapshot in found.bad_snapshots}
-    # The snapshot list is rewritten later.
+    # Remove the snapshot list too, because it is rewritten later.
     return [name for name in disk.names() if name == LIST or name in bad]
 
 

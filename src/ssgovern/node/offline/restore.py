@@ -1,12 +1,12 @@
 """Creates the data directory of a new node from a backup.
 
-The original cluster may have run on after the backup, so clients' revisions, epochs and cached
-lists must not be mistaken for current ones:
+The original cluster may have kept running after the backup. The revisions, epochs and cached lists
+that clients got from it must not be mistaken for current ones:
 - The directory gets a **new cluster id**, so clients drop their positions and fetch whole lists.
-- Every shard starts a **new epoch**: the backup's highest epoch or the first epoch of a log created
-  now, whichever is higher, plus `limits.EPOCH_JUMP` (more epochs than a cluster ever uses). No
-  epoch is reused, even by two nodes restored from one backup. The start of the epoch counts as an
-  entry, so each shard advances one revision.
+- Every shard starts a **new epoch**. It is the higher of two epochs (the backup's highest, and the
+  first epoch of a log that is created now), plus `limits.EPOCH_JUMP` (more epochs than a cluster
+  ever uses). No epoch is reused, even by two nodes restored from one backup. The start of the epoch
+  counts as an entry, so each shard advances one revision.
 
 `restored.json` records the change. Sessions and their instances are restored, and expire as usual
 unless their clients reconnect. Users, tokens and roles go into the single node's access file, and
@@ -143,8 +143,9 @@ async def _begin(root: Disk, wal: Disk, snapshots: Disk, backup_id: bytes) -> No
             "the data directory is not empty: a restore makes a new one and replaces nothing"
         )
     await markers.write_marker(root, markers.RESTORING, {"backup_id": backup_id.hex()})
-    # Remove the leftovers of an interrupted attempt, possibly from another backup: the access file,
-    # and data written under a discarded identity.
+    # Remove the leftovers of an interrupted restore, which may have used another backup. They are
+    # the access file, and the data that was written under an identity that has since been
+    # discarded.
     of_access = [access_store.FILE, access_store.FILE + TEMPORARY_SUFFIX]
     left = ((root, of_access), (wal, wal.names()), (snapshots, snapshots.names()))
     for disk, names in left:

@@ -1,9 +1,10 @@
 """Applies committed entries to shard states, and keeps the registry in step with the shards.
 
-A new primary gives every session of a shard a full time to live. That is spread over turns of the
-event loop, so that taking over many shards does not stall it.
+A new primary gives every session of a shard a full time to live. This work is spread over several
+iterations of the event loop, so that taking over many shards does not stall the loop.
 
-Invariant: a new primary serves no primary reads until it has taken over the shard's sessions.
+Invariant: a new primary serves no reads that require a primary until it has taken over the shard's
+sessions.
 """
 
 from __future__ import annotations
@@ -65,8 +66,8 @@ class Applier:
     def apply_proposals(self, proposals: Sequence[Proposal]) -> dict[ShardId, None]:
         """Apply proposals, answer their waiters, publish the changes; return the changed shards.
 
-        Applying comes first, so that a client that has received its response can read its own
-        write.
+        The proposals are applied before the waiters are answered, so that a client that has
+        received its response can read its own write.
         """
         shards = _apply_and_answer(self._states, proposals)
         if changes := self.registry.take_changes(shards):

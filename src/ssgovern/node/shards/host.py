@@ -119,7 +119,7 @@ class ShardHost:
         self.receiving = True
         """Whether peers' messages are accepted. False at shutdown, so that the log can drain."""
         self._rows_revisited = False
-        """Whether every shard's role was rechecked after the metadata listed the new session."""
+        """Whether all roles have been rechecked since the metadata first listed the new session."""
         self.promotions = 0
 
     async def run(self) -> None:
@@ -171,7 +171,7 @@ class ShardHost:
             self._loop.call_later(limits.COMMIT_ANNOUNCED_MS / 1000.0, self._announce)
 
     def _announce(self) -> None:
-        """Send replicas each new commit point that no append has carried to them yet."""
+        """Send new commit points to the replicas, unless an append has already carried them."""
         self._announcing = False
         shards, self._unannounced = self._unannounced, {}
         self._replicate(shards)
@@ -206,7 +206,7 @@ class ShardHost:
             self._on_held(source, node_epoch, held)
 
     def _on_held(self, source: NodeId, node_epoch: int, acknowledgements: list[Held]) -> None:
-        """Handle a replica's answer to runs, and apply the commits of all its shards together."""
+        """Handle a replica's acknowledgements of runs; apply the resulting commits all at once."""
         committed: list[Proposal] = []
         others: list[Held] = []
         for each in acknowledgements:
@@ -268,8 +268,8 @@ class ShardHost:
         primary, replica = hosted.primary, hosted.replica
         if replica is not None:
             if hosted.installing or hosted.writes >= limits.REPLICATION_BACKLOG_MAX:
-                # Drop the message. The primary resends every second, so queueing would use ever
-                # more memory while this disk hangs.
+                # Drop the message instead of queueing it. The primary resends every second, so a
+                # queue would keep growing for as long as this disk hangs.
                 return
             if isinstance(message, AppendEntries):
                 effects = replica.on_append(message)
@@ -294,7 +294,8 @@ class ShardHost:
         self.shards.session = session
         self._rows_revisited = False
         if not session:
-            # Other nodes may already be promoted; the map will name the new primaries.
+            # End the lease now, because other nodes may already have been promoted. The shard map
+            # will name the new primaries.
             self._end_lease()
             return
         for hosted in self.hosted:
@@ -364,9 +365,10 @@ class ShardHost:
         )
 
     def _follow_settings(self) -> None:
-        # New settings must take effect before new rows. When an in-sync set shrinks below the new
-        # `min_in_sync`, the controller assumes that commits have stopped. From that it concludes
-        # that the node it removed still has every committed entry.
+        # Apply the new settings before the new rows. When an in-sync set shrinks below the new
+        # `min_in_sync`, the controller assumes that the primary has stopped committing. The
+        # controller then concludes that the node which it removed from the set still has every
+        # committed entry.
         settings = self._settings()
         if settings != self._in_force:
             self._in_force = settings
@@ -387,8 +389,8 @@ class ShardHost:
         mine = self.shards.metadata_is_current
         self._applier.maybe_settle(hosted)
         if self._node not in row.holders:
-            # Stale metadata may predate the shard's move to this node, so do not delete data until
-            # the metadata contains the current session.
+            # Stale metadata may be from before the shard moved to this node. So do not delete the
+            # shard's data until the metadata contains this node's current session.
             if mine or hosted.primary is not None:
                 self._leave(hosted)
         elif hosted.primary is not None:
@@ -601,9 +603,10 @@ class ShardHost:
     def _maybe_resign(self, hosted: HostedShard, row: PlacementRow) -> None:
         """Notify the controller if the map lists this node as primary but it has stopped leading.
 
-        In a hand-over, the primary stops once its proposals have all committed or cannot commit.
-        This node also resigns if it cannot lead in the row's epoch, because it was deposed in that
-        epoch or has promised a later one. The shard then needs a new epoch.
+        In a hand-over, the primary stops leading once all its proposals have committed, or once
+        they can no longer commit. This node also resigns if it cannot lead in the row's epoch,
+        because it was deposed in that epoch or has promised a later one. The shard then needs a new
+        epoch.
         """
         primary = hosted.primary
         if row.primary != self._node or not self.shards.session:
@@ -653,7 +656,8 @@ class ShardHost:
     def is_backlogged(self) -> bool:
         """Whether so many entries are waiting to commit that clients should be slowed down."""
         most = limits.CLIENT_READ_UNCOMMITTED_MAX
-        # The first count is cheap, but includes shards with too few copies to commit.
+        # Test the driver's count first, because it is cheap. It can be too high, since it includes
+        # shards that have too few copies to commit.
         return self._driver.uncommitted[0] > most and self.uncommitted() > most
 
     def snapshots(self) -> tuple[int, int]:

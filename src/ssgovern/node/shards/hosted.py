@@ -3,9 +3,9 @@
 This module only holds that state and answers queries about it. `ShardHost` and its parts change the
 state.
 
-Invariants: a shard is primary or replica or between the two (`switching`), never both; it keeps its
-log across role changes; its core receives no events during a role change or while a snapshot is
-being installed.
+Invariants: this node is never both primary and replica of a shard, though it may be between the two
+roles (`switching`); a shard keeps its log across role changes; its core receives no events during a
+role change or while a snapshot is being installed.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ class HostedShard:
         self.switching = False
         """Whether a role change is waiting for pending writes."""
         self.backlog: deque[Message] = deque(maxlen=limits.REPLICATION_BACKLOG_MAX)
-        """Messages received during a role change. Any that overflow are resent by the peer."""
+        """Messages received during a role change. If the queue overflows, the peer resends them."""
         self.writes = 0
         """The number of the replica's effect lists that are waiting for a disk write."""
         self.last_sent: tuple[ReplicaLog | None, NodeId, Message | Held] | None = None
@@ -99,8 +99,9 @@ class HostedShard:
     def may_lead(self, epoch: int) -> bool:
         """Return whether this process may become primary in `epoch`.
 
-        It may not if the epoch was already used on this node, or if a later epoch was promised. The
-        shard map row that assigns the epoch may arrive after another primary began a later one.
+        The result is False if the epoch was already used on this node, or if this node has promised
+        a later epoch. That can happen because the shard map row that assigns the epoch may arrive
+        after another primary has begun a later epoch.
         """
         return epoch > self.led and epoch >= self.promised_now and epoch > self.log.tail.epoch
 

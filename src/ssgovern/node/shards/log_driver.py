@@ -1,14 +1,15 @@
 """The node's write-ahead log: the queue in front of it, batches, syncs and marks.
 
 One batch holds this node's proposals as a primary and its other writes (a replica's entries, epoch
-promises and truncations), so they share one sync. The next batch collects while one is being
-written. The shard host runs the loop (`wait`, `next_batch`, `persist`) and acts on the results.
+promises and truncations), so they share one sync. While one batch is being written, new records
+collect for the next. The shard host runs the loop (`wait`, `next_batch`, `persist`) and acts on the
+results.
 
 A full disk rejects the batch and everything queued behind it; the next proposal tries again. Any
 other disk error stops the node, because the file's content is then unknown (fsyncgate).
 
 Invariants:
-- One call on the `Wal` at a time, except for the release of old segments.
+- Only one call on the `Wal` runs at a time, except for the release of old segments.
 - The records of a shard are written in the order in which they were queued, also across a change of
   role. A role change waits for everything queued before it (`after_all`).
 - The first entry of an epoch is synced before any entry of that epoch commits (ADR 4).
@@ -211,8 +212,9 @@ class LogDriver:
         if self._closing:
             raise ShuttingDownError("this node is stopping")
         if self._epoch_starts and self._exclusive and self.writes_refused:
-            # A single node started on a full disk and cannot begin its epochs. In a cluster,
-            # `ShardPlacement` rejects such a write earlier, with an error that clients retry.
+            # This node runs alone and was started on a full disk, so it cannot begin its epochs. In
+            # a cluster this case does not arise: `ShardPlacement` rejects such a write earlier,
+            # with an error that clients retry.
             raise DiskFullError(self.writes_refused)
         if (
             self._uncommitted + entries > limits.UNCOMMITTED_ENTRIES_MAX
@@ -279,7 +281,7 @@ class LogDriver:
         """Queue WAL records for the commit points that have changed since the last call.
 
         Recovery applies entries up to these points before the node rejoins. If a full disk rejects
-        the records, more entries are applied after startup instead.
+        the records, recovery applies fewer entries, and the rest are applied after startup.
         """
         moved = {
             state.shard: state.position
@@ -321,8 +323,8 @@ class LogDriver:
             if self._closing:
                 self._drained.set()
                 return False
-            # Use a bare future and a timer: an event with a timeout makes a request to an otherwise
-            # idle node 10 % slower.
+            # Use a bare future and a timer. Waiting on an event with a timeout would make each
+            # request to an otherwise idle node 10 % slower.
             self._waiting = self._loop.create_future()
             due = self._next_due()
             timer = None if due is None else self._loop.call_at(due, self._wake)
@@ -512,7 +514,8 @@ class LogDriver:
         if self._sync_interval_s is None:
             return
         async with self._wal_lock:
-            # Checked under the lock, in order to wait for a sync in progress.
+            # Check while holding the lock, so that this call also waits for a sync that is in
+            # progress.
             if self._unsynced_since is not None:
                 self._unsynced_since = None
                 await self._wal.sync()
@@ -532,8 +535,9 @@ class LogDriver:
     async def write_again(self, entries: Callable[[], Sequence[LogEntry]]) -> int:
         """Copy entries to the end of the log; return the first segment that may hold a copy.
 
-        `entries` is called while no write is in progress. If its result includes a shard, it must
-        include every entry after that shard's snapshot. Raises DiskFullError, StorageFailedError.
+        `entries` is called while no write is in progress. For each shard that it returns entries
+        for, it must return every entry after that shard's snapshot. Raises DiskFullError,
+        StorageFailedError.
         """
         async with self._wal_lock:
             return await self._wal.write_again(entries())

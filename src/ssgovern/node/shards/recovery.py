@@ -1,8 +1,8 @@
 """Recovers all shards from a data directory by loading snapshots and then replaying the log.
 
 Entries that are known to be committed are applied; the rest stay in the shards' logs, where a later
-primary may still truncate them. A node without peers has committed everything on its disk, so its
-entries are applied while they are read and never held in memory together.
+primary may still truncate them. On a node without peers, every entry on disk is committed. Such a
+node applies each entry as it reads it, and never holds the whole log in memory.
 """
 
 from __future__ import annotations
@@ -214,8 +214,8 @@ async def _recover_wal(
         # The first segment is durable before any snapshot is taken, so the log has been lost.
         raise CorruptionError("there are snapshots and no log", segment="wal", offset=0, shard=None)
     if not has_snapshots and any(file.header.sequence > 1 for file in find_segments(wal_disk)[:1]):
-        # The snapshot list, even an empty one, is written before any segment is released. Segments
-        # have been released here, so the list must have been lost.
+        # The snapshot list, even an empty one, is written before any segment is released. This log
+        # has released segments, so the list must have been lost.
         raise CorruptionError(
             "the log begins later than at its start, and all snapshots are gone: "
             "is their disk mounted?",

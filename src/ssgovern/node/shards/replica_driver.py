@@ -1,8 +1,9 @@
 """Performs replicas' effects, each after the writes that it depends on are durable.
 
 A shard's effects run in order: immediately if the shard has no pending write, otherwise when their
-`Write` completes. A snapshot is installed in the background and delays only its own shard.
-All runs of one message are queued, acknowledged and applied together.
+`Write` completes. A snapshot is installed in the background and delays only its own shard. A run is
+a short form of an append. All runs that arrive in one message are queued, acknowledged and applied
+together.
 
 If a full disk rejects a write, the core rolls it back and only the dependent effects are dropped. A
 snapshot cannot be rolled back, because the core has already discarded its old log. The snapshot's
@@ -315,7 +316,7 @@ class ReplicaDriver:
 
 
 def _one_by_one(works: Iterable[_Work | _RunsWork]) -> Iterator[_Work]:
-    """Yield rejected work shard by shard, without the acknowledgements of runs."""
+    """Split rejected work into one item per shard, dropping the acknowledgements of runs."""
     for work in works:
         if isinstance(work, _Work):
             yield work

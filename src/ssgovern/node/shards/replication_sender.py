@@ -1,8 +1,11 @@
 """Outgoing replication traffic: messages to peers and requests to the controller.
 
 Messages are buffered until `flush` and batched into frames. An undeliverable message is dropped,
-since the cores resend. Runs are converted to general messages for a node that does not accept them.
-Controller requests have bounded concurrency, and only the newest of each type and shard is kept.
+since the cores resend. If a node does not accept runs (the short form of an append), it is sent
+ordinary appends instead.
+
+Only a limited number of requests to the controller are in flight at a time. For each type and
+shard, only the newest request is kept.
 """
 
 from __future__ import annotations

@@ -92,8 +92,9 @@ class SnapshotDriver:
             size_bytes, _ = self._log.wal_size
             grown_bytes = size_bytes - self._left_bytes
             state_bytes = sum(self._sizes.values())
-            # Snapshot once the log has grown by a quarter of the state's size: per byte, replaying
-            # the log is several times slower than loading a snapshot.
+            # Take snapshots once the log has grown by a quarter of the state's size. A quarter is
+            # enough because replaying a byte of the log is several times slower than loading a byte
+            # of a snapshot.
             usual_bytes = max(self._wal_bytes, state_bytes // 4)
             # Even when disk space is short, wait for this much growth, because a pass rewrites
             # every changed shard.
@@ -116,8 +117,8 @@ class SnapshotDriver:
         """Bring the snapshots of all shards up to date; return how many were taken.
 
         Without `empty_too`, empty shards are skipped. Their entries then keep old segments from
-        being released, but are quick to replay. If a snapshot does not fit, raises DiskFullError
-        after finishing the others.
+        being released, but are quick to replay. If a snapshot does not fit on the disk, the
+        remaining shards are still processed, and then DiskFullError is raised.
         """
         async with self._pass_lock:
             before_bytes, _ = self._log.wal_size
@@ -125,7 +126,8 @@ class SnapshotDriver:
             refused: DiskFullError | None = None
             for shard in range(len(self._states)):
                 async with self._lock:
-                    # Look the state up under the lock: it may have been replaced.
+                    # Look up the state while holding the lock, because it may have been replaced
+                    # during the wait.
                     try:
                         taken += await self._snapshot(self._states[shard], empty_too=empty_too)
                     except DiskFullError as error:
@@ -135,8 +137,8 @@ class SnapshotDriver:
                 await self._list()
                 freed_bytes = await self._log.release(self._covered())
                 freed_bytes += await self._release_held()
-            # Bytes appended during this pass count towards the next one, because the new snapshots
-            # cover few of them.
+            # Bytes that were appended during this pass count as growth for the next pass, because
+            # the new snapshots cover few of them.
             self._left_bytes = max(0, min(self._log.wal_size[0], before_bytes - freed_bytes))
             log.info("%d snapshots taken, %d bytes of log removed", taken, freed_bytes)
             if refused is not None:
@@ -153,7 +155,8 @@ class SnapshotDriver:
         def entries() -> list[LogEntry]:
             found: list[LogEntry] = []
             for shard in sorted(self._log.holding(self._covered())):
-                # A shard that is making progress will be covered by the next pass.
+                # Copy entries only for a shard that has not advanced since its snapshot. A shard
+                # that is making progress is covered by the next pass.
                 if self._states[shard].position == self._snapshotted.get(shard):
                     behind = uncommitted(shard)
                     if behind is not None:
@@ -167,7 +170,8 @@ class SnapshotDriver:
     async def _snapshot(self, state: ShardState, *, empty_too: bool) -> bool:
         """Bring the snapshot of a shard up to date; return whether one was taken."""
         if state.position > self._incoming.get(state.shard, _EVERYTHING):
-            # A snapshot now would supersede the received one that is being installed.
+            # A snapshot received from another node is being installed, and a local snapshot taken
+            # now would supersede it.
             return False
         if self._is_gone(state.shard):
             await self._remove(state.shard)
@@ -222,7 +226,7 @@ class SnapshotDriver:
         return covered
 
     async def _remove(self, shard: ShardId) -> None:
-        # Check both, because a snapshot received from a peer is in `_sizes` but not in
+        # Check both dicts, because a snapshot received from a peer is in `_sizes` but not in
         # `_snapshotted`.
         if self._snapshotted.pop(shard, None) is not None or shard in self._sizes:
             # Keep the shard in `_sizes` until its files are gone, so that the removal is retried if

@@ -41,7 +41,8 @@ class SnapshotSender:
 
     def send(self, group: TaskGroup, hosted: HostedShard, effect: SendSnapshot) -> None:
         """Start sending a shard, unless the same transfer is in progress."""
-        # A large transfer can outlast the primary's retry timeout, and so be requested again.
+        # The same transfer may be requested again, because a large one can take longer than the
+        # primary's retry timeout.
         key = (effect.shard, effect.target)
         begun = key in self._to_send
         if not begun or self._to_send[key] != effect:

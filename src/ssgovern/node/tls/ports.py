@@ -1,9 +1,9 @@
 """A node's TLS contexts: the certificate for all its ports, and how it verifies peers.
 
-Builds contexts from files; the transport owns the connections. The files are polled for changes,
-which affect only new connections. Invariants: listeners and diallers always use contexts from the
-same load; unusable files are logged and ignored; when the node connects to itself, it checks for
-its own certificate and ignores the host name.
+Builds contexts from files; the transport owns the connections. The files are polled for changes. A
+change affects only new connections. Invariants: listeners and diallers always use contexts that
+were loaded together; unusable files are logged and ignored; when the node connects to itself, it
+checks for its own certificate and ignores the host name.
 """
 
 from __future__ import annotations
