@@ -71,7 +71,7 @@ class ClientLoads:
         }
 
     def busiest_copy_share(self) -> float:
-        """For the most subscribed shard, return the fraction that its busiest copy serves."""
+        """For the most popular shard, return the share of subscriptions on its busiest copy."""
         per_shard: Counter[ShardId] = Counter()
         for (shard, _), count in self.feeds.items():
             per_shard[shard] += count

@@ -68,7 +68,7 @@ class _ReadsAtOnce(Leader):
 
 
 class _ReadsBeforeOwnCommit(Leader):
-    """Confirms leadership for a read, but uses a new leader's stale commit index."""
+    """Answers reads with a stale commit index, before it has committed in its own term."""
 
     def read(self, context: object) -> None:
         self.reads.ask(self._state.log.commit, context)

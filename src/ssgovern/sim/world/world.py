@@ -151,8 +151,8 @@ class World(Scheduler):
     def close(self) -> None:
         """Report unretrieved task exceptions, then finalize every loop.
 
-        Coroutines of dead processes are closed here, so their `finally` blocks run now, after
-        all observation, against loops, sockets and disks that no longer do anything.
+        Coroutines of dead processes are closed here, so their `finally` blocks run now. That has no
+        effect: nothing observes the world any more, and its loops, sockets and disks have stopped.
         """
         self._stopping = True
         self._heap.clear()
