@@ -170,7 +170,7 @@ def _load_entry_point(entry: EntryPoint) -> Capability:
     except Exception as error:
         raise ConfigError(f"{_describe(entry)} cannot be imported: {error!r}") from error
     if not isinstance(capability, Capability):
-        raise ConfigError(f"{_describe(entry)} is no ssgovern.capability.Capability")
+        raise ConfigError(f"{_describe(entry)} is not an ssgovern.capability.Capability")
     return capability
 
 

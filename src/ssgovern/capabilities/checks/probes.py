@@ -71,7 +71,7 @@ class NameLookups:
                     await asyncio.shield(answer)
             # `cancel` succeeds only if the lookup is still queued, so all threads are busy.
             if lookup.cancel():
-                raise OSError(errno.ENOBUFS, "every thread is busy with another name")
+                raise OSError(errno.ENOBUFS, "all threads for name lookups are busy")
             found = await answer
         except (socket.gaierror, UnicodeError):
             return []

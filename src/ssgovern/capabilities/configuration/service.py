@@ -300,7 +300,7 @@ class ConfigService:
         """Propose a validated draft as part of a release."""
         item, published = request.publish.item, draft.entry.published
         if published.version.HasField("audience"):
-            raise InvalidArgumentError("a release is for all programs", field="audience")
+            raise InvalidArgumentError("a release cannot have an audience", field="audience")
         if self.is_protected(key_from_wire(item)):
             raise PermissionDeniedError(
                 f"somebody else has to approve changes to {item.service}: publish it by itself, "

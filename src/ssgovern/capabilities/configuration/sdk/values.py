@@ -91,7 +91,7 @@ class ConfigVersion:
         if self.content is None and self.secret:
             raise NotFoundError("the content is secret and requires the right 'config-read-secret'")
         if self.content is None:
-            raise NotFoundError("the content was not requested: read this version")
+            raise NotFoundError("the content was not loaded: fetch this version with `get`")
         return self.content.decode("utf-8")
 
     def says_the_same(self, other: ConfigVersion) -> bool:

@@ -36,7 +36,7 @@ def listener_for(tls: PortTls) -> TlsListener:
             try:
                 context = load()
             except InvalidArgumentError as error:
-                log.warning("the Nacos gRPC port keeps its certificate: %s", error.message)
+                log.warning("the Nacos gRPC port keeps its previous certificate: %s", error.message)
         return context
 
     return TlsListener(current)

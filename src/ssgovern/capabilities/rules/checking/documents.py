@@ -54,7 +54,7 @@ def check_text(text: str, first_line: int = 1) -> CheckedDocument:
         )
     found = read_yaml(text, first_line)
     if not found:
-        raise InvalidArgumentError("there is no document in it", field="content")
+        raise InvalidArgumentError("the text contains no rule document", field="content")
     if len(found) > 1:
         raise fault_at(
             found[1].start, "an item holds one document: `ss-govern rules apply` publishes several"

@@ -112,7 +112,9 @@ class _Automaton:
         match operation:
             case "LITERAL" | "NOT_LITERAL" | "ANY" | "IN":
                 if len(self.places) == _PLACES_MAX:
-                    raise _UnfitError(f"with its repetitions it is longer than {_PLACES_MAX}")
+                    raise _UnfitError(
+                        f"with its repetitions expanded, it is longer than {_PLACES_MAX}"
+                    )
                 here = Counter([len(self.places)])
                 self.places.append((operation, argument))
                 self.follow.append(Counter())
@@ -143,7 +145,7 @@ class _Automaton:
             return piece
 
         if not most:
-            raise _UnfitError("it repeats something 0 times: remove that")
+            raise _UnfitError("a part of it is repeated 0 times: remove that part")
         tail = _NOTHING
         if most == _sre.MAXREPEAT:
             loop = copy()

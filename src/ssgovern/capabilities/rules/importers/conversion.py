@@ -233,7 +233,7 @@ def convert(
         carry_over(values, conversion)
     documents = conversion.documents.values()
     if not (documents or conversion.notes):
-        raise InvalidArgumentError("there are no rules of that tool in it", field="FILE")
+        raise InvalidArgumentError("it contains no rules of that tool", field="FILE")
     printable = ("".join(c if c.isprintable() else " " for c in each) for each in conversion.notes)
     text = "".join(f"# {each}\n" for each in printable) + "---\n".join(map(_yaml_of, documents))
     count = sum(len(each.get("rules", [each])) for each in documents)

@@ -295,7 +295,7 @@ def _duration_s(amount: ForeignFields) -> float:
         r"([0-9]{1,9}(?:\.[0-9]{1,9})?)([smh])", amount.text("validDuration", "1s")
     )
     if found is None:
-        raise NotCarriedError("validDuration is no duration")
+        raise NotCarriedError("validDuration is not a duration")
     return float(found[1]) * {"s": 1, "m": 60, "h": 3600}[found[2]]
 
 

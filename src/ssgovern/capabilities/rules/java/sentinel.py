@@ -135,7 +135,7 @@ def _at_callee(rule: LimitRule) -> SentinelRule:
         return found
     require(found.type == "flow", "it matches by 'caller' only with a path or rpc and without 'by'")
     caller, *others = match.caller
-    require(not others and is_literal(caller), "it counts each caller apart: name exactly one")
+    require(not others and is_literal(caller), "it counts each caller separately: name exactly one")
     require(caller not in _RESERVED_CALLERS, f"it reserves the caller name {caller!r}")
     return SentinelRule("flow", {**found.fields, "limitApp": caller})
 

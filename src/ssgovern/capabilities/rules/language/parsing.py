@@ -114,7 +114,9 @@ def _check_compiles(expression: str) -> None:
     try:
         re.compile(expression, re.ASCII)
     except (re.error, ValueError, OverflowError, RecursionError) as error:
-        raise RuleSyntaxError(f"~{expression:.80} is no regular expression: {error}") from None
+        raise RuleSyntaxError(
+            f"~{expression:.80} is not a valid regular expression: {error}"
+        ) from None
 
 
 def _path_pattern(value: object) -> str:
@@ -280,7 +282,7 @@ _ROUTE: Fields = {
 def _balance(**given: Any) -> model.BalancePolicy:
     policy = model.BalancePolicy(**given)
     if (policy.by == "hash") != bool(policy.key):
-        raise RuleSyntaxError("'by: hash' and 'key' go together")
+        raise RuleSyntaxError("'by: hash' and 'key' must be set together")
     return policy
 
 

@@ -90,7 +90,7 @@ class RuleFeed:
                 for tried in self._tried.values():
                     await tried.wait()
         except TimeoutError:
-            _logger.warning("the rules of %s have not arrived: starting without", self.service)
+            _logger.warning("the rules of %s have not arrived: starting without them", self.service)
         self.apply()
 
     async def close(self) -> None:
@@ -126,7 +126,7 @@ class RuleFeed:
             finally:
                 self._tried[service].set()
             if reason != reported:
-                _logger.warning("the rules of %s are not followed: %s", service, reason)
+                _logger.warning("cannot subscribe to the rules of %s: %s", service, reason)
             reported = reason
             await asyncio.sleep(_REOPEN_S)
 

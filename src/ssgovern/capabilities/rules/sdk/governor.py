@@ -221,7 +221,7 @@ class Governor:
         try:
             registry = self._open(link)
         except SsGovernError as error:
-            _logger.error("%s serves without rules: %s", service, error)
+            _logger.error("%s is serving requests without its rules: %s", service, error)
             registry = None
         identity = self._identities.get(service) or CallerIdentity(service)
         with self._surroundings.lock:

@@ -118,7 +118,7 @@ class AlarmEvaluator:
             except SsGovernError as error:
                 if error.code.name != last_failure:
                     last_failure = error.code.name
-                    log.warning("alarms are not evaluated here for now: %s", error)
+                    log.warning("this collector cannot evaluate alarms at present: %s", error)
             except Exception as error:
                 self._ledger = None
                 if type(error).__name__ != last_failure:

@@ -133,7 +133,9 @@ class Federation:
         try:
             return await self._in_thread(AnswerPart.model_validate_json, encoded)
         except ValidationError:
-            raise UnavailableError("its answer is not understood: is it another release?") from None
+            raise UnavailableError(
+                "its answer is not understood: does it run another version?"
+            ) from None
 
     async def _in_thread(self, function: Callable[[*Ts], T], *args: *Ts) -> T:
         if self._waiting >= limits.TELEMETRY_QUERIES_MAX + limits.TELEMETRY_COLLECTORS_MAX:

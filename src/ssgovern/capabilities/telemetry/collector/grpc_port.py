@@ -72,7 +72,7 @@ class OtlpGrpcPort:
                 else:
                     port = server.add_secure_port(instance_id(host, port), credentials)
         except RuntimeError as error:
-            raise OSError("the address is in use, or not one of this machine") from error
+            raise OSError("the address is in use, or is not a local address") from error
         await server.start()
         self._server = server
         return port
@@ -132,7 +132,7 @@ def _credentials(tls: TlsConfig) -> grpc.ServerCredentials:
         try:
             return load()
         except OSError as error:
-            log.warning("the gRPC port keeps its certificate: %s", error)
+            log.warning("the gRPC port keeps its previous certificate: %s", error)
             return None
 
     is_mutual = tls.client_auth == "required"

@@ -112,7 +112,7 @@ class TelemetryWriter:
         except SsGovernError as error:
             self._note("counts", error.message)
             self.note_refused("unstored", len(batches))
-            refusal = UnavailableError(f"the collector cannot store now: {error.message}")
+            refusal = UnavailableError(f"the collector cannot store data now: {error.message}")
             return [each if isinstance(each, SsGovernError) else refusal for each in decoded]
         if self._forwarder is not None:
             self._forwarder.offer([request for each in new for request in onward[id(each)]])

@@ -139,7 +139,7 @@ async def _collect(
         update={"host": settings.host or "127.0.0.1", "dir": settings.dir or "ss-govern-telemetry"}
     )
     if config.tls.ca and not config.tls.cert:
-        raise ConfigError("nodes with TLS expect it of collectors: give --tls-cert and --tls-key")
+        raise ConfigError("nodes with TLS need collectors with TLS: give --tls-cert and --tls-key")
     tls = NodeTls(config.tls, runtime.wall_ms) if config.tls.cert else None
     registry = connect(
         server,

@@ -107,7 +107,9 @@ async def fill_trace(visit: PageVisit) -> None:
 def _milliseconds(text: str) -> float:
     found = _DURATION.fullmatch(text.lower() or "0")
     if found is None:
-        raise InvalidArgumentError(f"{text!r:.40} is no duration: write 250ms or 1.5s", field="min")
+        raise InvalidArgumentError(
+            f"{text!r:.40} is not a duration: write 250ms or 1.5s", field="min"
+        )
     return min(float(found[1].replace(",", ".")) * (1000 if found[2] == "s" else 1), 1e9)
 
 

@@ -111,7 +111,7 @@ class SettingsFeed:
             except ClosedError:
                 return
             except SsGovernError as error:
-                _logger.debug("the report settings are not followed: %s", error)
+                _logger.debug("cannot subscribe to the report settings: %s", error)
             await asyncio.sleep(_REOPEN_S)
 
     async def _follow(self, registry: Registry) -> None:

@@ -78,4 +78,4 @@ def post(
         why = ""
     if 400 <= status < 500 and status not in (408, 429):
         raise PermissionDeniedError(f"{endpoint} rejects them: {why or status}")
-    raise UnavailableError(f"{endpoint} cannot store them now: {why or status}")
+    raise UnavailableError(f"{endpoint} cannot store reports now: {why or status}")
