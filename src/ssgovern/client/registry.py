@@ -289,9 +289,11 @@ class Registry(ClusterCalls, ConfigCalls, DiscoveryCalls, ActivityCalls):
     ) -> Registration:
         """Register an instance of this process and keep it registered until `close`.
 
-        `host` defaults to the local address of the connection, and follows it if it changes. `zone`
-        defaults to the client's zone, `instance_id` to `host:port`. An instance with the same id is
-        replaced. With `wait=False`, return immediately and keep retrying in the background; see
+        `host` defaults to the local address of the connection; if that address changes, the
+        instance moves to the new one. `zone` defaults to the client's zone, and `instance_id` to
+        `host:port`. An existing instance with the same id is replaced.
+
+        With `wait=False`, return immediately and keep retrying in the background; see
         `Registration.is_registered`. The instance is unhealthy while one of `checks` is critical.
         """
         instance = Instance(
@@ -480,8 +482,9 @@ class Registry(ClusterCalls, ConfigCalls, DiscoveryCalls, ActivityCalls):
         """Change the given fields of an instance and return the updated instance.
 
         `metadata` replaces all pairs; `metadata_remove` and `metadata_set` change some. `enabled`
-        lets an operator take the instance out of traffic. That setting survives re-registration. So
-        do a weight and metadata set by a client other than the owner, until `reset` discards them.
+        lets an operator take the instance out of traffic. That setting survives re-registration. A
+        weight or metadata set by a client other than the owner also survives re-registration, until
+        `reset` discards it.
 
         `any_owner` and `if_revision` are as in `deregister`. For another client's instance, a
         caller without read permission gets only `id`, `revision` and `lease_ms`.
@@ -658,9 +661,9 @@ class Registry(ClusterCalls, ConfigCalls, DiscoveryCalls, ActivityCalls):
     ) -> Release:
         """Take an instance out of traffic and wait until every live subscriber knows.
 
-        With `deregister`, then allow `grace` seconds for calls in flight, remove the instance, and
-        wait for subscribers again. It is not removed if a subscriber was too slow, or if its id was
-        registered again in the meantime.
+        If `deregister` is true, the call then allows `grace` seconds for calls in flight, removes
+        the instance, and waits for the subscribers again. The instance is not removed if a
+        subscriber was too slow, or if its id was registered again in the meantime.
 
         For an owner, this sets the status to stopping until the next registration. With `any_owner`
         it sets `enabled=False`, which lasts until `update(enabled=True)` or a removal with
@@ -710,8 +713,8 @@ class Registry(ClusterCalls, ConfigCalls, DiscoveryCalls, ActivityCalls):
                 return await self._deregister(
                     key, instance_id, after_grace, any_owner=True, if_revision=revision
                 )
-            # An owner needs no revision check: its holdings show whether it registered the id again
-            # during the drain.
+            # An owner needs no revision check. Its own record of its instances shows whether it has
+            # registered this id again during the drain.
             held = self._holdings.held(key, instance_id)
             if held is not None and held.status in (Status.UP, Status.STARTING):
                 return None
@@ -734,8 +737,8 @@ class Registry(ClusterCalls, ConfigCalls, DiscoveryCalls, ActivityCalls):
         on_progress: OnDelivery | None,
     ) -> Release:
         position = LogPosition(response.epoch, response.revision)
-        # Wait even if nothing was removed: an earlier attempt whose response was lost may have
-        # removed it.
+        # Wait even if this response says that nothing was removed. An earlier attempt may have
+        # removed the instance, and its response may have been lost.
         gone = await wait_for_delivery(self._session, key, position, deadline, on_progress)
         return Release(key, instance_id, drained, response.removed, gone)
 

@@ -12,8 +12,9 @@ from ssgovern.model import Instance, LogPosition, ServiceKey
 class Change:
     """The difference in a service's list since the reader's previous change.
 
-    `changed` holds the new values, `removed` the last values. An instance appears in at most one of
-    the three fields. Several changes may have been merged; the result is the list at `revision`.
+    `changed` holds instances with their new values, and `removed` holds instances as they last
+    were. An instance appears in at most one of the three fields. Several changes may have been
+    merged into this one. Applying it yields the list at `revision`.
     """
 
     key: ServiceKey

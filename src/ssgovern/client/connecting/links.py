@@ -276,7 +276,7 @@ class NodeLinks:
         return [channel for channel in found if channel is not None and channel.is_open]
 
     def leave(self) -> None:
-        """Stop dialling and sending heartbeats, which would revive the session after goodbye."""
+        """Stop dialling and sending heartbeats, which would revive a session that said goodbye."""
         self._closing.set()
 
     def close(self, error: SsGovernError) -> None:

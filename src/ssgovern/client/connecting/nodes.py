@@ -418,7 +418,7 @@ class Nodes:
         elif type_ == MessageType.HEARTBEAT:
             link.probe()
         elif type_ == MessageType.APPLIED:
-            # The node wants our applied positions now, because another client's request is waiting
+            # The node wants our applied positions now, because a request on that node is waiting
             # for them.
             now_s = asyncio.get_running_loop().time()
             if link.open is not None and (frames := link.feeder.applied.all_frames(now_s)):

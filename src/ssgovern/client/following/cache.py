@@ -80,7 +80,7 @@ class Cache:
         self._dirty: dict[ServiceKey, tuple[ServiceView, bytes] | None] = {}
         """Views to write, each with its cluster id. None means that the file is to be deleted."""
         self._holds: Counter[ServiceKey] = Counter()
-        """Per service, the number of readers waiting for instances and rules of one revision."""
+        """For each service, how many readers wait for its instances and rules to be consistent."""
         self._is_batch_open = False
         self._whole: dict[str, bool] = {}
         """Markers of completely cached prefixes, by file name. False until they are written."""

@@ -140,8 +140,8 @@ class Registrar:
         """
         if self._admit_checks is not None and instance.checks:
             await self._admit_checks(instance, origin)
-        # Fill the request in place, for speed: protobuf copies a message that is passed to a
-        # constructor by encoding and parsing it.
+        # Fill the request in place, for speed. If a message is passed to a constructor, protobuf
+        # copies it by encoding and parsing it.
         request = native_pb2.RegisterRequest(tell_before=True)
         request.lease.CopyFrom(native_pb2.Lease() if lease is None else lease.to_wire())
         registration = request.registrations.add(condition=condition)
@@ -195,8 +195,8 @@ class Registrar:
                     outcomes[index] = error
 
         remote: list[_Renewals] = []
-        # Renew locally before entering the task group, which would wrap an error in an exception
-        # group.
+        # Do the local renewals before entering the task group. Inside the group, their errors would
+        # be wrapped in an exception group.
         for batch in _batched(leases):
             local = self._renew_locally(batch.key, batch.request) if self._renew_locally else None
             if local is None:
@@ -253,7 +253,7 @@ class Registrar:
             lease=None if target.lease is None else target.lease.to_wire(),
             tell_before=True,
         )
-        # A delete conditional only on a revision is safe to retry, because revisions are never
+        # A removal whose only condition is a revision is safe to retry, because revisions are never
         # reused.
         response = await self._call(
             target.key,

@@ -1,8 +1,9 @@
 """The caller's handle on a registered instance, background registration, and value checks.
 
-A background registration lets a program start before the registry: a task retries until a node
-accepts it or rejects it permanently. Invariants: an instance has its final id before a request is
-sent; a registration for which no request was sent is cancelled without contacting a node.
+A background registration lets a program start before the registry is up. A task retries the
+registration until a node accepts it or rejects it permanently. Invariants: an instance has its
+final id before a request is sent; a registration for which no request was sent is cancelled without
+contacting a node.
 """
 
 from __future__ import annotations
