@@ -1,12 +1,12 @@
 """Timeouts and backoff for shard copies and hand-overs.
 
-Soft state: a new controller restarts all timers and forgets past failures. That is safe, since an
-extra attempt only costs work.
+This state is not logged, so a new controller restarts all timers and forgets past failures. That is
+safe, since an extra attempt only costs work.
 
 A node that fails to finish a copy (full disk, slow link) gets no new copies for an exponentially
 growing time. Copies then go to other nodes, and the failing node cannot occupy all `moves_max`
-slots. The same backoff keeps rebalancing from assigning primaries to a node that resigned without
-being asked.
+slots. A node that resigned as primary without being asked gets the same backoff, so that
+rebalancing does not make it a primary again right away.
 """
 
 from __future__ import annotations
@@ -25,8 +25,8 @@ RESIGNED_PAUSE_MS: Final = 3_000
 ALONE_MS: Final = 1_500
 """How long a shard must stay below `min_in_sync` before its primary is replaced.
 
-The delay gives the controller time to notice that the replicas have died. Replacing the primary
-helps only if they are alive and the primary cannot reach them.
+Replacing the primary helps only if the replicas are alive and the primary cannot reach them. If the
+replicas have died instead, this delay gives the controller time to notice that.
 """
 
 

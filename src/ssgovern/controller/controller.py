@@ -48,7 +48,7 @@ from ssgovern.errors import FencedError, SsGovernError
 from ssgovern.model import LogPosition, NodeId, ShardId, ShardMap
 
 _GATHER_MS = 1_000
-"""How long the first shard placement waits after a node that shares its machine registers.
+"""How long the first shard placement is delayed after a node on a shared machine registers.
 
 The machine's other nodes usually register in that time, so no shards need to move to them later.
 """
@@ -62,7 +62,8 @@ def decide_founding(
 ) -> Decision:
     """Return the first records of a new cluster's log.
 
-    `Founded` and the records after it must share one entry; earlier records may be split.
+    `Founded` and the records after it must be written in one log entry. The records before it may
+    be spread over several entries.
 
     `inherited` is an existing single node with its shard map. That node keeps its data and epochs,
     and becomes primary again when it registers.
@@ -205,9 +206,9 @@ class Controller:
         to log. Cheap when nothing changed.
         """
         draft = Draft(self.state)
-        # Mark lost nodes before fencing others. The timer for marking a node lost restarts only
-        # when its fencing record is replayed. In the opposite order, a node fenced in this pass
-        # could be marked lost immediately.
+        # Mark nodes as lost before fencing any, because the timer for marking a node as lost
+        # restarts only when the node's fencing record is replayed. If fencing came first, a node
+        # fenced in this pass could be marked as lost immediately.
         mark_lost_nodes(draft, self.soft, now_ms)
         fence_silent_nodes(draft, self.soft, self.rules, now_ms)
         remove_exited_replicas(draft, self.soft, self.rules)

@@ -2,11 +2,12 @@
 
 The embedded Raft implements it. An external etcd could too, by storing each entry as a key and
 comparing the last key on append. An implementation must order entries totally, acknowledge them
-only once they are durable on a majority, and compare-and-set on the log's tail so that a deposed
-controller cannot append.
+only once they are durable on a majority, and make each append conditional on the log's last entry,
+so that a deposed controller cannot append.
 
 The controller replays each decision before making the next. Committed entries are final, are
-delivered in order to callbacks given at construction, and can be read again.
+delivered in order to the callbacks that were passed to the log's constructor, and can be read
+again.
 """
 
 from __future__ import annotations

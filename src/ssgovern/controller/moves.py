@@ -154,8 +154,8 @@ def add_moves(draft: Draft, soft: SoftState, rules: Rules, now_ms: float) -> Non
 def _replace_isolated_primaries(draft: Draft, soft: SoftState, rules: Rules, now_ms: float) -> None:
     """Replace a primary whose in-sync set stays too small although eligible replicas are live.
 
-    Those replicas have every committed entry, so the primary evidently cannot reach them: a link is
-    down or drops large packets.
+    Those replicas have every committed entry and could rejoin the set at once. Since they do not,
+    the primary evidently cannot reach them, because a link is down or drops large packets.
     """
     state, attempts = draft.state, soft.attempts
     room = rules.room(state)

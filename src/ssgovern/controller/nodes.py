@@ -191,8 +191,9 @@ def _check_identity(
         and known.address != request.address
         and soft.silence_ms(request.node, now_ms) < state.settings.fence_after_ms
     ):
-        # Only one process can listen on an address, so the same address means a restart. A new
-        # address while the old process still sends heartbeats means a copied directory.
+        # Only one process can listen on an address, so a new process at the same address means that
+        # the node restarted. But a new process at another address, while the old one still sends
+        # heartbeats, means that the data directory was copied.
         error = InvalidArgumentError(
             f"node {request.node} is alive at {known.address}, and {request.address} claims the "
             "same id: a copied data directory? If the node moved, retry after its old session "
@@ -218,7 +219,8 @@ def add_fencing(draft: Draft, rules: Rules, fenced: Sequence[NodeId], why: str) 
     """Fence several nodes in one record.
 
     A node stays eligible for promotion only if its removal leaves fewer than `min_in_sync` nodes in
-    sync. If the nodes were fenced one by one, the first ones would therefore not stay eligible.
+    sync. So if the nodes were fenced one by one, the nodes fenced first would lose their
+    eligibility.
     """
     gone: Collection[NodeId] = frozenset(fenced)
     minimum = draft.state.settings.min_in_sync

@@ -159,7 +159,7 @@ class CopyBalance:
         return best
 
     def allows(self, shard: ShardId, source: NodeId, target: NodeId) -> bool:
-        """Whether moving a copy from `source` to `target` preserves the shard's spread."""
+        """Whether a shard stays spread over machines and zones if a copy moves to `target`."""
         holders = self.holders[shard]
         if target in holders:
             return False

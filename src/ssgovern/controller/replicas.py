@@ -87,9 +87,9 @@ def decide_in_sync(state: ClusterState, rules: Rules, request: InSyncRequest) ->
             )
     draft = Draft(state)
     if nodes == row.in_sync:
-        # A primary requests the unchanged set after an earlier proposal was rejected. Raising the
-        # row version invalidates the earlier proposals, so that the primary's commits can stop
-        # waiting for the nodes named in them.
+        # A primary requests the current set, unchanged, after one of its proposals was rejected.
+        # Raising the row version invalidates its earlier proposals, so that the primary no longer
+        # has to wait for the nodes named in them before it commits.
         kept = f"kept the in-sync set of shard {request.shard}, says its primary {request.node}"
         draft.change_rows(kept, [(request.shard, replace(row, version=row.version + 1))])
         return draft.decision()
@@ -110,12 +110,13 @@ def decide_resigned(
     """Promote a successor for a primary that has resigned.
 
     A primary resigns without being asked if it fails to write entries that replicas may already
-    have. Another up-to-date node is then promoted or, if there is none, the same node in a new
-    epoch. A resignation for a cancelled hand-over is rejected, because its row version is stale.
+    have. Another up-to-date node is then promoted. If there is none, the same node is promoted
+    again in a new epoch. A resignation for a cancelled hand-over is rejected, because its row
+    version is stale.
 
     Raises FencedError if the row is stale or the successor is fenced. Raises OverloadedError if the
-    shard and all possible successors are in backoff: another change of primary would not help, and
-    each change is broadcast to all nodes and clients.
+    shard and all possible successors are in backoff. In that case another change of primary would
+    not help, and each change is broadcast to all nodes and clients.
     """
     row = _row_of(state, rules, request)
     successor = row.successor

@@ -30,8 +30,9 @@ def first_epoch(wall_ms: int) -> int:
     """Return the initial epoch of an empty log, derived from the wall clock.
 
     Subscribers may resume with positions from an earlier, wiped registry at the same address, so
-    two logs must not share an epoch. The result increases twice a second, which is faster than a
-    log uses epochs (one per start or new primary). It fits the 32-bit field on disk until 2059.
+    two logs must not share an epoch. The result increases twice a second. That is faster than a log
+    uses up epochs, since a log needs only one per start or new primary. It fits the 32-bit field on
+    disk until 2059.
 
     Logs created in the same half second still get the same epoch. If the clock was set back, the
     new log's positions compare as older than the old log's. Callers must therefore look a position

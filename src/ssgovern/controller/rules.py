@@ -121,9 +121,9 @@ def counted(number: int, what: str) -> str:
 def add_promotions(draft: Draft, soft: SoftState, rules: Rules) -> None:
     """Promote a primary for each shard that lacks one, where possible.
 
-    Any in-sync member is safe to promote; the one with the highest log position loses the fewest
-    unacknowledged writes. On a tie, avoid nodes suspected to be down: a dead primary would block
-    the shard until it is fenced too.
+    Any in-sync member is safe to promote. The member with the highest log position is chosen,
+    because that loses the fewest unacknowledged writes. On a tie, nodes that are suspected to be
+    down are avoided, because a dead primary would block the shard until it is fenced too.
     """
     state = draft.state
     doubtful = soft.doubtful()

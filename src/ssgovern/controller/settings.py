@@ -90,8 +90,8 @@ def decide_settings(state: ClusterState, settings: ClusterSettings) -> Decision:
     check_settings(settings)
     if settings == state.settings:
         return Decision((), "The settings are unchanged.")
-    # Shards that meet the new minimum resume committing, so their eligible nodes fall behind and
-    # must lose their eligibility.
+    # A shard that meets the new `min_in_sync` resumes committing. Its eligible nodes then fall
+    # behind, so they must lose their eligibility.
     changed = tuple(
         (ShardId(shard), with_in_sync(row, row.in_sync, settings.min_in_sync))
         for shard, row in enumerate(state.rows)

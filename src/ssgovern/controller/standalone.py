@@ -15,8 +15,8 @@ def decide_shard_map(
 ) -> ShardMap:
     """Make a node primary of all its shards, each at an epoch never used before.
 
-    `recovered` is each shard's log tail, `promised` its highest promised epoch, and `first_epoch`
-    the directory's initial epoch.
+    `recovered` holds each shard's last log position, and `promised` holds each shard's highest
+    promised epoch. `first_epoch` is the initial epoch of the data directory.
 
     The map version is the number of epochs granted since `first_epoch`. It grows with every start
     of the node, because each start logs its new epochs. The version must stay small: if this node
