@@ -155,7 +155,7 @@ class Candidate:
 
     @property
     def replicating_leader(self) -> NodeId:
-        """The leader that sends this node metadata through Raft; 0 if the node has to fetch it."""
+        """The leader that sends this node metadata through Raft; 0 if the node must fetch it."""
         # Raft applies no entries while the disk is full, so the node must fetch them instead.
         return NOBODY if self.raft.disk_full else self.leader
 

@@ -86,7 +86,7 @@ class LogBatch:
         self.committed: list[Proposal] = []
         """Proposals that this write committed, because they were waiting only for this disk."""
         self.deposed: list[ShardId] = []
-        """Shards whose primary must step down: the disk rejected entries that were already sent."""
+        """Shards whose primary must step down, because the disk rejected replicated entries."""
 
 
 class LogDriver:

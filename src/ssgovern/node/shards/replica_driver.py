@@ -128,7 +128,7 @@ class ReplicaDriver:
         runs: Iterable[ReceivedRun],
         shards: Sequence[HostedShard],
     ) -> list[ReceivedRun]:
-        """Accept the runs that continue a replica's log; return the others."""
+        """Accept each run that continues a replica's log; return the runs that were rejected."""
         others: list[ReceivedRun] = []
         accepted: list[_AcceptedRun] = []
         records: list[LogEntry] = []

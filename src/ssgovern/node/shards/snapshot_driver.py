@@ -68,7 +68,7 @@ class SnapshotDriver:
         self._gone = is_gone
         self._uncommitted = uncommitted
         self._left_bytes = 0
-        """Log bytes that the last snapshot pass could not release, such as the newest segment."""
+        """The bytes of log that the last snapshot pass could not release, e.g. the last segment."""
         self._pass_lock = asyncio.Lock()
         """Held for a whole pass over the shards."""
         self._lock = asyncio.Lock()
