@@ -1,8 +1,9 @@
 """Operators' decisions: overrides of an instance's weight, metadata or `out_of_service` flag.
 
-Pure. An owner's document is the instance as the owner registered it. A decision is stored under the
-instance id, so it outlives the owners. Subscribers get the document with the decision applied. The
-owner's original values are kept in the document's `own` field, so that a decision can be undone.
+Pure. In this module, a document is an instance as its owner registered it. A decision is stored
+under the instance id, so it outlives the owners. Subscribers get the document with the decision
+applied. The owner's original values are kept in the document's `own` field, so that a decision can
+be undone.
 """
 
 from __future__ import annotations

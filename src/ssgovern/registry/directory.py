@@ -1,8 +1,8 @@
 """A sorted index of a node's services that have instances.
 
 Pure. One directory covers all shards of a node, and serves paged listings and pattern lookups. A
-client with restricted read access is served from a filtered copy, so hidden services neither
-shorten a page nor leak through a page token.
+client with restricted read access is served from a filtered copy, so the services that it may not
+read neither make its pages shorter nor appear in its page tokens.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """How the results of an instance's checks decide its health. Pure.
 
-An instance is `unhealthy` if its last owner is gone or one of its checks is critical. `failing` is
-also set if a check is the only cause. A check's headers, body and origin are stored outside the
-instance, in its *definitions*, so that subscribers never receive them.
+An instance is `unhealthy` if its last owner is gone or one of its checks is critical. If a critical
+check is the only cause, `failing` is set as well. A check's headers, body and origin are stored
+outside the instance, in its *definitions*, so that subscribers never receive them.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ def carry_results(
 
 
 def settle_health(document: model_pb2.Instance, before: model_pb2.Instance, time_ms: int) -> None:
-    """Set an instance's health from its checks. `before` is the version that it replaces."""
+    """Set an instance's health from its checks. `before` is the instance's previous version."""
     if has_lost_owner(document):
         return
     failing = any(each.state == model_pb2.CHECK_STATE_CRITICAL for each in document.checks)

@@ -33,8 +33,9 @@ def patch_instance(
         instance.status = change.status
     if change.HasField("out_of_service"):
         instance.out_of_service = change.out_of_service
-    # Check the size only if the change sets metadata. Fields added by the node can push an instance
-    # over the limit, and its weight or status must still be changeable then.
+    # Check the size only if the change sets metadata. The fields that the node adds can push an
+    # instance over the limit, and it must still be possible to change the weight or status of such
+    # an instance.
     if change.metadata_set and instance.ByteSize() > limits.INSTANCE_BYTES_MAX:
         return LimitExceededError(
             f"the instance would be longer than {limits.INSTANCE_BYTES_MAX} bytes",

@@ -1,9 +1,9 @@
 """Delays expiry when too many sessions would expire together.
 
-Pure. When more than a set share of a shard's sessions are due together, a fault of this node or its
-network is likelier than the death of all those clients, and expiring them would empty working
-services. So their expiry is delayed, and the delay is reported to operators. The delay is capped,
-unlike Eureka's self-preservation, which has no cap and keeps dead instances for ever.
+Pure. When more than a set share of a shard's sessions are due to expire together, a fault of this
+node or its network is likelier than the death of all those clients, and expiring them would empty
+working services. So their expiry is delayed, and the delay is reported to operators. The delay is
+capped, unlike Eureka's self-preservation, which has no cap and keeps dead instances for ever.
 
 Clients cut off at the same moment fall due one after another, because their heartbeats were spread
 over an interval. So "together" means within a time window: sessions that have already expired in
@@ -14,18 +14,19 @@ Sessions and leases arrive over separate ports, which can fail independently. So
 computed for each kind, regardless of how many of the other kind are alive.
 
 **A closed connection** is stronger evidence than silence: when a process exits, the OS closes its
-connections. But so does a restarting switch or load balancer, and those clients reconnect. The
-cases differ in whether other clients stay connected. So after a mass disconnect, a session expires
-once it has had a full TTL to reconnect, provided that enough other clients were connected
-throughout that TTL. Otherwise its expiry is delayed like that of a silent session.
+connections. But a restarting switch or load balancer also closes connections, and the affected
+clients then reconnect. The difference is that other clients stay connected in the first case. So
+after a mass disconnect, a session expires once it has had a full TTL to reconnect, provided that
+enough other clients were connected throughout that TTL. Otherwise its expiry is delayed like that
+of a silent session.
 
-*Enough* is an eighth of the clients that own instances on this node, which excludes the node's own
-clients and read-only ones. A fixed number would not do, because the few clients that bypass the
-load balancer could meet it. A larger share would delay removing the dead instances of a service
-that was scaled down to a fifth of its size. The other clients must be connected *throughout*,
-because the node is known to be reachable only once they have connected. The remaining clients get a
-full TTL from that moment. A client that is connected but silent times out within that TTL, and then
-no longer counts as connected.
+*Enough* means an eighth of the clients that own instances on this node. The node's own clients and
+read-only clients do not count. A fixed number would not work, because the few clients that bypass
+the load balancer could be enough to reach it. A larger share would delay removing the dead
+instances of a service that was scaled down to a fifth of its size. The other clients must be
+connected *throughout*, because the node is known to be reachable only once they have connected. The
+remaining clients get a full TTL from that moment. A client that is connected but silent times out
+within that TTL, and then no longer counts as connected.
 """
 
 from __future__ import annotations
@@ -43,9 +44,9 @@ from ssgovern.registry.sessions import ServerSession, SessionCounts, count_shard
 _CONNECTED_SHARE = 1 / 8
 """Share of instance-owning clients that must be connected for the node to count as reachable."""
 _RECONNECTS_IN_GRACE_MAX = 1_000
-"""If more than this many clients are disconnected, it always counts as a mass disconnect.
+"""More disconnected clients than this always count as a mass disconnect.
 
-That many cannot all reconnect within `close_grace_ms`, even if they are a small share of all
+So many clients cannot all reconnect within `close_grace_ms`, even if they are a small share of all
 clients.
 """
 
@@ -89,8 +90,8 @@ class Protection:
     def on_closed(self, session: ServerSession, counts: SessionCounts, now_ms: float) -> None:
         """Detect a mass disconnect. Call for each closed connection, after updating `counts`.
 
-        Checking when sessions fall due would be too late: most clients may have reconnected by
-        then, and the stragglers need protection too.
+        It would be too late to check only when sessions are due to expire. Most clients may have
+        reconnected by then, but the remaining ones need protection too.
         """
         policy = self._policy
         if policy.share >= 1.0:
@@ -175,8 +176,8 @@ class Protection:
     def _is_surely_gone(self, session: ServerSession, now_ms: float) -> bool:
         """Whether the peer closed the connection and has not reconnected for a full TTL.
 
-        The TTL runs only from the time when enough other clients were connected to show that this
-        node is reachable.
+        The TTL starts only once enough other clients are connected, because their connections show
+        that this node is reachable.
         """
         closed_ms, reachable_ms = session.closed_at_ms, self._reachable_since_ms
         if closed_ms is None or reachable_ms is None or not session.closed_by_peer:
@@ -204,14 +205,14 @@ class Protection:
     def _protected_shards(
         self, due: Sequence[ServerSession], counts: SessionCounts
     ) -> tuple[int, int]:
-        """Return two shard masks: where sessions are protected, and where leases are."""
+        """Return two masks: the shards that protect sessions, and those that protect leases."""
         policy = self._policy
         if len(due) + len(self._ended) <= policy.share * policy.sessions_min:
             return 0, 0
         going = self._ended_per_shard.copy()
         leases_going = self._leases_ended_per_shard.copy()
-        # Group sessions by shard mask to save time: held sessions are recounted on every tick, and
-        # copies of one program have the same mask.
+        # Group sessions by shard mask to save time. Sessions whose expiry is delayed are counted
+        # again on every tick, and all copies of one program have the same mask.
         for shards, sessions in Counter([session.shards for session in due]).items():
             count_shards(going, shards, sessions)
         for shards, sessions in Counter([s.shards for s in due if s.is_lease]).items():

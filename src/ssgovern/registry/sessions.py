@@ -1,9 +1,9 @@
 """The sessions of one node and their expiry.
 
 Pure: callers pass the time, in milliseconds of any monotonic clock. A heartbeat only records the
-time. Sessions sit in a timer wheel at their earliest possible expiry and are rescheduled when that
-time comes (a lazy form of ZooKeeper's ExpiryQueue), so a heartbeat costs O(1) and a tick costs
-O(sessions due).
+time. Each session is placed in a timer wheel at its earliest possible expiry. If it has had a
+heartbeat when that time comes, it is rescheduled (a lazy form of ZooKeeper's ExpiryQueue). So a
+heartbeat costs O(1) and a tick costs O(sessions due).
 
 A lease is a session without a connection. It has its own TTL and is renewed by requests that carry
 its secret.
@@ -32,10 +32,10 @@ from ssgovern.errors import SsGovernError
 from ssgovern.model import SHARDS, SessionId, ShardId
 
 _HELD_PER_TICK = 20_000
-"""One tick is skipped for every this many held sessions (those whose expiry is delayed).
+"""The number of held sessions (those whose expiry is delayed) that causes one skipped tick.
 
-Each tick rescans all held sessions. To limit the CPU time spent on that, some ticks are skipped
-after a tick that expires nothing.
+Each tick rescans all held sessions. To limit the CPU time spent on that, a tick that expires
+nothing is followed by skipped ticks, in proportion to the number of held sessions.
 """
 
 
@@ -170,7 +170,8 @@ class SessionCounts:
         """Add a session to the counts of the shards in the mask `shards`.
 
         If the mask covers all of the session's shards, the node-wide owner counts change too.
-        `by=-1` subtracts the session; do that before modifying it.
+        Passing `by=-1` subtracts the session instead, which must be done before the session is
+        modified.
         """
         if not shards:
             return
@@ -364,7 +365,8 @@ class SessionTable:
     def drop_idle(self, session: ServerSession) -> bool:
         """Drop a session that has neither shards nor a connection on this node.
 
-        No end is proposed: the nodes where it owns instances are responsible for expiring it.
+        This node proposes no log entry to end the session. The nodes on which the session owns
+        instances are responsible for expiring it.
         """
         if session.shards or session.connection is not None:
             return False
@@ -484,8 +486,8 @@ class SessionTable:
     def _running_ms(self, now_ms: float) -> float:
         """Return the time minus all stalls, including one that no tick has detected yet.
 
-        Otherwise a heartbeat read right after a stall would get a timestamp in the future, and a
-        dead session would expire late by the length of the stall.
+        If an undetected stall were not subtracted, a heartbeat read right after it would get a
+        timestamp in the future, and a dead session would expire late by the length of the stall.
         """
         return min(now_ms - self._stalled_ms, self._latest_ms)
 

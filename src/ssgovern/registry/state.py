@@ -4,9 +4,9 @@ Pure and deterministic: `apply` reads no clock and no randomness, so replicas th
 entries hold the same bytes. An entry's effect is decided when it is applied, because only then is
 the preceding state known. A rejected entry changes nothing but still uses up a revision.
 
-Instances are stored encoded, ready to send. Invariants (`validate`): an instance is in both its
-service and its session's set, or in neither; a service without instances is kept only while it has
-history or an operator decision; revisions increase by one.
+Instances are stored encoded, ready to send. Invariants (`validate`): every instance is listed both
+in its service and in its session's set of instances; a service without instances is kept only while
+it has history or an operator decision; revisions increase by one.
 """
 
 from __future__ import annotations
@@ -237,8 +237,8 @@ class ShardState(Topics[Service]):
         mine = owned_by(entry.session_id, before)
         condition = registered.condition
         comes_back = condition is not None and condition.or_joins
-        # A conditional write bumps the revision even if nothing changes, so that a second write
-        # conditional on the same revision fails.
+        # A conditional write increases the revision even if nothing else changes, so that a second
+        # write with the same revision as its condition fails.
         always = condition is not None and not comes_back
         if mine is not None and not always and repeats(entry, mine):
             # Ignore an unchanged renewal. Otherwise each renewal would make its owner the newest,
@@ -334,8 +334,8 @@ class ShardState(Topics[Service]):
         if error is not None:
             return Outcome(error=error)
         owners = tuple(changed.get(each, each) for each in owners)
-        # A conditional write always bumps the revision, so that a second write conditional on the
-        # same revision fails.
+        # A conditional write always increases the revision, so that a second write with the same
+        # revision as its condition fails.
         always = mine is None or change.if_revision > 0 or visible_owner(owners) is changed[mine]
         shown = self._recompute(service, entry, owners, revision, time_ms, always=always)
         if self.events is not None and shown.encoded is not entry.encoded:
@@ -510,7 +510,10 @@ class ShardState(Topics[Service]):
             service.decisions[entry.id] = decision._replace(left_ms=time_ms)
 
     def _index_checks(self, named: StoredInstance, now: StoredInstance | None) -> None:
-        """Update `checked` and `rechecked` after `named` was replaced by `now` (None: removed)."""
+        """Update `checked` and `rechecked` after the instance `named` was replaced by `now`.
+
+        `now` is None if the instance was removed.
+        """
         place = named.key, named.id
         if now is not None and now.definitions:
             self.checked[place] = now
@@ -572,7 +575,8 @@ class ShardState(Topics[Service]):
     def lease_ms(self, session_id: SessionId) -> int:
         """Return the TTL of a lease that owns instances here, or 0 for a client session."""
         owned = self.owned[session_id]
-        # All instances of a lease have `lease_ms` set, so if the first lacks it, this is no lease.
+        # All instances of a lease have `lease_ms` set, so it is enough to look at the first one to
+        # recognise a client session.
         if not next(iter(owned)).lease_ms:
             return 0
         return max(entry.lease_ms for entry in owned)
@@ -580,9 +584,9 @@ class ShardState(Topics[Service]):
     def catch_up(self, key: ServiceKey, known: LogPosition) -> CatchUp:
         """Return the update for a subscriber whose copy of a topic is at position `known`.
 
-        A position is trusted only if it is part of this log. If this log ended the position's epoch
-        before that revision, the subscriber saw entries that this log never committed (as in
-        Kafka's KIP-320), and it gets a snapshot.
+        A position is trusted only if it is part of this log. If the position's epoch ended at an
+        earlier revision in this log, the subscriber has seen entries that this log never committed
+        (as in Kafka's KIP-320). Such a subscriber gets a snapshot.
         """
         topics = self.topics_like(key)
         if topics is None:

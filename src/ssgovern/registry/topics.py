@@ -50,8 +50,8 @@ class Topic(Generic[D]):
 class TopicChange:
     """The net change of a topic between two revisions.
 
-    `since` is the topic's revision before the change. `whole` means that the topic was empty, so
-    `upserted` is its full state.
+    `since` is the topic's revision before the change. `whole` means that the topic was empty before
+    the change, so `upserted` is its full new state.
     """
 
     __slots__ = ("offered_s", "removed", "revision", "since", "topic", "upserted", "whole")
