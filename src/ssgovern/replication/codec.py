@@ -298,10 +298,10 @@ class _PartialSnapshot:
 class SnapshotAssembler:
     """Reassembles the snapshots from one node in bounded memory.
 
-    Piece 0 starts a transfer, which replaces the shard's unfinished transfer unless that one has a
-    newer epoch. Transfer numbers do not show which is newer, because they reset when the sender
-    restarts. A piece that is out of sequence or exceeds the memory limit aborts the transfer, and
-    the sender retries.
+    Piece 0 starts a new transfer. It replaces any unfinished transfer of the same shard, unless the
+    unfinished transfer has a newer epoch. Transfer numbers cannot show which of two transfers is
+    newer, because they reset when the sender restarts. A piece that is out of sequence or exceeds
+    the memory limit aborts the transfer, and the sender retries.
     """
 
     __slots__ = ("_arriving", "_bytes_max", "_size_bytes", "_source", "dropped")

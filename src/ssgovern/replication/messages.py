@@ -124,8 +124,8 @@ class Appended:
     version: int = 0
     """The latest version of the shard's row that the replica has seen.
 
-    If the shard was moved off the replica and back, the version lets the primary ignore responses
-    about the earlier, deleted copy.
+    A shard may be moved away from a node and then back to it. The version lets the primary ignore
+    responses that refer to the node's earlier copy, which has been deleted.
     """
 
 

@@ -86,8 +86,8 @@ class ReplicaProgress:
         self.commit_repeat_ticks = 0
         """Ticks until `commit_sent` is sent again, or 0 if it need not be.
 
-        A run without entries is not acknowledged, so its loss would go unnoticed. The commit
-        position that such a run carried is therefore sent again.
+        A run (a short append) that has no entries is not acknowledged, so its loss would go
+        unnoticed. The commit position that such a run carried is therefore sent again.
         """
         self.quiet_ticks = 0
         self.answered = False

@@ -151,7 +151,7 @@ class ReplicaLog:
         if entries:
             effects.append(self._append(entries))
         effects.append(self._appended(event.source, held))
-        # Entries beyond `held` may come from another primary and must not be committed.
+        # Commit no further than `held`. Our entries beyond it may come from another primary.
         committed = min(event.committed, held)
         if committed > self.committed:
             effects.append(self._commit(committed))
@@ -162,9 +162,10 @@ class ReplicaLog:
     ) -> Sequence[LogItem] | None:
         """Accept a run that continues this log in the promised epoch; return the entries to apply.
 
-        This is `on_append` without effect objects. The driver writes `entries` as the `Persist`
-        numbered `persist_mark`, acknowledges them, and then applies the result. If the result is
-        None, nothing has changed, and the driver must pass the run to `on_append`.
+        This is a faster form of `on_append` that creates no effect objects. The driver must write
+        `entries` as if they were the `Persist` numbered `persist_mark`, acknowledge them, and then
+        apply the returned entries. If the result is None, nothing has changed, and the driver must
+        pass the run to `on_append`.
         """
         if not epoch == self.epoch == self._promised:
             return None
@@ -196,7 +197,7 @@ class ReplicaLog:
                     effects.append(self._commit(position.revision))
                 return effects
             if position.revision <= floor.revision:
-                # Stale snapshot: our commit position has already reached it.
+                # Ignore a stale snapshot. Our commit position has already reached its position.
                 return effects
         self._story.append(f"snapshot at {position} replaces {self.log!r}")
         if self._pending:
@@ -222,8 +223,9 @@ class ReplicaLog:
         """Roll back every pending `Persist` after a failed write.
 
         The driver discards those writes and all later effects. If an `Install` is among them, the
-        driver must rebuild this object from disk. A truncation that happened only in memory is
-        harmless: the entries were uncommitted, and later appends overwrite them.
+        driver must rebuild this object from disk. A truncation that was done in memory but never
+        reached the disk is harmless, because the truncated entries were uncommitted and later
+        appends overwrite them.
         """
         if not self._pending:
             return
@@ -258,8 +260,8 @@ class ReplicaLog:
         prev, entries = event.prev, event.entries
         floor = self._floor()
         if prev.revision < floor.revision:
-            # Committed entries are never compared or truncated, so the batch only has to match at
-            # the commit position.
+            # The batch begins before our commit position. Committed entries are never compared or
+            # truncated, so skip them; the batch only has to match our log at the commit position.
             skipped = floor.revision - prev.revision
             if skipped > len(entries) or entries[skipped - 1].epoch != floor.epoch:
                 return self._mismatch(event, floor, floor)

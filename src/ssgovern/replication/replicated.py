@@ -7,12 +7,12 @@ with the events and is used only for reads, the lease and lag detection, never f
 Invariants:
 - `committed <= on_disk <= tail`; the waiting proposals are exactly those in `(committed, tail]`.
 - An entry commits when every member of the maximal in-sync set holds it. That set is the union of
-  the assigned set and all sets proposed since, because the controller may have accepted any of
-  them.
+  the set that the controller assigned and all sets that this primary has proposed since then,
+  because the controller may have accepted any of them.
 - Nothing commits while the assigned set is smaller than `min_in_sync`, so members that the
   controller marked eligible still hold every committed entry.
 - Reads wait until the first entry of this epoch commits. Until then, an earlier primary may have
-  committed beyond this one's commit position.
+  committed entries beyond this primary's commit position.
 - A log position identifies one entry. If a local write fails for entries that were already sent,
   the primary steps down instead of reusing their revisions.
 """
@@ -57,10 +57,10 @@ STORY_LINES = 32
 _CATCH_UP_RETENTION_FACTOR = 16
 """Factor by which log retention may grow for a lagging replica."""
 _COMMIT_REPEAT_TICKS = 2
-"""Ticks until a commit position that was sent in a run without entries is sent again.
+"""Ticks until a commit position is sent again, if it was sent in a run without entries.
 
-Two ticks span at least one whole tick interval. A busy shard sends new entries within that time,
-and so never needs the repeat.
+Waiting two ticks ensures that at least one whole tick interval passes. A busy shard sends new
+entries within that time, and so never needs to repeat the position.
 """
 _STREAM = ReplicaMode.STREAM
 
@@ -293,10 +293,11 @@ class ReplicatedPrimary:
         return effects
 
     def next_run(self) -> tuple[Run | None, Sequence[NodeId], bool]:
-        """Do the work of `replicate` for the replicas that are in step, without effect objects.
+        """A faster form of `replicate`, for the replicas that are in step.
 
-        Returns a run, the replicas to send it to, and whether `replicate` is needed for the others.
-        A replica is in step if it has been sent every entry that was sent to any replica.
+        A replica is in step if it has been sent every entry that was sent to any replica. This
+        method creates no effect objects. It returns a run, the replicas to send it to, and whether
+        `replicate` must still be called for the other replicas.
         """
         after, tail, committed, settings = self._sent, self.tail, self.committed, self._settings
         if self.deposed or after < self.epoch_start or after < self._log.base.revision:
@@ -354,7 +355,7 @@ class ReplicatedPrimary:
         if progress is None:
             return self._maybe_outdated(event.epoch, event.source)
         if event.held > self.tail:
-            # A replica cannot hold more than this primary sent.
+            # Ignore the response: a replica cannot hold more entries than this primary has sent.
             self._story.append(f"node {event.source} claims {event.held}, tail is {self.tail}")
             return []
         progress.on_held(event.held)
@@ -377,10 +378,10 @@ class ReplicatedPrimary:
     def on_held(
         self, source: NodeId, node_epoch: int, epoch: int, held: int, version: int
     ) -> Sequence[Proposal] | None:
-        """Handle an in-sync replica's acknowledgement on a fast path; return what it commits.
+        """Handle an in-sync replica's acknowledgement; return the proposals that it commits.
 
-        This is `on_appended` without effect objects. If the result is None, nothing has changed,
-        and the driver must pass the acknowledgement to `on_appended`.
+        This is a faster form of `on_appended` that creates no effect objects. If the result is
+        None, nothing has changed, and the driver must pass the acknowledgement to `on_appended`.
         """
         progress = self._progress.get(source)
         if (
@@ -397,8 +398,9 @@ class ReplicatedPrimary:
             return None
         in_flight = progress.in_flight
         if len(in_flight) >= self._settings.in_flight_max:
-            # The in-flight limit may have held entries back, so let `on_appended` send them. Below
-            # the limit, unsent entries go out with the next batch.
+            # The in-flight limit was reached, so some entries may be waiting to be sent. Let
+            # `on_appended` send them. If the limit was not reached, any unsent entries go out with
+            # the next batch.
             return None
         while in_flight and in_flight[0] <= held:
             in_flight.popleft()
@@ -458,7 +460,8 @@ class ReplicatedPrimary:
         self._pending_change = None
         self._apply_row(event, now_ms)
         for progress in [self._progress[node] for node in left if node in self._progress]:
-            # The node may be dead: require a new response before proposing it again.
+            # This node left the in-sync set and may be dead. Require a new response from it before
+            # proposing it for the set again.
             progress.reset(progress.node_epoch, self.tail)
         members = ",".join(str(member.node) for member in event.in_sync)
         self._story.append(f"in-sync set {members} at version {event.version}")
@@ -476,10 +479,11 @@ class ReplicatedPrimary:
         return [Commit(self.shard, committed)] if committed else []
 
     def on_in_sync_refused(self, event: InSyncRefused) -> None:
-        """Allow a new in-sync proposal, and require new responses from joining replicas.
+        """Handle a rejected in-sync proposal, so that a new proposal can be made.
 
-        Commits keep waiting for the members of the rejected set until the row version increases,
-        because the controller may yet accept a duplicate of the request.
+        The replicas that were to join must respond again before they are proposed again. Commits
+        keep waiting for the members of the rejected set until the row version increases, because
+        the controller may yet accept a duplicate of the request.
         """
         if self._pending_change is None or (event.epoch, event.version) != (
             self.epoch,
@@ -524,8 +528,9 @@ class ReplicatedPrimary:
             node_epoch = node_epochs.get(node, 0)
             if progress is None:
                 # An in-sync member has kept its copy since it joined, so all its responses count.
-                # Any other replica may lag in the metadata, and may yet delete its copy when it
-                # applies an older row. Its responses count only once it has seen this row version.
+                # Any other replica may have outdated metadata, and may still delete its copy when
+                # it applies an older row. So the responses of such a replica count only once it has
+                # seen this row version.
                 since = 0 if node in node_epochs else row.version
                 progress = ReplicaProgress(node, node_epoch, self.tail, now_ms, since)
             elif node_epoch > progress.node_epoch:
@@ -669,8 +674,8 @@ class ReplicatedPrimary:
     def _current_progress(self, member: Member) -> ReplicaProgress | None:
         """Return a member's progress, or None if it has restarted.
 
-        The controller removes a restarted node from the set and may have promoted another primary,
-        so the new session's acknowledgements must not count.
+        Acknowledgements from the member's new session must not count. The controller removes a
+        restarted node from the in-sync set, and may have promoted another primary since.
         """
         progress = self._progress.get(member.node)
         return progress if progress and progress.node_epoch == member.node_epoch else None

@@ -4,7 +4,7 @@ A replica is in step if it has been sent every entry that was sent to any replic
 touches many shards with one to three entries each, so the cost per shard decides the throughput. A
 run is a plain tuple in memory and a fixed header on the wire, and needs no message or effect
 objects. Each run means the same as an `AppendEntries`, and each `Held` the same as an `Appended`;
-if the fast path cannot handle one, it is converted to that general form.
+if the fast path cannot handle a run or a `Held`, it is converted to that general form.
 
     runs    u16 shard | u16 count | u32 epoch | u64 after | u64 committed
             count times: u32 length | body
@@ -31,10 +31,11 @@ from ssgovern.replication.primary import Proposal
 from ssgovern.storage.format import ENTRY, LogEntry
 
 Run: TypeAlias = tuple[ShardId, int, int, int, Sequence[LogItem]]
-"""Shard, epoch, `after`, the primary's commit position, and the entries after revision `after`.
+"""A tuple of shard, epoch, revision `after`, the primary's commit position, and entries.
 
-All these entries, and also the entry at revision `after`, were written in that epoch. A run without
-entries only announces the commit position, and needs no acknowledgement.
+The entries follow revision `after`. They were all written in that epoch, and so was the entry at
+revision `after`. A run without entries only announces the commit position, and needs no
+acknowledgement.
 """
 ReceivedRun: TypeAlias = tuple[ShardId, int, int, int, list[LogEntry]]
 """A decoded `Run`. The same entry objects go to the shard's log and to the WAL."""
