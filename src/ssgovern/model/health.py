@@ -53,8 +53,8 @@ class _ProbeOptions(TypedDict, total=False):
 class HealthCheck:
     """A check and its latest result. Create one with `ttl`, `http`, `tcp` or `grpc`.
 
-    In a registration, `state` applies until the first result. The registry never returns `headers`
-    and `body`.
+    When an instance is registered, `state` is the check's state until its first result arrives. The
+    registry never returns `headers` and `body`.
     """
 
     id: str = ""
@@ -135,7 +135,7 @@ class HealthCheck:
     ) -> Self:
         """Return a check that calls the gRPC health service at `host:port/service`.
 
-        Both parts are optional; the default address is that of the instance.
+        Both the address and the service are optional; the default address is that of the instance.
         """
         return cls(
             kind=CheckKind.GRPC,
@@ -194,7 +194,7 @@ def parse_target(kind: int, target: str) -> ProbeTarget:
 
 
 def _bad_target(kind: int) -> InvalidArgumentError:
-    # The target is not quoted, because it may contain a password.
+    # The error does not repeat the target, because the target may contain a password.
     like = {
         CheckKind.HTTP: "http://10.0.0.1:8080/health or /health, without a user or password",
         CheckKind.TCP: "10.0.0.1:8080",

@@ -11,8 +11,8 @@ class Outcome:
 
     `removed` is true if an instance was removed, and `owners` are the sessions that owned it.
     `before` and `encoded` are the encoded instance before and after the entry, or empty if absent.
-    `instance_revision` is 0 if this entry changed the instance. If the entry only repeated what was
-    already stored, it is the revision of the last real change.
+    If the entry only repeated what was already stored, `instance_revision` is the revision of the
+    last real change. If the entry changed the instance, `instance_revision` is 0.
     """
 
     __slots__ = ("before", "encoded", "error", "instance_revision", "owners", "removed")

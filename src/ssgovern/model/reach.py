@@ -50,7 +50,7 @@ def _regex_of_part(pattern: str) -> str:
     first, *others = map(re.escape, pattern.split("*"))
     if not others:
         return first
-    # Matching each literal at its first occurrence never misses a match, so atomic groups can
-    # safely disable backtracking.
+    # If the pattern matches at all, it also matches with each literal placed at its first
+    # occurrence. So atomic groups can safely disable backtracking.
     pieces = "".join(f"(?>[^{_JOINT}]*?{piece})" for piece in others[:-1] if piece)
     return f"{first}{pieces}[^{_JOINT}]*{others[-1]}"

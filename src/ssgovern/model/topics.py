@@ -7,7 +7,7 @@ capability.
 Two naming rules place a topic of another capability in the same shard as a related topic:
 - `@SERVICE/...` is in the shard of that service in the same namespace and group, so subscribers of
   both see revisions of one log. SERVICE ends at the last slash.
-- `NAME.schema.json` is in the shard of NAME, so a node that holds one holds both.
+- `NAME.schema.json` is in the shard of NAME, so a node that holds an item also holds its schema.
 """
 
 from __future__ import annotations
