@@ -237,7 +237,7 @@ class Raft:
     def _campaign(self, *, transfer: bool) -> None:
         state, log = self.state, self.state.log
         self.role, self.leader_id = RaftRole.CANDIDATE, None
-        # Our own vote counts when it is on disk, like any other.
+        # Do not count our own vote yet. Like any other vote, it counts only once it is on disk.
         self._granted = {}
         state.promise(state.term + 1, self.id)
         self._reset_timer()
@@ -279,8 +279,8 @@ class Raft:
         if term > state.term:
             state.promise(term, None)
         if self.role is not RaftRole.FOLLOWER or leader is not None:
-            # A higher term alone must not reset the timer, or a candidate that cannot win would
-            # delay the ones that can.
+            # Seeing a higher term is not enough to reset the election timer. Otherwise a candidate
+            # that cannot win would keep delaying the candidates that can.
             self._reset_timer()
         self.role, self.leader_id = RaftRole.FOLLOWER, leader
 
@@ -382,8 +382,8 @@ class Raft:
             self._count_votes()
 
     def _on_vote(self, message: Vote) -> None:
-        # Do not check membership: our config may be older than the candidate's, and a learner may
-        # not know yet that it was promoted.
+        # Do not check whether the candidate or this node is a voter. Our config may be older than
+        # the candidate's, and a learner may not know yet that it was promoted.
         state = self.state
         free = state.hard.vote == message.source or (
             state.hard.vote is None and self.leader_id is None

@@ -124,7 +124,8 @@ class RaftFollower:
     def on_heartbeat(self, message: Heartbeat) -> None:
         state, log = self._state, self._state.log
         if message.commit > log.last_index:
-            # A heartbeat's commit index never exceeds the index that we acknowledged.
+            # The leader never sends a commit index above the index that we acknowledged, so our
+            # disk must have lost entries.
             raise SafetyViolationError(
                 f"entry {message.commit} was acknowledged, and the disk lost it: {log!r}"
             )

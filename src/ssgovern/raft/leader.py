@@ -82,7 +82,7 @@ class Leader:
         if config == log.config:
             return Refusal.NO_CHANGE
         if self._ticks_agreed(config) <= 0:
-            # Without a live majority, not even this change could commit.
+            # If no majority of the new config is alive, not even this change could commit.
             return Refusal.SILENT_MAJORITY
         if not config.has_majority(filter(self._has_responded, config.members())):
             return Refusal.NOT_HEARD
@@ -108,7 +108,8 @@ class Leader:
     def _has_responded(self, node: NodeId) -> bool:
         """Whether a node has responded in this term.
 
-        A peer's `acked_tick` cannot show this: it starts at the current tick, before any response.
+        A peer's `acked_tick` cannot show this, because it is set to the current tick even before
+        the first response.
         """
         peer = self.progress.get(node)
         return node == self._state.id if peer is None else bool(peer.match or peer.round)
@@ -394,7 +395,8 @@ class Leader:
         assert self.uncommitted_bytes == size_bytes, f"{self.uncommitted_bytes} != {size_bytes}"
         assert all(e.term <= state.term for e in waiting), f"an entry of a later term: {log!r}"
         changes = [e for e in waiting if isinstance(e.payload, RaftConfig)]
-        # A new leader does not yet know which inherited entries are committed.
+        # Several changes may seem to be uncommitted at a new leader, because it does not yet know
+        # which of the inherited entries are committed.
         assert len(changes) <= 1 or log.commit < self.term_start, (
             f"changes of members in flight: {changes}"
         )

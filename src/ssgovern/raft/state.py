@@ -132,7 +132,8 @@ class RaftState:
         self.immediate.append(message)
 
     def send_after_sync(self, message: Message) -> None:
-        # Drop duplicates: the leader keeps retrying, and a full disk can block this queue for days.
+        # Drop a duplicate message. A full disk can block this queue for days, and the leader keeps
+        # retrying all that time.
         if not self.after_sync or self.after_sync[-1] != message:
             self.after_sync.append(message)
 
