@@ -89,10 +89,10 @@ class ShardLog:
         return self._entries[start : up_to - self.base.revision]
 
     def last_up_to(self, limit: LogPosition) -> LogPosition | None:
-        """Return the last position whose epoch and revision are both within `limit`.
+        """Return the last position whose epoch and revision are each at most those of `limit`.
 
-        This is the last point at which two diverged logs can match (KIP-279). Returns None if it is
-        before `base`.
+        This is the last point at which two diverged logs can match (KIP-279). Returns None if that
+        position is before `base`.
         """
         base = self.base
         if limit.epoch < base.epoch or limit.revision < base.revision:
