@@ -272,9 +272,9 @@ class _OpenFile:
         try:
             allocate(self._descriptor, self._end, length)
         except OSError:
-            # Preallocation is optional, so undo it and carry on. It fails on a full disk. It also
-            # fails on NFS and FUSE, where libc's emulation writes some zeros and then gets EBADF
-            # from a read.
+            # Preallocation is optional, so undo any part that succeeded and carry on. Preallocation
+            # fails on a full disk. It also fails on NFS and FUSE, where libc's emulation writes
+            # some zeros and then gets EBADF from a read.
             os.ftruncate(self._descriptor, self._end)
             return
         self.reserved = True
@@ -322,7 +322,8 @@ def _resolve(future: asyncio.Future[None], failure: BaseException | None) -> Non
 def _open_with_reserve(open_it: Callable[[], T]) -> T:
     """Open a file, temporarily raising the descriptor limit if it is exhausted.
 
-    Otherwise too many client connections would stop the node at its next segment or snapshot.
+    Otherwise client connections could use up all descriptors, and the node would stop when it next
+    creates a segment or a snapshot.
     """
     try:
         return open_it()
