@@ -220,7 +220,8 @@ class BackupWriter:
         assert len(backup_id) == IDENTITY_BYTES, f"an id has {IDENTITY_BYTES} bytes"
         self._disk = disk
         self._name = name
-        # The id keeps concurrent backups with the same name apart.
+        # Include the id, so that concurrent backups with the same name use different temporary
+        # files.
         self._temporary = f"{name}.{backup_id.hex()}{TEMPORARY_SUFFIX}"
         self.backup_id = backup_id
         self._salt = 0

@@ -173,8 +173,9 @@ class SegmentReader:
 
         The synced LSN stored in such a record is above the LSN of the damage, and at most the
         record's own LSN. A regular expression quickly finds bytes that could encode a number in
-        that range. Crafted bodies could cause many false matches, so the bytes checksummed are
-        limited. Reaching the limit raises CorruptionError, as the answer is unknown.
+        that range. Crafted bodies could cause many false matches, so the search checksums only a
+        limited number of bytes. If it reaches that limit, it raises CorruptionError, because it is
+        then unknown whether the damaged bytes were durable.
         """
         first, end = self.offset + 1, self._end_offset
         damage_lsn = self.lsn
@@ -182,8 +183,9 @@ class SegmentReader:
         checksum_bytes_left = _CHECKSUM_BYTES_MAX
         for start in range(first, end, self._chunk_bytes):
             seen = self._disk.read(self._name, start, self._chunk_bytes + _LSN_BYTES - 1)
-            # Skip preallocated zeros: low LSNs start with zeros, so the pattern would match at
-            # every byte. Keep a few zeros, because an LSN may also end with zeros.
+            # Cut off the preallocated zeros at the end. Low LSNs start with zeros, so the pattern
+            # would match at every byte there. Keep a few zeros, because an LSN may also end with
+            # zeros.
             seen = seen[: _written_bytes(seen) + _LSN_BYTES - 1]
             for match in may_be_proof.finditer(seen):
                 at = match.start()
@@ -228,5 +230,5 @@ def _above(lsn: int, *, upto: int) -> re.Pattern[bytes]:
         same += 1
     prefix = re.escape(low[:same])
     first, last = re.escape(low[same : same + 1]), re.escape(high[same : same + 1])
-    # A lookahead, because candidates may overlap.
+    # Use a lookahead, so that overlapping matches are found too.
     return re.compile(b"(?=" + prefix + b"[" + first + b"-" + last + b"])", re.DOTALL)

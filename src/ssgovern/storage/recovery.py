@@ -93,8 +93,9 @@ class WalSegment:
     def on_recovered(self, kind: int, shard: int, position: LogPosition) -> None:
         """Update `last` for a recovered entry or cut.
 
-        Only a cut moves `last` backwards. An entry at a lower position may be a copy from a
-        `Wal.write_again` that a crash interrupted, in which case the later entries are still valid.
+        Only a cut moves `last` backwards. An entry at a lower position does not, because it may be
+        a copy made by `Wal.write_again`. If a crash interrupted that call, the later entries are
+        still valid.
         """
         if kind == CUT or position > self.last.get(shard, ORIGIN):
             self.last[shard] = position
@@ -195,8 +196,8 @@ class WalRecovery:
     async def _settle_end(self) -> None:
         """Continue the log in a file that this recovery has written and synced.
 
-        Even a fully durable file is not reused: a power cut could undo an unsynced truncation and
-        bring old bytes back.
+        The old file is not reused even if all its records are durable. It may have been truncated
+        without a sync, and a power cut could undo that truncation and bring old bytes back.
         """
         if not self._state.segments:
             await open_segment(self._disk, self._state)
@@ -225,7 +226,7 @@ class WalRecovery:
         Its preallocated space is freed to make room for the next segment. A power cut may undo
         that, which is harmless because bytes past the end of a closed segment are ignored.
 
-        Raises DiskFullError on a copy-on-write file system, StorageFailedError.
+        Raises StorageFailedError, or DiskFullError on a copy-on-write file system.
         """
         state, last = self._state, self._state.segments[-1]
         file_bytes = SEGMENT_HEADER_BYTES + state.end_lsn - last.base_lsn
@@ -262,8 +263,9 @@ class WalRecovery:
 
         These are the records not proven durable, or all records if the segment is small.
 
-        Reading them again might return different, unchecked bytes: after a failed sync, the page
-        cache holds bytes that are not on disk, and the kernel can evict them at any time.
+        They are buffered because reading them again might return different, unchecked bytes. After
+        a failed sync, the page cache holds bytes that are not on disk, and the kernel can evict
+        them at any time.
         """
         kept = self._kept
         kept.append(piece.encoded)

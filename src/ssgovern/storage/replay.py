@@ -4,9 +4,10 @@ Pure. Given the records in WAL order, it returns the commit position and the ent
 shard's snapshot. A record may append an entry, overwrite the log from its revision on, truncate the
 log, or restart it at an installed snapshot. Entries are opaque.
 
-If log and snapshot conflict, the snapshot wins: the node crashed after installing it, but before
-the log's restart was on disk. With `ACKS_ALL`, committed entries never conflict. If a shard has two
-snapshots on disk, the one at the higher position is used.
+If log and snapshot conflict, the snapshot wins. Such a conflict means that the node crashed after
+it installed the snapshot, but before the record that restarts the log was on disk. With `ACKS_ALL`,
+committed entries never conflict. If a shard has two snapshots on disk, the one at the higher
+position is used.
 
 Invariants: the rebuilt log has contiguous revisions and non-decreasing epochs. Epochs may decrease
 between WAL records, because an entry can be overwritten by one from an older epoch.
@@ -107,7 +108,7 @@ class ShardReplay:
 
     def _truncate(self, keep: int) -> None:
         if keep < self._base:
-            # The overwritten entries start in a removed segment.
+            # The first of the overwritten entries was in a segment that has been removed.
             self._restart(keep, None)
             return
         del self._epochs[keep - self._base :]
@@ -159,8 +160,8 @@ class ShardReplay:
             )
         epoch = self._epoch_at(snapshot.revision)
         if epoch is None:
-            # The epoch at the snapshot's revision is unknown, so use the next entry: it can follow
-            # the snapshot only if its epoch is not older.
+            # The epoch at the snapshot's revision is unknown, so look at the next entry instead.
+            # That entry can follow the snapshot only if its epoch is not older than the snapshot's.
             return bool(self._kept) and self._kept[0].epoch >= snapshot.epoch
         return epoch == snapshot.epoch
 

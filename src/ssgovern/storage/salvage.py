@@ -2,9 +2,9 @@
 
 Read-only. Unlike recovery, salvage continues past damage. It resumes at the next record if the
 damaged one has a plausible length, and otherwise at the next segment. An unreadable range is a
-**hole**, in which any shard may have lost entries. A shard is intact if it resumes after the hole
-with the next revision, or if its snapshot covers the gap. In a cluster the epoch must match too,
-because records in the hole may have overwritten earlier entries.
+**hole**, in which any shard may have lost entries. A shard is intact if its first entry after the
+hole has the next revision, or if its snapshot covers the gap. In a cluster the epoch must match
+too, because records in the hole may have overwritten earlier entries.
 
 A shard that lost entries keeps only its log before the hole. The caller decides what to do with it.
 """
@@ -199,8 +199,8 @@ def _read_snapshots(disk: Disk, identity: bytes, found: Salvage) -> dict[int, Sn
     try:
         listed = listed_shards(disk, identity)
     except CorruptionError as error:
-        # The list of snapshots holds no shard data. Report it at position ORIGIN, so that no shard
-        # is suspected of having lost entries.
+        # The list of snapshots holds no shard data. Report its damage at position ORIGIN, so that
+        # no shard is suspected of having lost entries.
         found.bad_snapshots.append(BadSnapshot(LIST, 0, ORIGIN, error.message))
     for name in disk.names():
         named = snapshot_named(name)

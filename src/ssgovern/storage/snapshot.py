@@ -97,8 +97,9 @@ async def write_snapshot(
 ) -> int:
     """Durably write a snapshot, remove the shard's older ones, and return its size.
 
-    `chunks` is consumed between writes, so a lazy iterable over frozen state does not stall the
-    loop. The shard's log entries up to `position` must be durable or no longer needed.
+    `chunks` is consumed a little at a time, between the writes. So a generator that encodes a
+    frozen state does not stall the event loop. The shard's log entries up to `position` must be
+    durable or no longer needed.
 
     Raises DiskFullError (nothing changed), StorageFailedError.
     """
@@ -202,7 +203,7 @@ async def load_snapshots(disk: Disk, identity: bytes) -> list[SnapshotFile]:
         for name in leftovers:
             await remove_if_there(disk, name)
         for shard, name in superseded:
-            # Verify the newer snapshot before deleting the only fallback.
+            # Verify the newer snapshot before deleting the older one, which is the only fallback.
             found[shard].verify()
             await remove_if_there(disk, name)
     except OSError as error:

@@ -141,8 +141,9 @@ class Wal:
     async def append_first(self, entries: Sequence[LogEntry]) -> None:
         """Append entries that later ones depend on, or defer them if the disk is full.
 
-        Must be the first append. Deferred entries are written with the next batch; after a crash
-        before that, recovery must derive them again. Raises StorageFailedError.
+        This must be the first append after recovery. Deferred entries are written with the next
+        batch. If the node crashes before that, the next recovery must derive them again. Raises
+        StorageFailedError.
         """
         try:
             await self.append(entries)
@@ -201,8 +202,9 @@ class Wal:
 
         `snapshotted` maps each shard to its snapshot's position. That must be a position of this
         log, or of an installed snapshot whose `cut_record` is durable. Segments are removed oldest
-        first, so discarded entries never outlive the record that discards them. The last segment is
-        kept, and so are all segments with a sequence number of `before` or higher.
+        first, so a record that discards entries is never removed while those entries are still on
+        disk. The last segment is kept, and so are all segments with a sequence number of `before`
+        or higher.
 
         Returns the bytes freed. Raises StorageFailedError.
         """
@@ -212,8 +214,8 @@ class Wal:
             # Release nothing yet. The deferred entries may include the cut record of an installed
             # snapshot, which must be durable first.
             return 0
-        # Choose the last segment to remove before awaiting: `snapshotted` does not cover entries
-        # that are appended meanwhile.
+        # Decide where to stop before the first await, because `snapshotted` does not cover the
+        # entries that are appended while this method runs.
         end = segments[-1].sequence if before is None else min(before, segments[-1].sequence)
         while segments[0].sequence < end and _covers(snapshotted, segments[0]):
             self._refuse_if_failed()
