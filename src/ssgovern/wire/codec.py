@@ -164,10 +164,10 @@ def instance_from_wire(message: model_pb2.Instance) -> Instance:
 
 @lru_cache(maxsize=256)
 def _shared_metadata(pairs: tuple[tuple[str, str], ...]) -> Mapping[str, str]:
-    """Return one read-only mapping for equal metadata, which a service's instances often have.
+    """Return a read-only mapping that instances with equal metadata can share.
 
-    Sharing halves the number of objects in a long instance list, which makes the garbage
-    collector's full passes cheaper.
+    The instances of a service often have equal metadata. Sharing halves the number of objects in a
+    long instance list, which makes the garbage collector's full passes cheaper.
     """
     return MappingProxyType(dict(pairs))
 

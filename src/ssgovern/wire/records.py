@@ -1,8 +1,8 @@
 """Encode and decode the bodies of shard log entries. Pure.
 
-Most entries are registrations, so they are held in a plain class for speed. The entries of other
-capabilities also have a plain class, which only the proposing node uses. All other records are
-protobuf messages.
+Most entries are registrations, so for speed a registration is held in a plain Python class instead
+of a protobuf message. The entries of other capabilities also have a plain class, which only the
+proposing node uses. All other records are protobuf messages.
 """
 
 from __future__ import annotations
@@ -23,8 +23,10 @@ RULES_WITH_CHECKS = 2
 Checks in older entries are ignored: they were unknown fields then, which no node validated.
 """
 CHECKS_TAG_BYTE = 0x9A
-"""The first byte of the tag of `Instance.checks`. An encoded instance without it has no checks, and
-searching for it is several times faster than reading the field.
+"""The first byte of the protobuf tag of `Instance.checks`.
+
+An encoded instance that does not contain this byte has no checks. Searching for the byte is several
+times faster than reading the field.
 """
 
 
