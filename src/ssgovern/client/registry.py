@@ -212,11 +212,13 @@ class Registry(ClusterCalls, ConfigCalls, DiscoveryCalls, ActivityCalls):
             try:
                 cache = Cache(runtime.open_disk(path), runtime)
             except BlockingIOError:
-                _logger.info("another client keeps its lists in %s: they are read only", path)
+                _logger.info(
+                    "another client writes the cache in %s: this client only reads it", path
+                )
                 cache = Cache(runtime.open_disk(path, read_only=True), runtime, read_only=True)
             await cache.open()
         except OSError as error:
-            _logger.warning("lists are not kept in %s: %s", path, error)
+            _logger.warning("cannot cache service lists in %s: %s", path, error)
             return
         self._watches.cache = cache
         self._keeping = asyncio.get_running_loop().create_task(cache.run(), name="ssgovern lists")

@@ -260,7 +260,7 @@ class Node:
         except _StoppedEarlyError:
             if self._failure is not None:
                 raise self._failure from None
-            log.info("stopped before the data directory was read: nothing is lost by that")
+            log.info("stopped before the data directory was read: no data was lost")
         finally:
             if http is not None:
                 await http.stop()

@@ -403,7 +403,9 @@ class Raft:
 
     def _step_follower(self, message: Append | Heartbeat | SnapshotPiece) -> None:
         if self.leader is not None:
-            raise SafetyViolationError(f"node {message.source} leads in my term: {self!r}")
+            raise SafetyViolationError(
+                f"node {message.source} claims to lead in this leader's term: {self!r}"
+            )
         if self.leader_id not in (None, message.source):
             raise SafetyViolationError(f"node {message.source} is the second leader: {self!r}")
         self.role, self.leader_id = RaftRole.FOLLOWER, message.source

@@ -225,7 +225,7 @@ class ReplicatedPrimary:
                 shard=self.shard,
             )
         if self.tail - self.committed >= self._settings.uncommitted_max:
-            return OverloadedError(f"{self.tail - self.committed} entries wait for replicas")
+            return OverloadedError(f"{self.tail - self.committed} entries are waiting for replicas")
         return None
 
     def on_lease(self, until_ms: int) -> None:

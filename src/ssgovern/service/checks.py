@@ -263,7 +263,7 @@ def lease_id(session_id: bytes, secret: bytes) -> SessionId:
     """Verify a lease's secret and return its id."""
     if len(session_id) != SESSION_ID_BYTES or len(secret) != SESSION_SECRET_BYTES:
         raise InvalidArgumentError(
-            f"the id of a lease has {SESSION_ID_BYTES} bytes, its secret {SESSION_SECRET_BYTES}",
+            f"a lease id must have {SESSION_ID_BYTES} bytes, and its secret {SESSION_SECRET_BYTES}",
             field="lease",
         )
     if not session_secret_matches(session_id, secret):

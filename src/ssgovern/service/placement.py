@@ -79,7 +79,7 @@ def mask_from_wire(shards: bytes) -> int:
     mask = int.from_bytes(shards, "little")
     if len(shards) > _MASK_BYTES or (shards and not mask):
         raise InvalidArgumentError(
-            f"a shard mask names one or more of {SHARDS} shards, bit i of byte i/8 shard i; "
+            f"a shard mask must select some of the {SHARDS} shards, with one bit for each; "
             "leave it out for all",
             field="shards",
         )
@@ -101,7 +101,7 @@ def check_holds(placement: Placement, mask: int) -> None:
     if missing:
         raise ShardMovedError(
             f"this node does not hold {len(missing)} of the shards asked for, "
-            f"shard {missing[0]} among them; ask with a mask of what a node holds",
+            f"shard {missing[0]} among them; ask each node only for the shards that it holds",
             field="shards",
             shard=missing[0],
             map_version=placement.map_version,

@@ -94,7 +94,7 @@ class ShardReads(Generic[R]):
         self.forget(reader)
         if len(self._readings) >= limits.BACKUP_READS_MAX:
             raise OverloadedError(
-                f"{len(self._readings)} backups read from this node already",
+                f"{len(self._readings)} backups are already reading from this node",
                 limit=limits.BACKUP_READS_MAX,
             )
         reading = self._readings[reader] = _Reading(self._registry.state_at(shard), 0.0)

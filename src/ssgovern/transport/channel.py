@@ -207,7 +207,7 @@ class Channel(FrameConnection):
                 await self._writable.wait()
         except TimeoutError:
             raise DeadlineExceededError(
-                f"{self.peer} does not read: the time ran out before the request was sent",
+                f"{self.peer} is not reading: the time ran out before the request was sent",
                 sent="no",
             ) from None
         finally:

@@ -107,7 +107,7 @@ class FrameConnection(asyncio.Protocol):
         transport = self.transport
         assert transport is not None, "hand_over requires an open connection"
         if self._reader.buffered_bytes or self._write_paused:
-            raise RemoteProtocolError(f"{self.peer} sent more before it was answered")
+            raise RemoteProtocolError(f"{self.peer} sent more data before it got a response")
         transport.set_protocol(successor)
         successor.connection_made(transport)
         self.connection_lost(None)
@@ -122,7 +122,7 @@ class FrameConnection(asyncio.Protocol):
         Raises RemoteProtocolError if the peer sent more data before the switch.
         """
         if self._reader.buffered_bytes:
-            raise RemoteProtocolError(f"{self.peer} sent more before it was answered")
+            raise RemoteProtocolError(f"{self.peer} sent more data before it got a response")
         self._reader = CheckedFrameReader()
 
     # --- asyncio.Protocol ------------------------------------------------------------------

@@ -217,7 +217,7 @@ class PeerLinks:
             self.pushes_dropped += 1
             if not link.dropped:
                 log.warning(
-                    "node %d at %s: %d bytes wait to be read, messages to it are dropped",
+                    "node %d at %s has not read %d bytes: dropping further messages to it",
                     node,
                     link.address,
                     channel.outbound_bytes,

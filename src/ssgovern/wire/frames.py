@@ -275,7 +275,7 @@ class MessageAssembler:
         parts = self._parts.get(key)
         if flags & FLAG_MORE:
             if not body:
-                raise RemoteProtocolError("an empty frame announces further parts")
+                raise RemoteProtocolError("a frame with the MORE flag has an empty body")
             self._bytes += len(body)
             if self._bytes > self._bytes_max:
                 raise RemoteProtocolError(

@@ -144,7 +144,7 @@ class PeerConnection(FrameConnection):
         if self.transport is None or self.transport.is_closing():
             return
         if frame[1] and not self.is_proven:
-            raise RemoteProtocolError("message in several frames before authentication")
+            raise RemoteProtocolError("a multi-frame message was sent before authentication")
         message = self._assembler.add(frame)
         if message is None:
             return
@@ -181,7 +181,7 @@ class PeerConnection(FrameConnection):
         elif type_ == _PING:
             self.reply(type_, request_id, b"")
         elif type_ in (MessageType.PEER_HELLO, MessageType.PEER_PROOF):
-            raise RemoteProtocolError("handshake on an established link")
+            raise RemoteProtocolError("a handshake was sent on an established link")
         else:
             self._handed_over = True
             self._acceptor.on_request(self, type_, request_id, body)

@@ -138,7 +138,9 @@ class ShardClaims:
     ) -> None:
         held = self._holdings.ids_in(shards)
         if held:
-            _logger.info("session is new to %s: registering %d again", link.name, len(held))
+            _logger.info(
+                "%s did not know this session: registering %d instances again", link.name, len(held)
+            )
             for shard in shards:
                 self._due.pop(shard, None)
                 self._conflicts.pop(shard, None)

@@ -61,7 +61,7 @@ def warn_if_open(config: ServerConfig, access: Access) -> None:
     reached = reached_at(config)
     if reached and not access.enforced:
         log.warning(
-            "access is not controlled: whoever reaches %s may do everything (listen.insecure)",
+            "access is not controlled: any client that reaches %s has all rights (listen.insecure)",
             reached,
         )
 

@@ -319,7 +319,7 @@ class RaftDriver:
         if replaced is not None:
             # This node proposed another entry at this index in an earlier term. That entry is no
             # longer in the log, so it was never committed.
-            _fail(replaced.future, FencedError("another controller appended there"))
+            _fail(replaced.future, FencedError("another controller replaced this entry"))
         self._waiters[accepted.index] = _Waiter(accepted.term, future)
         return await future
 
@@ -329,7 +329,9 @@ class RaftDriver:
         """Handle messages from another candidate. Raises RemoteProtocolError."""
         messages = decode_messages(body)
         if any(message.source != source for message in messages):
-            raise RemoteProtocolError(f"node {source} sends messages of another node")
+            raise RemoteProtocolError(
+                f"node {source} sent messages that name another node as source"
+            )
         if self._failure is not None:
             return
         try:
@@ -441,7 +443,7 @@ class RaftDriver:
                 await self._storage.mark()
             except DiskFullError:
                 # Harmless: the next batch also records how far the log was synced.
-                log.warning("no space for a mark in the metadata log")
+                log.warning("no disk space to record that the metadata log was synced")
             self._busy_since = None
 
     async def _write(self, batch: Ready) -> None:
@@ -515,7 +517,7 @@ class RaftDriver:
         if waiter.term == term:
             waiter.future.set_result(index)
         else:
-            waiter.future.set_exception(FencedError("another controller appended there"))
+            waiter.future.set_exception(FencedError("another controller replaced this entry"))
 
     # --- snapshots -------------------------------------------------------------------------
 
@@ -592,7 +594,7 @@ def _give_up(waiting: Sequence[_Waiter]) -> None:
 
 
 def _unknown() -> UnavailableError:
-    return UnavailableError("no longer the controller; it is not known whether it is committed")
+    return UnavailableError("no longer the controller; the entry may or may not be committed")
 
 
 def _fail(future: asyncio.Future[int], error: Exception) -> None:

@@ -81,7 +81,7 @@ async def _add(
         await _change_members(members, [voter for voter in members.candidates if voter != node], ())
         # Do not raise UnavailableError here: the forwarding node would keep retrying.
         raise InvalidArgumentError(
-            f"node {node} did not catch up with the metadata log in time: it is no candidate",
+            f"node {node} did not catch up with the metadata log in time: it was not added",
             field="node_id",
         ) from None
     return f"Node {node} is a candidate now."

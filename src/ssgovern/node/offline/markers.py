@@ -48,9 +48,11 @@ def read_marker(disk: Disk, name: str) -> dict[str, object]:
     try:
         fields = json.loads(disk.read(name))
     except ValueError as error:
-        raise CorruptionError(f"not a mark: {error}", segment=name, offset=0, shard=None) from error
+        raise CorruptionError(
+            f"not a valid marker file: {error}", segment=name, offset=0, shard=None
+        ) from error
     if not isinstance(fields, dict):
-        raise CorruptionError("not a mark", segment=name, offset=0, shard=None)
+        raise CorruptionError("not a valid marker file", segment=name, offset=0, shard=None)
     return fields
 
 
@@ -89,7 +91,7 @@ def read_damaged(disk: Disk) -> Damaged:
         and type(votes) is bool
     )
     if not sane:
-        raise CorruptionError("not a mark of damage", segment=DAMAGED, offset=0, shard=None)
+        raise CorruptionError("not a valid marker file", segment=DAMAGED, offset=0, shard=None)
     assert isinstance(shards, list), "checked above"
     return Damaged(tuple(map(ShardId, sorted(shards))), votes=votes is True)
 

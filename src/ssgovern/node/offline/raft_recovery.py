@@ -147,7 +147,7 @@ async def _open(open_disk: OpenDisk, data_dir: str) -> tuple[RaftStorage, Candid
         body = entry.payload if isinstance(entry.payload, bytes) else b""
         metadata.apply(entry.index, body)
     if not metadata.state.cluster_id:
-        raise ConfigError("this candidate has not seen its cluster founded: there is nothing yet")
+        raise ConfigError("this candidate knows of no founded cluster: there is nothing to recover")
     nodes = metadata.state.nodes
     voters = tuple(
         KnownVoter(node, nodes[node].address if node in nodes else "")

@@ -480,8 +480,8 @@ class ShardHost:
         """Stop acting as primary now; become a replica once pending writes are on disk."""
         self._driver.forget(unknown)
         error = OutcomeUnknownError(
-            f"shard {hosted.shard} has another primary now: whether the entry is committed there "
-            "this node cannot tell"
+            f"shard {hosted.shard} has another primary now: the entry may or may not "
+            "be committed there"
         )
         for proposal in unknown:
             proposal.answer(Outcome(error=error))

@@ -503,7 +503,7 @@ class LogDriver:
                     await self._wal.mark()
             except DiskFullError:
                 # Harmless: the next batch also records how far the log was synced.
-                log.warning("no space for a mark in the log")
+                log.warning("no disk space to record that the log was synced")
             finally:
                 self.busy_since = None
 

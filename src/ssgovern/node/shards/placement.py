@@ -69,7 +69,7 @@ class ShardPlacement:
             raise self._not_here(shard)
         raise ShardUnavailableError(
             f"the primary of shard {shard} may not act: it has not heard from the controller, "
-            "has not finished its start, or hands the shard over",
+            "has not finished starting, or is handing the shard over",
             shard=shard,
         )
 

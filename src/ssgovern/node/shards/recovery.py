@@ -217,7 +217,7 @@ async def _recover_wal(
         # The snapshot list, even an empty one, is written before any segment is released. This log
         # has released segments, so the list must have been lost.
         raise CorruptionError(
-            "the log begins later than at its start, and all snapshots are gone: "
+            "the log no longer has its first segment, and all snapshots are gone: "
             "is their disk mounted?",
             segment="snapshots",
             offset=0,

@@ -107,7 +107,7 @@ class SnapshotReceiver:
             log.warning(
                 "no room for a shard's state from node %d, which will send it again: no more than "
                 "%d MiB of snapshots are buffered. If this repeats, a shard is too large to be "
-                "copied: let its services have fewer instances",
+                "copied: reduce the number of instances of its services",
                 source,
                 limits.REPLICATION_SNAPSHOT_BYTES_MAX >> 20,
             )

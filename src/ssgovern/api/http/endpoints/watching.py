@@ -209,7 +209,9 @@ async def _changed_there(
 
 def _stream(context: ApiContext, request: ApiRequest, query: parameters.InstancesQuery) -> Stream:
     if query.model_fields_set - {"after"}:
-        raise InvalidArgumentError("a stream has no filters and no pages", field="query")
+        raise InvalidArgumentError(
+            "a stream does not accept filters or paging parameters", field="query"
+        )
     key = key_of(request)
     known = _resume_from(request, query)
     waker = Waker(context, request)

@@ -349,7 +349,9 @@ class HttpConnection(HttpToolsProtocol):
             return
         begun = self._in_head and self._read_bytes > 0
         if begun and self._discarded_bytes is None and self._is_open:
-            self._refuse(DeadlineExceededError("the request came too slowly"), 408)
+            self._refuse(
+                DeadlineExceededError("the request was not received completely in time"), 408
+            )
         else:
             self.transport.abort()
 
@@ -551,7 +553,9 @@ def _body_too_large(most: int) -> tuple[SsGovernError, int]:
 
 def _too_many_at_once() -> tuple[SsGovernError, int]:
     most = limits.HTTP_PIPELINED_MAX
-    error = LimitExceededError(f"more than {most} requests wait on this connection", limit=most)
+    error = LimitExceededError(
+        f"more than {most} requests are pending on this connection", limit=most
+    )
     return error, 400
 
 
