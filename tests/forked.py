@@ -1,68 +1,124 @@
-"""Runs `ss-govern` in a fork of a process that has already imported a node's code.
+"""Runs `ss-govern` in a fork of a process that has already imported the code of its commands.
 
-Importing is three quarters of the processor time that a node needs to start, and the tests start
-hundreds. The fork runs the command's own `main` with the caller's environment, in a process of its
-own. Forks share one hash seed and cannot reveal a missing import, so the tests of the command line,
-of installations and of demos start fresh interpreters.
+Importing is most of the processor time that a node or a short command needs, and the tests start
+hundreds of each. The fork runs the command's own `main` with the caller's environment, in a process
+of its own. Forks share one hash seed and cannot reveal a missing import, so the tests of
+installations, extensions, demos and other commands that start processes use fresh interpreters.
 """
 
 from __future__ import annotations
 
 import multiprocessing
 import os
+import signal
 import subprocess
 import sys
-from collections.abc import Sequence
-from contextlib import suppress
+import tempfile
+import threading
+from collections.abc import Mapping, Sequence
+from contextlib import ExitStack, suppress
+from multiprocessing.connection import Connection, wait
 from pathlib import Path
+from typing import IO, Any
+
+from ssgovern.cli import main
+from ssgovern.cli.app import _commands
+
+EXIT_S_MAX = 120.0
 
 _FORKS = multiprocessing.get_context("forkserver")
 _FORKS.set_forkserver_preload(
     [
+        *(place.partition(":")[0] for place, _ in _commands().values()),
         "uvloop",
         "ssgovern.cli.app",
-        "ssgovern.cli.server",
         "ssgovern.node.server",
         "ssgovern.node.http",
         "ssgovern.node.membership.cluster",
     ]
 )
+# Starting a fork polls all other forks, and two threads must not read the same exit code.
+_POLLING = threading.Lock()
 
 
 class ForkedCommand:
     """A running command, with the methods of `subprocess.Popen` that tests need."""
 
-    def __init__(self, arguments: Sequence[str], log: Path) -> None:
-        """Start the command; its standard error is appended to `log`."""
+    def __init__(
+        self,
+        arguments: Sequence[str],
+        *,
+        stdin: IO[Any] | None = None,
+        stdout: IO[Any] | None = None,
+        stderr: IO[Any] | None = None,
+        env: Mapping[str, str] = os.environ,
+        cwd: Path | None = None,
+    ) -> None:
+        """Start the command. A stream that is not given is the null device."""
         self._arguments = arguments
-        self._process = _FORKS.Process(
-            target=_run, args=(arguments, dict(os.environ), log), daemon=True
-        )
-        self._process.start()
+        with ExitStack() as opened:
+            null = opened.enter_context(Path(os.devnull).open("r+b"))
+            # A `Connection` is the wrapper in which multiprocessing passes a descriptor on.
+            streams = [
+                opened.enter_context(Connection(os.dup((stream or null).fileno())))
+                for stream in (stdin, stdout, stderr)
+            ]
+            self._process = _FORKS.Process(
+                target=_run, args=(arguments, streams, dict(env), cwd or Path.cwd()), daemon=True
+            )
+            with _POLLING:
+                self._process.start()
         self.pid = self._process.pid
 
     def poll(self) -> int | None:
-        return self._process.exitcode
+        with _POLLING:
+            return self._process.exitcode
 
     def send_signal(self, number: int) -> None:
         if self.poll() is None:
             with suppress(ProcessLookupError):
                 os.kill(self.pid, number)
 
-    def wait(self, timeout: float) -> int:
-        self._process.join(timeout)
+    def kill(self) -> None:
+        self.send_signal(signal.SIGKILL)
+
+    def wait(self, timeout: float = EXIT_S_MAX) -> int:
+        wait([self._process.sentinel], timeout)
         if (code := self.poll()) is None:
             raise subprocess.TimeoutExpired(self._arguments, timeout)
         return code
 
 
-def _run(arguments: Sequence[str], environment: dict[str, str], log: Path) -> None:
-    from ssgovern.cli import main
+def run_forked(
+    *arguments: str, typed: str = "", env: Mapping[str, str] = os.environ, cwd: Path | None = None
+) -> subprocess.CompletedProcess[str]:
+    """Run a command to its end, with `typed` as its standard input."""
+    with ExitStack() as opened:
+        stdin, stdout, stderr = (opened.enter_context(tempfile.TemporaryFile("w+")) for _ in "012")
+        stdin.write(typed)
+        stdin.seek(0)
+        command = ForkedCommand(
+            arguments, stdin=stdin, stdout=stdout, stderr=stderr, env=env, cwd=cwd
+        )
+        opened.callback(command.kill)
+        code = command.wait()
+        stdout.seek(0)
+        stderr.seek(0)
+        return subprocess.CompletedProcess(arguments, code, stdout.read(), stderr.read())
 
+
+def _run(
+    arguments: Sequence[str], streams: list[Connection], env: dict[str, str], cwd: Path
+) -> None:
     os.environ.clear()
-    os.environ.update(environment)
-    with Path(os.devnull).open("wb") as nowhere, log.open("ab") as errors:
-        os.dup2(nowhere.fileno(), 1)
-        os.dup2(errors.fileno(), 2)
+    os.environ.update(env)
+    os.chdir(cwd)
+    for number, stream in enumerate(streams):
+        os.dup2(stream.fileno(), number)
+        stream.close()
+    # The inherited objects are closed, or remember the positions of other files.
+    sys.stdin = os.fdopen(0, closefd=False)
+    sys.stdout = os.fdopen(1, "w", closefd=False)
+    sys.stderr = os.fdopen(2, "w", buffering=1, errors="backslashreplace", closefd=False)
     sys.argv = [main.__file__, *arguments]
     main.main()

@@ -70,7 +70,7 @@ class NodeProcess:
         )
         with self.log.open("ab") as log:
             if not self.launcher:
-                self._process = ForkedCommand(arguments, self.log)
+                self._process = ForkedCommand(arguments, stderr=log)
                 return
             self._process = subprocess.Popen(
                 [*self.launcher, sys.executable, "-m", "ssgovern.cli.main", *arguments],

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import re
-import subprocess
-import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 from console_site import listens
+from forked import run_forked
 from playwright.sync_api import Browser, Locator, Page, expect
 from processes import NodeProcess, free_port
 from waiting import wait_until
@@ -40,8 +39,7 @@ expect.set_options(timeout=20_000)
 
 def command(*arguments: str, said: str) -> str:
     """Run `ss-govern access`; return what it prints."""
-    called = [sys.executable, "-m", "ssgovern.cli.main", "access", *arguments]
-    done = subprocess.run(called, input=said, capture_output=True, text=True, check=False)
+    done = run_forked("access", *arguments, typed=said)
     assert done.returncode == 0, done.stderr
     return done.stdout
 

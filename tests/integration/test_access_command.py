@@ -5,16 +5,14 @@ from __future__ import annotations
 import json
 import os
 import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from forked import run_forked
 from processes import NodeProcess
 
 import ssgovern.blocking
-
-COMMAND = (sys.executable, "-m", "ssgovern.cli.main")
 
 
 class Guarded:
@@ -29,15 +27,7 @@ class Guarded:
     def run(self, *arguments: str, **variables: str) -> subprocess.CompletedProcess[str]:
         kept = {k: v for k, v in os.environ.items() if not k.startswith("SS_GOVERN_")}
         kept["SS_GOVERN_TELEMETRY_START"] = "never"
-        return subprocess.run(
-            [*COMMAND, *arguments],
-            capture_output=True,
-            text=True,
-            timeout=60,
-            check=False,
-            stdin=subprocess.DEVNULL,
-            env={**kept, **variables},
-        )
+        return run_forked(*arguments, env={**kept, **variables})
 
     def ask(
         self, *arguments: str, token: str = "", **said: str

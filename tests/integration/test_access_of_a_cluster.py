@@ -5,14 +5,13 @@ from __future__ import annotations
 import asyncio
 import json
 import signal
-import subprocess
-import sys
 from collections.abc import Callable, Coroutine
 from pathlib import Path
 
 import httpx
 import pytest
 from clusters import Cluster, is_whole, until_status
+from forked import run_forked
 from processes import free_port
 from waiting import until
 
@@ -27,8 +26,7 @@ SERVICES = [f"orders-{number}" for number in range(8)]
 
 def init(*arguments: str) -> dict[str, str]:
     """Return what `ss-govern access init` prints."""
-    command = [sys.executable, "-m", "ssgovern.cli.main", "access", "init", "--json", *arguments]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    done = run_forked("access", "init", "--json", *arguments)
     assert done.returncode == 0, done.stderr
     return dict(json.loads(done.stdout))
 

@@ -5,14 +5,13 @@ from __future__ import annotations
 import asyncio
 import json
 import signal
-import subprocess
-import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 from clusters import Cluster, Load, is_whole, until_status
+from forked import run_forked
 from processes import NodeProcess
 from waiting import until
 
@@ -24,13 +23,7 @@ PATIENCE = ("--session-ttl-ms", "3600000", "--session-close-grace-ms", "3600000"
 
 def command(*arguments: object, code: int = 0) -> str:
     """Run a command of ss-govern; return what it printed."""
-    done = subprocess.run(
-        [sys.executable, "-m", "ssgovern.cli.main", *map(str, arguments)],
-        capture_output=True,
-        text=True,
-        timeout=100,
-        check=False,
-    )
+    done = run_forked(*map(str, arguments))
     assert done.returncode == code, f"{arguments}: {done.returncode} {done.stdout}{done.stderr}"
     return done.stdout + done.stderr
 

@@ -12,8 +12,10 @@ import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from queue import Empty, Queue
+from typing import IO
 
 import pytest
+from forked import ForkedCommand, run_forked
 from processes import free_port
 from waiting import wait_until
 
@@ -33,26 +35,24 @@ class Running:
     """A running command whose output is read line by line."""
 
     def __init__(self, *arguments: str) -> None:
-        self.process = subprocess.Popen(
-            [*PROGRAM, *arguments],
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-            text=True,
-            env=environment(),
-        )
         self._lines: Queue[str] = Queue()
         self._errors: list[str] = []
-        self._readers = [
-            threading.Thread(target=self._read, args=(self.process.stdout, self._lines.put)),
-            threading.Thread(target=self._read, args=(self.process.stderr, self._errors.append)),
-        ]
-        for reader in self._readers:
-            reader.start()
+        self._readers: list[threading.Thread] = []
+        with self._pipe(self._lines.put) as out, self._pipe(self._errors.append) as errors:
+            self.process = ForkedCommand(arguments, stdout=out, stderr=errors, env=environment())
 
-    @staticmethod
-    def _read(stream, take: Callable[[str], None]) -> None:
-        for line in stream:
-            take(line)
+    def _pipe(self, receive: Callable[[str], None]) -> IO[bytes]:
+        """Return the writing end of a pipe whose lines a thread passes to `receive`."""
+        reading, writing = os.pipe()
+
+        def read() -> None:
+            with os.fdopen(reading) as stream:
+                for line in stream:
+                    receive(line)
+
+        self._readers.append(threading.Thread(target=read))
+        self._readers[-1].start()
+        return os.fdopen(writing, "wb")
 
     def line_with(self, text: str) -> str:
         """Wait for a line that holds a text, and return it."""
@@ -83,9 +83,6 @@ class Running:
         self.process.wait()
         for reader in self._readers:
             reader.join()
-        for stream in (self.process.stdout, self.process.stderr):
-            assert stream is not None
-            stream.close()
 
 
 class Node(Running):
@@ -106,6 +103,11 @@ class Node(Running):
 
 
 def run(*arguments: str) -> subprocess.CompletedProcess[str]:
+    return run_forked(*arguments, env=environment())
+
+
+def run_fresh(*arguments: str) -> subprocess.CompletedProcess[str]:
+    """Run a command in a new interpreter, which has imported nothing yet."""
     return subprocess.run(
         [*PROGRAM, *arguments],
         capture_output=True,
@@ -172,10 +174,11 @@ def test_unencodable_names_are_escaped(
     """Names that the output encoding cannot represent are escaped, losslessly in JSON."""
     registered(start, node, "订单", "--port", "8080", "--meta", "心情=😀")
     monkeypatch.setenv("PYTHONIOENCODING", "ascii")
-    shown = run("services", "-s", node.address)
+    shown = run_fresh("services", "-s", node.address)
     assert shown.returncode == 0, shown.stderr
     assert "\\u8ba2\\u5355" in shown.stdout
-    [instance] = node.json("get", "订单")["instances"]
+    found = run_fresh("get", "订单", "--json", "-s", node.address)
+    [instance] = json.loads(found.stdout)["instances"]
     assert instance["metadata"] == {"心情": "😀"}
 
 
@@ -491,7 +494,7 @@ def test_log_files_of_a_node(tmp_path: Path) -> None:
 
 def test_the_demonstration_runs_by_itself(tmp_path: Path) -> None:
     """The demo verifies its own claims and leaves no process running."""
-    done = run("demo", "--exit", "-d", str(tmp_path / "demo"), "-p", "0")
+    done = run_fresh("demo", "--exit", "-d", str(tmp_path / "demo"), "-p", "0")
     assert done.returncode == 0, done.stdout + done.stderr
     assert "The watcher was notified after" in done.stdout
     assert "Everything is still there: 4 instances" in done.stdout

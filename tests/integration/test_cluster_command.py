@@ -5,8 +5,6 @@ from __future__ import annotations
 import json
 import os
 import signal
-import subprocess
-import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -14,22 +12,18 @@ from typing import Any
 
 import pytest
 from clusters import Cluster
+from forked import run_forked
 from processes import NodeProcess, free_port
 
 TIMEOUT_S = 180.0
-PROGRAM = (sys.executable, "-m", "ssgovern.cli.main")
-
-
-def run(*arguments: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(
-        [*PROGRAM, *arguments], capture_output=True, text=True, timeout=TIMEOUT_S, check=False
-    )
 
 
 @pytest.mark.parametrize("nodes", [2, 3, 4] if os.environ.get("CLUSTER_FAULTS") else [3])
 def test_the_demonstration_of_a_cluster_loses_nothing(nodes: int, tmp_path: Path) -> None:
     """The cluster demo kills a primary, verifies that nothing is lost, and cleans up."""
-    done = run("demo", "--nodes", str(nodes), "--exit", "-d", str(tmp_path / "demo"), "-p", "0")
+    done = run_forked(
+        "demo", "--nodes", str(nodes), "--exit", "-d", str(tmp_path / "demo"), "-p", "0"
+    )
     assert done.returncode == 0, done.stdout + done.stderr
     assert "another node took over" in done.stdout
     assert "Nothing was lost: 4 instances as before" in done.stdout
@@ -40,7 +34,7 @@ def status_when(address: str, holds: Callable[[dict[str, Any]], bool]) -> dict[s
     """Poll the status until it meets a condition."""
     until = time.monotonic() + TIMEOUT_S / 2
     while True:
-        asked = run("cluster", "status", "--json", "--server", address, "--timeout", "30")
+        asked = run_forked("cluster", "status", "--json", "--server", address, "--timeout", "30")
         found = json.loads(asked.stdout) if asked.returncode == 0 else {}
         if found and holds(found):
             return dict(found)
@@ -62,7 +56,7 @@ def test_a_dead_candidate_is_replaced_as_the_guide_says(three: Cluster, tmp_path
     status_when(ask, lambda found: found["health"] == "degraded" and found["controller_id"] != 3)
 
     file, port = tmp_path / "4.toml", free_port()
-    written = run(
+    written = run_forked(
         *("cluster", "join", "--to", ask, "--port", str(port), "-d", str(tmp_path / "node-4")),
         *("--write", str(file)),
     )
@@ -78,7 +72,7 @@ def test_a_dead_candidate_is_replaced_as_the_guide_says(three: Cluster, tmp_path
         ("candidates", "remove", "n3", "Node 3 is no longer a candidate."),
         ("leave", "n3", "Node 3 (n3) was asked to leave."),
     ):
-        done = run("cluster", *said, "--server", ask, "--timeout", "30")
+        done = run_forked("cluster", *said, "--server", ask, "--timeout", "30")
         assert done.stdout == f"{answer}\n", done.stderr
     found = status_when(ask, is_good(3))
     assert found["candidates"] == [1, 2, 4]

@@ -6,11 +6,11 @@ import asyncio
 import json
 import re
 import subprocess
-import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
+from forked import run_forked
 from processes import NodeProcess
 from test_access_of_a_cluster import init
 
@@ -21,14 +21,7 @@ Command = Callable[..., subprocess.CompletedProcess[str]]
 
 
 def run(folder: Path, *words: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(
-        [sys.executable, "-m", "ssgovern.cli.main", "config", *words],
-        cwd=folder,
-        capture_output=True,
-        text=True,
-        timeout=60,
-        check=False,
-    )
+    return run_forked("config", *words, cwd=folder)
 
 
 @pytest.fixture

@@ -5,13 +5,12 @@ from __future__ import annotations
 import asyncio
 import json
 import signal
-import subprocess
-import sys
 from pathlib import Path
 
 import httpx
 import pytest
 from clusters import is_whole, until_status
+from forked import run_forked
 from test_access_of_a_cluster import Guarded, init, play
 from waiting import until
 
@@ -46,10 +45,7 @@ def test_rules_reach_a_reader_with_their_instances(tmp_path: Path) -> None:
 
     async def run(words: str, token: str = made["token"], code: int = 0) -> str:
         place = ["-s", ",".join(cluster.addresses), "-n", "prod", "--token", token]
-        command = [sys.executable, "-m", "ssgovern.cli.main", *words.split(), *place]
-        done = await asyncio.to_thread(
-            subprocess.run, command, capture_output=True, text=True, timeout=90, check=False
-        )
+        done = await asyncio.to_thread(run_forked, *words.split(), *place)
         assert done.returncode == code, done.stderr
         return done.stdout
 

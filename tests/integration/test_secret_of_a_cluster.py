@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import subprocess
-import sys
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -13,6 +11,7 @@ from typing import Any
 import httpx
 import pytest
 from clusters import Cluster, Load, is_whole, until_status
+from forked import run_forked
 from processes import free_port
 
 import ssgovern
@@ -43,11 +42,8 @@ class Rotated(Cluster):
 
     async def rotate(self) -> dict[str, Any]:
         """Return the JSON output of `cluster secret --rotate`."""
-        command = [sys.executable, "-m", "ssgovern.cli.main", "cluster", "secret", "--rotate"]
         options = ["--json", "--server", ",".join(self.addresses), "--token", self.token]
-        done = await asyncio.to_thread(
-            subprocess.run, [*command, *options], capture_output=True, text=True, check=False
-        )
+        done = await asyncio.to_thread(run_forked, "cluster", "secret", "--rotate", *options)
         assert done.returncode == 0, done.stderr
         return dict(json.loads(done.stdout))
 

@@ -8,7 +8,6 @@ import logging
 import os
 import signal
 import socket
-import subprocess
 import sys
 import time
 from collections.abc import Iterator
@@ -22,6 +21,7 @@ import psutil
 import pytest
 from certificates import Papers
 from disks import SmallDisk
+from forked import run_forked
 from opentelemetry.exporter.otlp.proto.grpc import _log_exporter as grpc_logs
 from opentelemetry.exporter.otlp.proto.grpc import metric_exporter as grpc_metrics
 from opentelemetry.exporter.otlp.proto.grpc import trace_exporter as grpc_spans
@@ -52,8 +52,7 @@ EXPORT = "/opentelemetry.proto.collector.trace.v1.TraceService/Export"
 
 
 def run(*arguments: str) -> str:
-    command = [sys.executable, "-m", "ssgovern.cli.main", *arguments]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+    done = run_forked(*arguments)
     assert done.returncode == 0, done.stderr
     return done.stdout
 
@@ -292,8 +291,6 @@ def test_tokens_and_tls_guard_both_ways(stack: ExitStack, tmp_path: Path) -> Non
 def test_a_missing_collector_is_not_blamed_on_the_node(stack: ExitStack, tmp_path: Path) -> None:
     """The command says what to start, and does not retry until its time is up."""
     node = Watched(stack, tmp_path).node
-    command = [sys.executable, "-m", "ssgovern.cli.main", "telemetry", "status"]
-    command += ["-s", node.address, "--timeout", "600"]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+    done = run_forked("telemetry", "status", "-s", node.address, "--timeout", "600")
     assert done.stderr.startswith("Error: no telemetry collector is running")
     assert "start a node" not in done.stderr
