@@ -16,6 +16,7 @@ from __future__ import annotations
 import math
 from collections import OrderedDict
 from collections.abc import Callable, Iterable
+from functools import lru_cache
 from heapq import nsmallest
 from itertools import islice
 from typing import NamedTuple, Protocol
@@ -185,13 +186,11 @@ class AppliedPositions:
             if not self._follows(subscriber, key):
                 continue
             key = self._push.subscriptions.shared_key(key)
-            position = LogPosition(each.epoch, each.revision)
+            position = _shared_position(each.epoch, each.revision)
             pushed = self._recent.get(key)
-            if pushed is not None and pushed[-1][0] == position:
-                # Save memory by sharing one position object among all subscribers.
-                position, offered_s = pushed[-1]
-                if position != applied.get(key):
-                    self.on_delay(max(0.0, now_s - each.age_ms / 1000.0 - offered_s))
+            if pushed is not None and pushed[-1][0] == position and position != applied.get(key):
+                offered_s = pushed[-1][1]
+                self.on_delay(max(0.0, now_s - each.age_ms / 1000.0 - offered_s))
             # Reinsert, so that the newest report is evicted last.
             applied.pop(key, None)
             applied[key] = position
@@ -551,6 +550,12 @@ class AppliedPositions:
             if room <= 0:
                 break
         return longest_s
+
+
+@lru_cache(maxsize=4096)
+def _shared_position(epoch: int, revision: int) -> LogPosition:
+    """Return one object for all subscribers that report a position, to save memory."""
+    return LogPosition(epoch, revision)
 
 
 def _departed_row(gone: _Departed, key: ServiceKey) -> applied_pb2.ServiceSubscriber:

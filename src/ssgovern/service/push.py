@@ -252,6 +252,9 @@ class PushService:
             elif lacking:
                 key = lacking.pop()
                 known = subscriber.behind.pop(key)
+                if not subscriber.behind:
+                    # An emptied dict keeps its table until it is cleared.
+                    subscriber.behind.clear()
                 if (
                     self._suspended
                     and (suspended := self._suspended.get(shard_of(*key))) is not None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator
 
 import pytest
@@ -310,6 +311,16 @@ def test_reports_for_unsubscribed_services_are_dropped(stage: Stage) -> None:
     said.services.add(service=key_to_wire(BILLING), epoch=1, revision=1)
     stage.applied.on_report(follower, said, stage.now_s)
     assert list(follower.applied or ()) == [ORDERS]
+
+
+def test_an_idle_subscriber_holds_no_memory_that_it_can_share(stage: Stage) -> None:
+    """Equal reports share one position object, and a finished catch-up leaves no table behind."""
+    register(stage.rig, stage.owner, "x")
+    first, second = stage.follower("a", ORDERS), stage.follower("b", ORDERS)
+    assert first.applied is not None
+    assert second.applied is not None
+    assert first.applied[ORDERS] is second.applied[ORDERS]
+    assert sys.getsizeof(first.behind) == sys.getsizeof({})
 
 
 def test_reports_per_subscriber_are_bounded(stage: Stage) -> None:
