@@ -45,15 +45,19 @@ HAS_DUBBO = HAS_JAVA and ISOLATED
 HAS_GATEWAY = HAS_JAVA and shutil.which("curl") is not None
 
 REMOVED_AFTER_S = {
-    "py-eureka-client": 15 + 2,
-    "nacos-sdk-python, HTTP": 30,
-    "nacos-sdk-python, gRPC": 60,
-    "nacos-sdk-go": 30,
-    "py-consul": 15 + 60,
+    "py-eureka-client": 2 * 15,
+    "nacos-sdk-python, HTTP": 30 + 5,
+    "nacos-sdk-python, gRPC": 180,
+    "nacos-sdk-go": 180,
+    "py-consul": 15 + 60 + 30,
 }
-"""How long the instance of a client that died with its node may stay, by its protocol's rules."""
-FAILOVER_S_MAX = 30
-"""A new primary restarts every lease, so the time to elect one comes on top."""
+"""How long the original server may keep the instance of a dead client.
+
+Eureka waits for twice the lease. Nacos looks for expired beats every 5 s, and keeps the gRPC
+clients of a dead node for three minutes. Consul removes critical services every 30 s.
+"""
+SLOW_MACHINE_S = 10
+"""Slack for a busy machine. `tests/sim/test_foreign_sim.py` checks the tightest time without it."""
 
 
 @dataclass
@@ -181,9 +185,9 @@ def test_clients_that_die_with_their_node_expire_and_the_others_stay(
             each.section: lambda port=port: any(one.port == port for one in orders.instances)
             for port, each in doomed.items()
         }
-        needed = until_all(is_listed, False, max(REMOVED_AFTER_S.values()) + FAILOVER_S_MAX)
+        needed = until_all(is_listed, False, max(REMOVED_AFTER_S.values()))
     measured.append(as_table("A client killed with its node is removed after:", needed.items()))
-    assert not [name for name in needed if needed[name] > REMOVED_AFTER_S[name] + FAILOVER_S_MAX]
+    assert not [name for name in needed if needed[name] > REMOVED_AFTER_S[name] + SLOW_MACHINE_S]
     until_all(instance_views(site.programs), LIVING)
     site.assert_no_living_instance_was_missing()
 

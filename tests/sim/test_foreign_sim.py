@@ -29,6 +29,10 @@ KEYS = [ServiceKey("default", "default", f"s{number}") for number in range(6)]
 NAMES = [LeaseName(key, name) for key in KEYS for name in ("a", "b")]
 LIFETIME = Lifetime(unhealthy_after_ms=15_000, remove_after_ms=30_000)
 BEAT_S = 5.0
+NACOS_REMOVES_AFTER_S = 30.0 + 5.0
+"""Nacos has the same lifetime, and looks for expired instances every 5 s."""
+SILENCE_S = 3.0
+"""A power cut closes no connections, so the failover after it takes this much longer."""
 CALLER = Caller(None, "client")
 
 
@@ -120,21 +124,25 @@ def test_clients_that_beat_survive_failovers_and_silent_ones_go(seed: int) -> No
         for process in fronts.nodes.values():
             process.start()
         until("up", NAMES, 60.0)
-        for victim in rng.sample(NODES, 2):
-            fronts.nodes[victim].kill(power=rng.random() < 0.5)
+        for victim, power in zip(rng.sample(NODES, 2), (False, True), strict=True):
+            fronts.nodes[victim].kill(power=power)
             del fronts.groups[victim]
             others = [each for each in NODES if each != victim]
-            fronts.served_by = {name: rng.choice(others) for name in NAMES}
-            world.run(world.now + 25.0)
+            # One client of each service dies with the node, whether or not it led their shard.
+            living, dying = NAMES[::2], NAMES[1::2]
+            fronts.served_by = {name: rng.choice(others) for name in living}
+            until("gone", dying, NACOS_REMOVES_AFTER_S + power * SILENCE_S)
             fronts.nodes[victim].start()
+            fronts.served_by |= {name: rng.choice(others) for name in dying}
             world.run(world.now + 8.0)
+            until("up", NAMES, BEAT_S)
 
         sleeper, dead = NAMES[0], NAMES[3]
         del fronts.served_by[sleeper], fronts.served_by[dead]
         until("unhealthy", [sleeper, dead], 32.0)
         fronts.served_by[sleeper] = rng.choice(NODES)
         until("up", [sleeper], BEAT_S + 1.0)
-        until("gone", [dead], 15.0 + 6.0)
+        until("gone", [dead], 15.0 + 1.0)
 
         assert len(fronts.groups) == len(NODES)
         for key in KEYS:

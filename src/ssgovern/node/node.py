@@ -445,7 +445,7 @@ class Node:
             self.registry, parse_keeping(config.persistent.remove_after), wall_ms()
         )
         self._session_driver.remove_lost = lambda: lost.remove(states, wall_ms())
-        self._session_driver.is_behind_on_lost = lambda: lost.is_behind
+        self._session_driver.is_removal_due = lambda: lost.is_due(wall_ms())
         self._recent = RecentMetrics(lambda: self._log_driver.entries, self._push_driver.delays)
         self._session_driver.on_tick = self._recent.tick
         self.server = NativeServer(

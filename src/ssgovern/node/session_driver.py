@@ -41,8 +41,8 @@ class SessionDriver:
         """Called with the time in seconds and the tick's delay in milliseconds."""
         self.remove_lost: Callable[[], object] = lambda: None
         """Removes persistent instances whose process has been gone past the retention period."""
-        self.is_behind_on_lost: Callable[[], bool] = lambda: False
-        """Whether `remove_lost` must run again in the next tick, to continue a long scan."""
+        self.is_removal_due: Callable[[], bool] = lambda: False
+        """Whether `remove_lost` must run in this tick, ahead of its regular schedule."""
         self.stall_ms_max = 0.0
         """The longest delay of a tick."""
         self.stalled_s = 0.0
@@ -74,7 +74,7 @@ class SessionDriver:
             ticks += 1
             if ticks % 4 == 0:
                 server.sweep()
-            if (ticks % _TICKS_UNTIL_LOST == 0 or self.is_behind_on_lost()) and not frozen:
+            if (ticks % _TICKS_UNTIL_LOST == 0 or self.is_removal_due()) and not frozen:
                 self.remove_lost()
 
     def _expire(self, now_ms: float) -> None:

@@ -11,6 +11,7 @@ shard's primary removes its instances; one call checks and removes a bounded num
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
@@ -23,6 +24,9 @@ from ssgovern.replication.primary import Proposal
 from ssgovern.service.registry import RegistryService
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import model_pb2, native_pb2
+
+_PASS_GAP_MS_MIN = 500
+"""The shortest pause between two passes, however close together the deadlines are."""
 
 
 class RetentionRule(NamedTuple):
@@ -48,8 +52,16 @@ class LostInstances:
         """
         self._scan: Iterator[StoredInstance] | None = None
         """The rest of the current pass, if one is under way."""
-        self.is_behind = False
-        """Whether `remove` should be called again soon, because it has left instances unchecked."""
+        self._next_removal_ms = math.inf
+        """The earliest deadline among the instances that the latest pass has kept."""
+        self._due_ms = math.inf
+
+    def is_due(self, now_ms: int) -> bool:
+        """Whether to call `remove` now: its pass is unfinished, or a known deadline has passed.
+
+        The caller must also call `remove` periodically, to find instances that became unhealthy.
+        """
+        return now_ms >= self._due_ms
 
     def remove(self, states: Sequence[ShardState], now_ms: int) -> int:
         """Propose removing instances past their retention time; return their number.
@@ -58,14 +70,19 @@ class LostInstances:
         """
         if self._scan is None:
             self._scan = (entry for state in states for entry in _unhealthy(state))
+            self._next_removal_ms = math.inf
         count = 0
         for checked, entry in enumerate(self._scan, 1):
-            if self._is_over(entry, now_ms):
+            removal_ms = self._removal_ms(entry)
+            if removal_ms <= now_ms:
                 count += self._propose_removal(entry)
+            else:
+                self._next_removal_ms = min(self._next_removal_ms, removal_ms)
             if count >= limits.LOST_REMOVALS_MAX or checked >= limits.LOST_CHECKS_MAX:
-                self.is_behind = count < limits.LOST_REMOVALS_MAX
+                self._due_ms = now_ms if count < limits.LOST_REMOVALS_MAX else math.inf
                 return count
-        self._scan, self.is_behind = None, False
+        self._scan = None
+        self._due_ms = max(self._next_removal_ms, now_ms + _PASS_GAP_MS_MIN)
         return count
 
     def _propose_removal(self, entry: StoredInstance) -> bool:
@@ -79,16 +96,17 @@ class LostInstances:
     def on_outcome(self, proposal: Proposal, outcome: Outcome) -> None:
         """Ignore the outcome: if the removal failed, the next pass retries it."""
 
-    def _is_over(self, entry: StoredInstance, now_ms: int) -> bool:
+    def _removal_ms(self, entry: StoredInstance) -> float:
+        """Return the time at which an instance is removed, or infinity if it is kept."""
         instance = model_pb2.Instance.FromString(entry.encoded)
         if not instance.unhealthy or (instance.failing and not instance.remove_after_ms):
-            return False
+            return math.inf
         keep_ms = instance.remove_after_ms or next(
             (rule.ms for rule in self._rules if rule.services.matches(entry.key)), None
         )
         if keep_ms is None:
-            return False
-        return now_ms - (instance.unhealthy_since_ms or self._began_ms) >= keep_ms
+            return math.inf
+        return (instance.unhealthy_since_ms or self._began_ms) + keep_ms
 
 
 def _unhealthy(state: ShardState) -> list[StoredInstance]:

@@ -39,6 +39,8 @@ def test_the_lost_are_removed_after_their_time(rig: Rig) -> None:
     end(rig, "c")
     began_ms = rig.wall_ms
     assert lost.remove(rig.states, began_ms + HOUR_MS) == 0
+    assert not lost.is_due(began_ms + 2 * HOUR_MS - 1_000)
+    assert lost.is_due(began_ms + 2 * HOUR_MS)
     assert lost.remove(rig.states, began_ms + 3 * HOUR_MS) == 1
     rig.commit()
     assert rig.ids(ORDERS) == ["b"]
@@ -68,10 +70,10 @@ def test_a_long_scan_continues_in_later_calls(rig: Rig, monkeypatch: pytest.Monk
         register(rig, name)
         end(rig, name)
     later_ms = rig.wall_ms + HOUR_MS
-    assert (lost.remove(rig.states, later_ms), lost.is_behind) == (2, True)
+    assert (lost.remove(rig.states, later_ms), lost.is_due(later_ms)) == (2, True)
     register(rig, "d")
-    assert (lost.remove(rig.states, later_ms), lost.is_behind) == (2, True)
-    assert (lost.remove(rig.states, later_ms), lost.is_behind) == (1, False)
+    assert (lost.remove(rig.states, later_ms), lost.is_due(later_ms)) == (2, True)
+    assert (lost.remove(rig.states, later_ms), lost.is_due(later_ms)) == (1, False)
     rig.commit()
     assert rig.ids(ORDERS) == ["d"]
 
