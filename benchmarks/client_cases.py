@@ -70,6 +70,7 @@ async def idle_clients(bench: Bench) -> list[Result]:
     ratio = many.per_client_s / few.per_client_s
     what = "processor time of all nodes per idle client (1 registered, 10 followed) and second"
     per_client_bytes = few.grown_bytes / few.clients
+    home_bytes, replica_bytes = await _bytes_by_role(bench, few.clients)
     return [
         Result(
             f"{few.nodes} nodes: {what}",
@@ -97,7 +98,28 @@ async def idle_clients(bench: Bench) -> list[Result]:
                 )
             ],
         ),
+        Result(
+            "memory per idle client at the node that holds its connection",
+            {OURS: Figure(home_bytes, "bytes")},
+            wanted="≤ 10 KB",
+            met=home_bytes <= 10_000,
+            notes=[f"{humane(replica_bytes, 'bytes')} at each node that only copies its instance"],
+        ),
     ]
+
+
+async def _bytes_by_role(bench: Bench, count: int) -> tuple[float, float]:
+    """Return the memory per client at the node that all clients connect to, and at a replica."""
+    # A new cluster, because a used node would put the clients into memory that it has freed.
+    async with cluster(bench.place(OURS)) as nodes:
+        before = [resident_bytes(node.pid) for node in nodes.all()]
+        async with idling(nodes[1].address, count, home=1):
+            await asyncio.sleep(1.0 if bench.quick else _QUIET_S / 4)
+            after = [resident_bytes(node.pid) for node in nodes.all()]
+        for node in nodes.all():
+            await node.end(signal.SIGKILL)
+    home, *replicas = ((end - start) / count for start, end in zip(before, after, strict=True))
+    return home, statistics.mean(replicas)
 
 
 async def _idle_cost(bench: Bench, size: int) -> IdleCost:

@@ -7,6 +7,7 @@ nodes down by about as much as the cost that is being measured.
 
 import asyncio
 import contextlib
+import itertools
 import os
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
@@ -191,13 +192,15 @@ class _Idler:
 
 
 @contextlib.asynccontextmanager
-async def idling(seed: Address, count: int) -> AsyncIterator[None]:
-    """Run clients that have registered and subscribed. Raises LoadError if one is disconnected."""
+async def idling(seed: Address, count: int, *, home: int | None = None) -> AsyncIterator[None]:
+    """Run clients that have registered and subscribed. Raises LoadError if one is disconnected.
+
+    If `home` is given, that node is the primary of every service, so all clients connect to it.
+    """
     shard_map = await _fetch_map(seed)
-    services = [
-        ServiceKey(NAMESPACE, GROUP, f"service-{number}")
-        for number in range(count // _CLIENTS_PER_SERVICE)
-    ]
+    keys = (ServiceKey(NAMESPACE, GROUP, f"service-{number}") for number in itertools.count())
+    suitable = (key for key in keys if home in (None, shard_map.primary_of(shard_of(*key))))
+    services = list(itertools.islice(suitable, count // _CLIENTS_PER_SERVICE))
     chosen = random.Random(1)
     clients = [
         _Idler(shard_map, services[number % len(services)], chosen.sample(services, FOLLOWED))
