@@ -254,6 +254,11 @@ PARKED_POLL_MS = 10
 Once a node has `PARKING_CONNECTIONS_MIN` connections, it parks a connection after
 `PARKED_AFTER_READS` idle reads in a row. It reads parked connections every `PARKED_POLL_MS`.
 """
+PARKED_POSTPONED_MS_MAX = 200
+"""How long a push to more than `FAN_OUT_SLICE` subscribers may keep parked connections unread.
+
+The time is also at most a fifth of the heartbeat interval, so that neither end counts as silent.
+"""
 UNCOMMITTED_ENTRIES_MAX = 65_536
 UNCOMMITTED_BYTES_MAX = 64 << 20
 """Uncommitted entries and bytes per node. Writes beyond either limit fail with

@@ -1,6 +1,6 @@
 """The one task that writes to subscribers.
 
-Committed changes are sent in slices, so that ten thousand subscribers do not delay heartbeats.
+Committed changes are sent in slices, so that ten thousand subscribers do not block the event loop.
 Between changes, the task catches up lagging subscribers and serves requests that wait for
 subscribers to apply a change.
 """
@@ -16,6 +16,7 @@ from ssgovern.api.native.server import NativeServer
 from ssgovern.node.metrics.histogram import Histogram
 from ssgovern.registry.topics import TopicChange
 from ssgovern.service.push import PushService
+from ssgovern.service.receiver import PushReceiver
 from ssgovern.transport.signal import Signal
 
 _CHECK_INTERVAL_S = 0.1
@@ -54,7 +55,7 @@ class PushDriver:
         loop = asyncio.get_running_loop()
         while True:
             await self._wait_for_work()
-            while await self._push_change() or await self._catch_up(server):
+            while await self._push_change(server) or await self._catch_up(server):
                 # This loop does not end while changes keep arriving. So check here too for requests
                 # that are waiting for subscribers to apply a change.
                 if loop.time() - self._checked_s >= _CHECK_INTERVAL_S:
@@ -80,16 +81,27 @@ class PushDriver:
                 await asyncio.sleep(0)
             await asyncio.sleep(0)
             until_s = 2 * now() - began_s
-            while await self._push_change() or await self._catch_up(server):
+            while await self._push_change(server) or await self._catch_up(server):
                 if now() >= until_s:
                     break
         self._checked_s = now()
 
-    async def _push_change(self) -> bool:
+    async def _push_change(self, server: NativeServer) -> bool:
         pending = self._push.next_change()
         if pending is None:
             return False
         change, frames, audience = pending
+        if len(audience) <= limits.FAN_OUT_SLICE:
+            await self._fan_out(change, frames, audience)
+        else:
+            # Answering idle clients' heartbeats meanwhile would delay the last push by a sixth.
+            with server.postpone_idle_reads():
+                await self._fan_out(change, frames, audience)
+        return True
+
+    async def _fan_out(
+        self, change: TopicChange, frames: list[bytes], audience: list[PushReceiver]
+    ) -> None:
         for start in range(0, len(audience), limits.FAN_OUT_SLICE):
             batch = audience[start : start + limits.FAN_OUT_SLICE]
             if self._sent + len(batch) > limits.FAN_OUT_SLICE:
@@ -100,7 +112,6 @@ class PushDriver:
             self._sent += len(batch)
             self._push.deliver_all(batch, change, frames)
             self.delays.observe(self.clock() - change.offered_s, len(batch))
-        return True
 
     async def _catch_up(self, server: NativeServer) -> bool:
         if not server.lacking:

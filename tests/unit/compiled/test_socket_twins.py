@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import random
 import select
 import socket
@@ -177,6 +178,24 @@ def test_every_heartbeat_of_a_batch_renews_its_session_and_is_counted(run: Run) 
         await until(lambda: all(each.last_heard_ms >= began_ms for each in sessions))
         assert node.server.heartbeats == before + 4
         assert [await clients[n].answered(1) for n in (1, 2, 4)] == [[4]] * 3
+
+    run(body)
+
+
+def test_polls_are_postponed_only_once_in_a_row_and_for_a_limited_time(run: Run) -> None:
+    """A heartbeat waits during a long push, but is read if the pushes do not end."""
+
+    async def body(node: PortNode) -> None:
+        client, parking = await node.parked(), node.server.parking
+        before = node.server.heartbeats
+        with parking.postponed(math.inf):
+            client.socket.sendall(HEARTBEAT_PUSH)
+            await until(lambda: parking._is_overdue)
+            assert node.server.heartbeats == before
+        with parking.postponed(math.inf):
+            await until(lambda: node.server.heartbeats > before)
+        with parking.postponed(20):
+            await client.beat()
 
     run(body)
 

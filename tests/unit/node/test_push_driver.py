@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterator
+from contextlib import contextmanager
 from typing import Any, cast
 
 import pytest
@@ -26,6 +27,13 @@ class FakeServer:
 
     def __init__(self) -> None:
         self.lacking: dict[Follower, None] = {}
+        self.is_postponing = False
+
+    @contextmanager
+    def postpone_idle_reads(self) -> Iterator[None]:
+        self.is_postponing = True
+        yield
+        self.is_postponing = False
 
 
 class Turns:
@@ -84,7 +92,7 @@ def test_catch_up_yields_to_the_loop() -> None:
 
 
 def test_a_wide_fan_out_yields_to_the_loop() -> None:
-    """A change with many subscribers is pushed in slices and reaches all of them."""
+    """A change with many subscribers reaches all of them in slices, before parked reads."""
 
     async def body(rig: Rig, driver: PushDriver, server: FakeServer, turns: Turns) -> None:
         followers = [Follower(rig) for _ in range(2 * limits.FAN_OUT_SLICE + 10)]
@@ -100,7 +108,10 @@ def test_a_wide_fan_out_yields_to_the_loop() -> None:
         rig.commit()
         driver.wake()
         while not all(follower.agrees(ORDERS) for follower in followers):
+            if followers[0].agrees(ORDERS):
+                assert server.is_postponing
             await asyncio.sleep(0)
+        assert not server.is_postponing
         await asyncio.sleep(0.001)
         assert 0 < turns.most <= limits.FAN_OUT_SLICE
 

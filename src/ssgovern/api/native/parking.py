@@ -16,6 +16,8 @@ from __future__ import annotations
 import asyncio
 import os
 import select
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Protocol
 
 from ssgovern import limits
@@ -54,6 +56,9 @@ class Parking:
         self._loop = asyncio.get_running_loop()
         self._parked: dict[int, Parkable] = {}
         """Connections by descriptor."""
+        self._postponed_until_s = 0.0
+        self._is_overdue = False
+        """Whether the last poll was skipped."""
         self._epoll: select.epoll | None = None
 
     def __len__(self) -> int:
@@ -90,6 +95,19 @@ class Parking:
         if connection.transport is not None:
             connection.transport.resume_reading()
 
+    @contextmanager
+    def postponed(self, ms_max: float) -> Iterator[None]:
+        """Skip the polls during a block, for at most `ms_max`.
+
+        An overdue poll is not postponed again, so a series of blocks cannot starve the heartbeats.
+        """
+        if not self._is_overdue:
+            self._postponed_until_s = self._loop.time() + ms_max / 1000.0
+        try:
+            yield
+        finally:
+            self._postponed_until_s = 0.0
+
     def _poll_later(self, epoll: select.epoll) -> None:
         self._loop.call_later(limits.PARKED_POLL_MS / 1000.0, self._poll, epoll)
 
@@ -99,6 +117,9 @@ class Parking:
             epoll.close()
             return
         self._poll_later(epoll)
+        self._is_overdue = self._loop.time() < self._postponed_until_s
+        if self._is_overdue:
+            return
         # Read all ready sockets now. With only one batch per poll, heartbeats would pile up unread
         # whenever the event loop is slow.
         for _ in range(len(self._parked) // _EVENTS_MAX + 1):

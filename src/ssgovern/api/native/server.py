@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import AbstractContextManager
 
 from ssgovern import limits
 from ssgovern.api.native import access as rights
@@ -223,6 +224,11 @@ class NativeServer:
         waiting, self._with_output = self._with_output, []
         for connection in waiting:
             connection.flush()
+
+    def postpone_idle_reads(self) -> AbstractContextManager[None]:
+        """Leave parked connections unread during a block, for a limited time."""
+        interval_ms = self._hello.heartbeat_interval_ms
+        return self.parking.postponed(min(limits.PARKED_POSTPONED_MS_MAX, interval_ms / 5))
 
     def sweep(self) -> None:
         """Close connections that sent no hello or stopped reading. Call about once a second."""
