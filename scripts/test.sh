@@ -73,6 +73,17 @@ sanitizers() {
     stage "compiled hot path: fuzzing, ASan and UBSan" "$bin/python" scripts/sanitize.py
 }
 
+# On a fresh clone, every worker would otherwise compile all tests and their imports by itself.
+collection() {
+    stage "tests: collection" quietly "$bin/pytest" -q --collect-only
+}
+
+before_tests() {
+    other_lint
+    collection
+    sanitizers
+}
+
 pure_python() {
     stage "tests: the hot path in pure Python" env SS_GOVERN_PURE_PYTHON=1 \
         "$bin/pytest" -q -m "not slow" tests/unit/{registry,replication,service,wire} \
@@ -81,11 +92,17 @@ pure_python() {
 }
 
 real_processes() {
-    # The tests of a file share nodes and browsers, so they stay on one worker.
-    stage "tests: real processes" \
-        "$bin/pytest" -q -n "$workers" --dist loadfile --ignore=$power_cut "${real_folders[@]}"
+    # The tests of a file share nodes and browsers, so they stay on one worker. They wait for
+    # time-outs more than half of the time, which is the reason for the extra worker.
+    stage "tests: real processes" "$bin/pytest" -q -n "$((workers + 1))" --dist loadfile \
+        --ignore=$power_cut "${real_folders[@]}"
     # The stage above also cuts the power of loop devices; the two must not overlap.
     stage "tests: power cuts of a node" "$bin/pytest" -q $power_cut
+}
+
+real_time() {
+    real_processes
+    pure_python
 }
 
 # These run in virtual time, so they can use the CPU that the real processes leave idle. The low
@@ -102,11 +119,10 @@ case ${1:-all} in
     lint) lint ;;
     check) lint; fast ;;
     all)
-        other_lint
-        # Without its cache mypy takes half a minute, on one core.
-        concurrently fast types
-        concurrently sanitizers pure_python
-        concurrently real_processes simulations
+        # Without its cache mypy takes most of a minute, on one core.
+        concurrently before_tests types
+        fast
+        concurrently real_time simulations
         ;;
     *) echo "usage: $0 lint|check|all" >&2; exit 2 ;;
 esac
