@@ -32,6 +32,7 @@ from ssgovern.registry.sessions import ServerSession, SessionTable, SessionTimin
 from ssgovern.registry.state import ShardState
 from ssgovern.registry.subscriptions import Target
 from ssgovern.replication.primary import Proposal, Waiter
+from ssgovern.replication.replicated import ReplicatedPrimary
 from ssgovern.service.push import PushService
 from ssgovern.service.receiver import SubscriberIdentity
 from ssgovern.service.registry import RegistryService
@@ -41,6 +42,7 @@ from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2
 from ssgovern.wire.records import RULES, Record, encode_record
 
 ME = NodeId(1)
+_EPOCH_STARTED = log_pb2.Record(epoch_started=log_pb2.EpochStarted(node_id=ME))
 
 
 class Answer:
@@ -150,7 +152,7 @@ class Rig:
         self.now_ms = 0.0
         self.wall_ms = 1000
         self.states = [ShardState(ShardId(shard)) for shard in range(SHARDS)]
-        self.logs = [sole_primary(ShardId(shard)) for shard in range(SHARDS)]
+        self._logs: dict[ShardId, ReplicatedPrimary] = {}
         self.sessions = SessionTable(
             SessionTiming(ttl_ms=ttl_ms),
             Protection(ProtectionPolicy(share=share, sessions_min=sessions_min, hold_ms=hold_ms)),
@@ -165,11 +167,23 @@ class Rig:
         self.records: list[tuple[ShardId, log_pb2.Record]] = []
         self.full = False
         self.room = 1 << 30
-        started = Answer()
-        for shard in range(SHARDS):
-            record = log_pb2.Record(epoch_started=log_pb2.EpochStarted(node_id=ME))
-            self.propose(ShardId(shard), record, started)
-        self.commit()
+        self._begin_all_epochs()
+
+    def _begin_all_epochs(self) -> None:
+        """Apply the start of the next epoch to every shard."""
+        self._logs.clear()
+        for state in self.states:
+            state.apply(state.position.epoch + 1, state.position.revision + 1, _EPOCH_STARTED)
+
+    def _log(self, shard: ShardId) -> ReplicatedPrimary:
+        """Return a shard's primary. It is built at first use, because a test uses few shards."""
+        if shard not in self._logs:
+            epoch, revision = self.states[shard].position
+            tail = LogPosition(epoch - 1, revision - 1)
+            log = self._logs[shard] = sole_primary(shard, epoch, tail)
+            log.propose(encode_record(_EPOCH_STARTED), _EPOCH_STARTED, Answer())
+            log.on_persisted(ME, revision)
+        return self._logs[shard]
 
     # --- Proposer --------------------------------------------------------------------------
 
@@ -179,7 +193,7 @@ class Rig:
 
     def propose(self, shard: ShardId, record: Record, waiter: Waiter) -> Proposal:
         body = encode_record(record)
-        proposal = self.logs[shard].propose(body, record, waiter)
+        proposal = self._log(shard).propose(body, record, waiter)
         self.queue.append(proposal)
         return proposal
 
@@ -199,7 +213,7 @@ class Rig:
         if self.full:
             refused, self.queue = self.queue, []
             for shard in dict.fromkeys(proposal.shard for proposal in refused):
-                self.logs[shard].on_append_failed(ME)
+                self._log(shard).on_append_failed(ME)
             for proposal in refused:
                 proposal.waiter.on_outcome(proposal, Outcome(error=DiskFullError("full")))
             return
@@ -207,7 +221,7 @@ class Rig:
         shards: dict[ShardId, None] = {}
         for proposal in batch:
             shards[proposal.shard] = None
-            (committed,) = self.logs[proposal.shard].on_persisted(ME, proposal.revision)
+            (committed,) = self._log(proposal.shard).on_persisted(ME, proposal.revision)
             assert committed is proposal
             # Use the record as it would be read back from the log.
             copy = log_pb2.Record.FromString(proposal.body)
@@ -234,22 +248,14 @@ class Rig:
 
     def restart(self) -> None:
         """Begin a new epoch with the same states, as after a node restart."""
-        recovered = [state.position for state in self.states]
-        self.logs = [
-            sole_primary(ShardId(shard), position.epoch + 1, position)
-            for shard, position in enumerate(recovered)
-        ]
-        for shard in range(SHARDS):
-            record = log_pb2.Record(epoch_started=log_pb2.EpochStarted(node_id=ME))
-            self.propose(ShardId(shard), record, Answer())
-        self.commit()
+        assert not self.queue, "commit or reject the proposals first"
+        self._begin_all_epochs()
 
     def begin_epoch(self, shard: ShardId) -> None:
         """Begin a shard's next epoch, as a new primary does."""
         position = self.states[shard].position
-        self.logs[shard] = sole_primary(shard, position.epoch + 1, position)
-        record = log_pb2.Record(epoch_started=log_pb2.EpochStarted(node_id=ME))
-        self.propose(shard, record, Answer())
+        self._logs[shard] = sole_primary(shard, position.epoch + 1, position)
+        self.propose(shard, _EPOCH_STARTED, Answer())
 
     # --- sessions --------------------------------------------------------------------------
 
@@ -278,8 +284,10 @@ class Rig:
 
     def validate(self) -> None:
         for state in self.states:
-            state.validate()
-        for primary in self.logs:
+            # A state without a primary or topics has seen only the starts of epochs.
+            if state.shard in self._logs or state.services or state.parts:
+                state.validate()
+        for primary in self._logs.values():
             primary.validate()
         self.sessions.validate()
         self.push.subscriptions.validate()
