@@ -105,12 +105,12 @@ def disturb(world: World) -> None:
     world.after(rng.random(), disturb, world)
 
 
-def run(seed: int, greeting: bytes = b"hello") -> str:
+def run(seed: int, greeting: bytes = b"hello", seconds: float = 8.0) -> str:
     with World(seed) as world:
         for name in NAMES:
             world.process(name, lambda runtime: node(runtime, greeting)).start()
         world.after(0.5, disturb, world)
-        world.run(8.0)
+        world.run(seconds)
         assert not world.errors, world.errors
         return world.digest()
 

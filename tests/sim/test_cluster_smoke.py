@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from marks import slow
 
 from ssgovern.model import slots
 from ssgovern.sim.cluster.few_shards import few_shards
@@ -33,7 +34,7 @@ def _run(seed: int) -> Result:
     return _checked(simulate_cluster(seed, ends_early=True), "cluster --end-early")
 
 
-@pytest.mark.parametrize("seed", [0, pytest.param(7, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("seed", [7, *slow(0)])
 def test_a_cluster_keeps_its_promises_through_faults(seed: int) -> None:
     """All invariants hold during faults, and the cluster recovers afterwards."""
     result = _run(seed)

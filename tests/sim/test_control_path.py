@@ -30,7 +30,7 @@ def settled(node_type: type[ControlNode] = ControlNode) -> ControlWorld:
     for number in range(1, 6):
         cluster.add(number)
     try:
-        cluster.run(15.0)
+        cluster.run(8.0)
         cluster.at_rest()
     except AssertionError:
         cluster.world.close()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from marks import seed_ranges
 from seed_search import SeedSearch
 from walk_checks import check_clean, check_finds, check_seed_is_all, check_visits
 
@@ -23,7 +24,7 @@ WALKS_TO_FIND = {
 """Budgets: at least four times the worst of ten searches. A walk takes about 30 ms."""
 
 
-@pytest.mark.parametrize("seeds", [range(20), pytest.param(range(20, 80), marks=pytest.mark.slow)])
+@pytest.mark.parametrize("seeds", seed_ranges(80, fast=6))
 def test_no_violation_without_planted_bugs(seeds: range) -> None:
     """Invariants hold under faults and late requests, and the final placement is balanced."""
     check_clean(WALKS, len(seeds), first_seed=seeds.start)

@@ -7,6 +7,7 @@ import contextlib
 
 import pytest
 from linked_nodes import ONE, PORT, THREE, TWO, Nodes
+from marks import slow
 from peers import ASK, TELL, Post, identity_of
 
 from ssgovern import limits
@@ -58,7 +59,7 @@ def test_a_receiver_is_notified_when_an_inbound_link_ends() -> None:
 
 @pytest.mark.parametrize("cut_s", [0.3, 1.0, 1.9, 2.5, 7.0, 60.0])
 @pytest.mark.parametrize("both", [True, False])
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", [0, *slow(1, 2)])
 def test_links_are_back_within_three_seconds_of_a_heal(cut_s: float, both: bool, seed: int) -> None:
     """Messages flow again within 3 s of healing a one-way or two-way partition of any length."""
     with World(seed) as world:

@@ -13,6 +13,7 @@ from typing import cast
 
 import pytest
 from builders import session_of
+from marks import slow
 
 from ssgovern.client.following.subscription import Subscription
 from ssgovern.client.registry import connect
@@ -158,7 +159,7 @@ def test_a_switch_resets_all_connections(rig: Rig) -> None:
     assert rig.node.registry.expirations == 0
 
 
-@pytest.mark.parametrize("direct", [0, 4])
+@pytest.mark.parametrize("direct", [4, *slow(0)])
 def test_a_balancer_restarts(rig: Rig, direct: int) -> None:
     """A 10 s balancer outage removes no instance, even if a few clients connect directly."""
     rig.add(direct)
@@ -187,7 +188,7 @@ def test_a_balancer_restarts_and_many_clients_do_not_need_it(rig: Rig) -> None:
     rig.reaches(50, 5.0)
 
 
-@pytest.mark.parametrize("cut_off", [35, 50])
+@pytest.mark.parametrize("cut_off", [35, *slow(50)])
 def test_a_network_that_lost_most_clients_works_again(rig: Rig, cut_off: int) -> None:
     """After a partition heals, early reconnects do not cause slower clients to expire."""
     clients = rig.add(50)
@@ -234,7 +235,7 @@ class Crowd:
         """Do nothing: there are no connections to sweep."""
 
 
-@pytest.mark.parametrize("others", [0, 15_000])
+@pytest.mark.parametrize("others", [0, *slow(15_000)])
 def test_a_switch_resets_ten_thousand_connections(others: int) -> None:
     """No session expires when 10,000 reset clients reconnect within two seconds."""
     crowd = Crowd(10_000 + others)

@@ -30,14 +30,14 @@ LATE = {"answers-before-applying": 7_030, "forgets-beginning": 7_076}
 
 def test_no_violation_without_planted_bugs() -> None:
     """Each term has one leader, and all nodes agree on one log that loses no appended entry."""
-    check_clean(WALKS, 2)
+    check_clean(WALKS, 1)
 
 
 @pytest.mark.slow
 def test_the_runs_see_enough() -> None:
     """The runs include enough elections and snapshots."""
     expected = {"acknowledged": 1000, "read": 300, "election": 20, "snapshot restored": 5}
-    check_visits(WALKS, 10, expected)
+    check_visits(WALKS, 9, expected, first_seed=1)
 
 
 @pytest.mark.slow

@@ -32,6 +32,12 @@ WALKS_TO_FIND = {
 
 def test_no_violation_without_planted_bugs() -> None:
     """One leader per term, one entry per index, no stale read, and agreement after healing."""
+    check_clean(WALKS, 25, first_seed=150)
+
+
+@pytest.mark.slow
+def test_the_walks_see_enough() -> None:
+    """More walks also find no violation, and every important event occurs in them."""
     # A walk that never changes its members proves nothing about changes of members.
     expected = {
         "applied": 1000,
@@ -46,7 +52,7 @@ def test_no_violation_without_planted_bugs() -> None:
         "transfer": 50,
     }
     check_visits(WALKS, 150, expected)
-    check_clean(WALKS, 50, first_seed=150)
+    check_clean(WALKS, 25, first_seed=175)
 
 
 @pytest.mark.slow

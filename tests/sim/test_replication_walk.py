@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from seed_search import SeedSearch
-from walk_checks import check_finds, check_seed_is_all, check_visits
+from walk_checks import check_clean, check_finds, check_seed_is_all, check_visits
 
 from ssgovern.sim.cores.replication_walk import WALKS
 
@@ -28,7 +28,12 @@ WALKS_TO_FIND = {
 
 def test_no_violation_without_planted_bugs() -> None:
     """No entry is visible before its commit or lost or changed after it, and copies converge."""
-    # The walks must cover log truncation and snapshots.
+    check_clean(WALKS, 25, first_seed=200)
+
+
+@pytest.mark.slow
+def test_the_walks_see_enough() -> None:
+    """More walks also find no violation, and cover every event, such as log truncation."""
     expected = {
         "convergence",
         "crash",

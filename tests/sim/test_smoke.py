@@ -2,9 +2,20 @@
 
 from __future__ import annotations
 
+import pytest
+
 from ssgovern.sim.cluster.harness import simulate_node
 
 
+def test_a_short_run_finds_nothing() -> None:
+    """Every checker holds through a few seconds of faults, the heal and a clean stop."""
+    result = simulate_node(0, minutes=0.1, ends_early=True)
+
+    assert result.is_clean, f"{result.violations}\n{result.scenario}"
+    assert result.acknowledged
+
+
+@pytest.mark.slow
 def test_the_smoke_set_finds_nothing_and_sees_enough() -> None:
     """Every checker holds through faults, heals and a clean stop. `make test` runs seeds 0-49."""
     results = [simulate_node(seed, ends_early=True) for seed in (0, 11)]

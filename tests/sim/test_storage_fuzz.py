@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from seed_search import SeedSearch
-from walk_checks import check_finds, check_seed_is_all, check_visits
+from walk_checks import check_clean, check_finds, check_seed_is_all, check_visits
 
 from ssgovern.sim.storage.fuzz import WALKS
 
@@ -37,7 +37,12 @@ RUNS_TO_FIND = {
 
 def test_no_violation_without_planted_bugs() -> None:
     """Nothing acknowledged is lost, nothing refused comes back, no damage goes unnoticed."""
-    # The runs must cover full disks and failed syncs.
+    check_clean(WALKS, 50, first_seed=400)
+
+
+@pytest.mark.slow
+def test_the_runs_see_enough() -> None:
+    """More runs also find no violation, and cover every fault, such as a failed sync."""
     expected = {
         "append",
         "batch refused",

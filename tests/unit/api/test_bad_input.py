@@ -350,15 +350,16 @@ def test_bad_hellos() -> None:
 _HELLOS = (MessageType.HELLO, MessageType.CHALLENGE, MessageType.HEARTBEAT, MessageType.PEER_HELLO)
 
 
-@pytest.mark.parametrize("type_", [t for t in MessageType if t not in _HELLOS])
-def test_no_request_before_hello(type_: MessageType) -> None:
+def test_no_request_before_hello() -> None:
     """All requests before the hello are rejected with the same code."""
 
     async def body(stage: Stage) -> None:
-        raw = await stage.connect()
-        with pytest.raises(RefusedError) as refused:
-            await raw.ask(type_)
-        assert refused.value.code == ErrorCode.HELLO_REQUIRED
+        for type_ in (each for each in MessageType if each not in _HELLOS):
+            raw = await stage.connect()
+            with pytest.raises(RefusedError) as refused:
+                await raw.ask(type_)
+            assert refused.value.code == ErrorCode.HELLO_REQUIRED, type_
+            raw.close()
 
     simulate(body)
 

@@ -6,6 +6,7 @@ import asyncio
 
 import pytest
 from fake_cluster import ClusterStage
+from marks import seed_ranges
 from stage import ADDRESS, Stage, connect, ids, instance, key, shape
 from waiting import until
 
@@ -425,9 +426,10 @@ def test_a_prefix_is_not_entered_with_a_partial_list() -> None:
     stage.play(program)
 
 
-def test_leaving_during_a_repair_leaks_no_subscription() -> None:
+@pytest.mark.parametrize("seeds", seed_ranges(30, fast=6))
+def test_leaving_during_a_repair_leaks_no_subscription(seeds: range) -> None:
     """Leaving during a gap repair still unsubscribes on the node."""
-    for seed in range(30):
+    for seed in seeds:
         stage = Stage(seed)
         stage.node.put(ORDERS, instance(1))
 

@@ -38,14 +38,25 @@ def assert_same(seed: int, found: Seen, expected: Seen) -> None:
         assert is_same, f"seed {seed}: the {name} differ"
 
 
+def compare(seeds: range) -> None:
+    for seed in seeds:
+        with compiled.references_only():
+            expected = play(seed)
+        assert_same(seed, play(seed), expected)
+
+
+@pytest.mark.usefixtures("twins")
+def test_twins_change_nothing_in_a_sample() -> None:
+    """A few random histories agree in every byte."""
+    compare(range(LAST + 1, LAST + 4))
+
+
+@pytest.mark.slow
 @pytest.mark.usefixtures("twins")
 def test_twins_change_nothing_that_can_be_seen() -> None:
     """Random histories agree in every byte, and every twin takes part in them."""
     before = compiled.handled_calls()
-    for seed in range(FIRST, LAST + 1):
-        with compiled.references_only():
-            expected = play(seed)
-        assert_same(seed, play(seed), expected)
+    compare(range(FIRST, LAST + 1))
     idle = [name for name, count in compiled.handled_calls().items() if count < before[name] + 20]
     assert [name for name in idle if name not in (*OUTSIDE_NODES, *OF_SOCKETS)] == []
 

@@ -25,6 +25,7 @@ T = TypeVar("T")
 DATA = "/data"
 SHARD = ShardId(7)
 OTHER = ShardId(9)
+_SEGMENT_BYTES = 1 << 16
 
 
 class CrashError(Exception):
@@ -135,7 +136,7 @@ async def make_node(
     *,
     snapshots: list[ShardState] | None = None,
     clustered: bool = False,
-    segment_bytes: int = 1 << 20,
+    segment_bytes: int = _SEGMENT_BYTES,
     path: str = DATA,
     cluster_id: bytes = b"c" * 16,
     node_id: int = 1,
@@ -170,7 +171,7 @@ async def recovered(machine: StoppedMachine, path: str = DATA) -> RecoveredShard
         machine.open_disk(f"{path}/wal"),
         machine.open_disk(f"{path}/snapshots"),
         identity.node_uuid,
-        1 << 20,
+        _SEGMENT_BYTES,
         lambda progress: None,
         apply_all=True,
     )

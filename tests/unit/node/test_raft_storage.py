@@ -7,6 +7,7 @@ import random
 from collections.abc import Awaitable, Callable
 
 import pytest
+from marks import slow
 from stopped import CrashError, run
 
 from ssgovern.errors import ConfigError, CorruptionError, DiskFullError, StorageFailedError
@@ -411,7 +412,7 @@ def crash_at(operation: int, seed: int, mode: PowerCut | None) -> bool:
 
 
 @pytest.mark.parametrize("mode", [None, *PowerCut])
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", [0, *slow(1, 2, 3)])
 def test_a_crash_at_any_operation_leaves_the_state_before_or_after(
     seed: int, mode: PowerCut | None
 ) -> None:
