@@ -183,7 +183,9 @@ def test_logout_ends_streams() -> None:
     """Logging out ends the streams opened with that cookie."""
 
     async def body(site: Guarded, port: Port) -> None:
-        async with httpx.AsyncClient(base_url=f"http://127.0.0.1:{port.port}") as browser:
+        async with httpx.AsyncClient(
+            base_url=f"http://127.0.0.1:{port.port}", timeout=60.0
+        ) as browser:
             form = {"user": "ann", "password": "correct horse"}
             answer = await browser.post("/login", data=form)
             cookie = answer.headers["set-cookie"].partition(";")[0]

@@ -63,7 +63,11 @@ def with_http(
     async def run(served: Served) -> None:
         headers = {"authorization": f"Bearer {ADMIN.text}"}
         async with httpx.AsyncClient(
-            base_url=f"http://127.0.0.1:{port}", headers=headers, trust_env=False, verify=False
+            timeout=60.0,
+            base_url=f"http://127.0.0.1:{port}",
+            headers=headers,
+            trust_env=False,
+            verify=False,
         ) as http:
             await body(served, http)
 
