@@ -18,7 +18,7 @@ from benchmarks.load import LoadError
 SPANS, SENDERS, WANTED = 512, 16, 50_000
 """A request has OpenTelemetry's default batch size."""
 SLICE_S = 1.5
-_PACE = 1.2 * WANTED
+_PACE = 1.5 * WANTED
 """Higher than the wanted rate, because a slice also waits for its last answers."""
 
 Neighbour = Literal["idle", "loop", "spans"]

@@ -10,6 +10,7 @@ import os
 import random
 import shutil
 import time
+from array import array
 from contextlib import closing
 from pathlib import Path
 from typing import NamedTuple
@@ -24,6 +25,7 @@ from ssgovern.capabilities.telemetry.ingest.batch import (
     TelemetryBatch,
 )
 from ssgovern.capabilities.telemetry.ingest.deliveries import TelemetryDelivery, batch_of
+from ssgovern.capabilities.telemetry.ingest.span_table import START, TRACE_HI, TRACE_LO, column_of
 from ssgovern.capabilities.telemetry.settings import TelemetrySettings
 from ssgovern.capabilities.telemetry.store.counts import CountStore
 from ssgovern.capabilities.telemetry.store.levels import DAY_S, HOUR_S
@@ -106,13 +108,22 @@ def _write_spans(directory: Path, size: StoreSize, now_s: int) -> None:
         batch_of(TelemetryDelivery("traces", body), body, AddressBook(), now_s * 1000)
         for body in bodies
     ]
-    tails = [[row[3:] for row in batch.spans] for batch in batches]
     commits = -(-size.spans // (TRACE_SPANS * SPANS))
     with closing(DuckRecords(directory / "records", _SETTINGS.memory_bytes // 2)) as records:
         for commit in range(commits):
             time_s = now_s - (commits - commit) * size.span_hours * HOUR_S // commits
             heads = [(time_s * 10**6 + n, *_halves(commit * SPANS + n)) for n in range(SPANS)]
-            for batch, some in zip(batches, tails, strict=True):
-                batch.spans = [head + tail for head, tail in zip(heads, some, strict=True)]
+            columns = [array("q", each) for each in zip(*heads, strict=True)]
+            for batch in batches:
+                _overwrite(batch, dict(zip((START, TRACE_HI, TRACE_LO), columns, strict=True)))
             records.maintain(time_s, _SETTINGS.records_hours * HOUR_S, _SETTINGS.disk_bytes)
             records.write(batches, time_s)
+
+
+def _overwrite(batch: TelemetryBatch, columns: dict[int, "array[int]"]) -> None:
+    """Replace numbers of a batch's spans, given by their positions."""
+    first = 0
+    for *_, numbers, names, _ in batch.spans.runs:
+        for position, column in columns.items():
+            column_of(numbers, position)[:] = column[first : first + len(names)]
+        first += len(names)

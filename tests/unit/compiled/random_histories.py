@@ -90,7 +90,7 @@ class Seen(NamedTuple):
 
 def dump(value: object, numbers: dict[int, int]) -> object:
     """Return a comparable copy of an object graph, with its types, order and identities."""
-    if isinstance(value, bytes | str | int | float | None):
+    if isinstance(value, bytes | bytearray | str | int | float | None):
         return value if type(value) in (bytes, str, int) else repr(value)
     if isinstance(value, Message):
         return value.SerializeToString(deterministic=True)

@@ -246,13 +246,17 @@ def otlp_span(rng: random.Random) -> bytes:
         value = field(1, b"v" * rng.choice((0, 1, 5, 5, 5, 200, 200, 2_100)))
         return field(9, b"".join(rng.sample([field(1, key), field(2, value)], 2)))
 
+    start_ns = rng.choice((0, 1_000, 9_999_999_999, rng.getrandbits(59), rng.getrandbits(59)))
+    day_ns = 86_400 * 10**9
+    duration_ns = rng.choice((0, 1_000, 10**9, day_ns, day_ns + 1_000, rng.getrandbits(36), -1))
+    end_ns = (start_ns + duration_ns) % (1 << 64)
     fields = [field(1, rng.randbytes(size(16))), field(2, rng.randbytes(size(8)))]
     others = [
         field(4, rng.randbytes(size(8))),
-        field(5, rng.choice(("", "GET /", "订单")).encode()),
+        field(5, rng.choice(("", "GET /", "订单", "订" * 257)).encode()),
         b"\x30" + rng.choice((*map(int.to_bytes, range(7)), b"\x82\x80\x80\x80\x10")),
-        b"\x39" + rng.randbytes(8),
-        b"\x41" + rng.randbytes(8),
+        b"\x39" + start_ns.to_bytes(8, "little"),
+        b"\x41" + end_ns.to_bytes(8, "little"),
         field(15, rng.choice((b"", b"\x18\x01", b"\x18\x02", field(2, b"no") + b"\x18\x02"))),
         b"\x85\x01" + rng.randbytes(4),
         *(attribute() for _ in range(4)),

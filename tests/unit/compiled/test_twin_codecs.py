@@ -13,7 +13,7 @@ from random_histories import dump
 from ssgovern import compiled, limits
 from ssgovern.capabilities.configuration.log import Items
 from ssgovern.capabilities.configuration.plain import plain_entry, plain_text_of
-from ssgovern.capabilities.telemetry.ingest.span_fields import fields_of_spans
+from ssgovern.capabilities.telemetry.ingest.span_groups import group_spans
 from ssgovern.model import LogPosition, ServiceKey, ShardId
 from ssgovern.replication.primary import NO_WAITER, Proposal
 from ssgovern.replication.runs import decode_runs, encode_run
@@ -69,12 +69,14 @@ def test_publishes_are_decoded_alike() -> None:
 
 @pytest.mark.usefixtures("twins")
 def test_spans_are_read_alike() -> None:
-    """Spans give the same fields or the same error, and the twin takes part."""
-    rng, before = random.Random(9), compiled.handled_calls()["fields_of_spans"]
+    """Spans give the same groups or the same error, and the twin takes part."""
+    rng, before = random.Random(9), compiled.handled_calls()["group_spans"]
     for _ in range(ROUNDS):
         spans = [random_requests.otlp_span(rng) for _ in range(rng.choice((0, 1, 1, 1, 2)))]
-        assert_agree(fields_of_spans, [maybe_damaged(rng, each) for each in spans])
-    assert compiled.handled_calls()["fields_of_spans"] > before + ROUNDS // 3
+        spans = [maybe_damaged(rng, each) for each in spans] * rng.choice((1, 2))
+        earliest_us, latest_us = rng.choice((0, 0, 0, 1, 2, -1)), rng.choice((1, 2, *[1 << 50] * 9))
+        assert_agree(group_spans, spans, earliest_us, 1 << 40, latest_us, rng.choice((0, 1, 7)))
+    assert compiled.handled_calls()["group_spans"] > before + ROUNDS // 4
 
 
 def config_entry(rng: random.Random) -> bytes:

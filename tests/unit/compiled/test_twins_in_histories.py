@@ -24,7 +24,7 @@ OUTSIDE_NODES = {
     "GovernedCall.end",
     "GovernedCall.headers",
     "admit_request",
-    "fields_of_spans",
+    "group_spans",
 }
 """Twins that no node runs; see test_twins_of_calls.py and test_twin_codecs.py."""
 OF_SOCKETS = ("Parking._read", "PushService.deliver_all")

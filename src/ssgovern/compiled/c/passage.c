@@ -1,15 +1,8 @@
 #include "passage.h"
 
-#include <math.h>
+#include "cells.h"
 
-// The Linux wheels must load with glibc 2.17, but the default version of log2 needs 2.29.
-#if defined(__GLIBC__) && defined(__x86_64__)
-__asm__(".symver log2, log2@GLIBC_2.2.5");
-#elif defined(__GLIBC__) && defined(__aarch64__)
-__asm__(".symver log2, log2@GLIBC_2.17");
-#endif
-
-enum { CELLS_PER_DOUBLING = 16, KEY_STATUS_CLASS = 4, SERVER_ERROR_CLASS = 5 };
+enum { KEY_STATUS_CLASS = 4, SERVER_ERROR_CLASS = 5 };
 
 PyObject *
 under_lock(PyObject *surroundings, LockedStep *step, PyObject *self, PyObject *const *arguments) {
@@ -183,7 +176,7 @@ static bool count(PyObject *counts, PyObject *key, PyObject *duration) {
     double duration_s;
     if (is_a(counts, &CallCounts.class) && as_seconds(duration, &duration_s) &&
         duration_s > PyFloat_AsDouble(shared.SHORTEST_S) && isfinite(duration_s)) {
-        OWNED cell = PyLong_FromLong((long)floor(log2(duration_s) * CELLS_PER_DOUBLING));
+        OWNED cell = PyLong_FromLong(cell_of(duration_s));
         if (cell == NULL) return false;
         OWNED cells = Py_XNewRef(PyDict_GetItem(get(counts, CallCounts._series), key));
         PyObject *before = cells == NULL ? NULL : PyDict_GetItem(cells, cell);

@@ -1,10 +1,16 @@
-// Reads the fields of OTLP spans: the twin of capabilities/telemetry/ingest/span_fields.py.
+// Sorts OTLP spans into groups: the twin of capabilities/telemetry/ingest/span_groups.py.
 #include "twins.h"
 
+#include "cells.h"
 #include "parse.h"
 
 enum { SPAN_KIND_SERVER = 2, SPAN_KIND_CONSUMER = 5 };
 enum { KEYS_CAPACITY = 64, NAMING_BYTES_CAPACITY = 4096 };
+enum { GROUP_NUMBERS, GROUP_NAMES, GROUP_ENCODINGS, GROUP_HISTOGRAM, GROUP_JOINED };
+enum { CELL_MIN = -320, CELL_MAX = 272 };
+
+// As in capabilities/telemetry/ingest/batch.py.
+static const uint64_t INTERVAL_S = 10, DURATION_US_MAX = 86400000000;
 
 // The keys of the attributes that name a call.
 typedef struct {
@@ -40,44 +46,133 @@ static bool copy_attributes(Span encoded, const Keys *wanted, Writer *to) {
     return true;
 }
 
-static PyObject *fields_of(PyObject *encoding, const Keys *incoming, const Keys *outgoing) {
+// The state of one call of the twin.
+typedef struct {
+    Keys incoming, outgoing;
+    uint64_t earliest_us, latest_us, unjoined, name_chars_max;
+    PyObject *groups;
+    // For each cell, the last histogram key with that cell and its interval. Sharing the keys
+    // saves three objects a span.
+    PyObject *slots[CELL_MAX - CELL_MIN + 1];
+    uint64_t intervals_s[CELL_MAX - CELL_MIN + 1];
+} Grouping;
+
+// Returns a borrowed reference to the group of a span, which is created if necessary.
+static PyObject *group_of(PyObject *groups, const OtlpSpan *span, Span naming) {
+    OWNED kind = new_number(span->kind);
+    OWNED attributes = kind == NULL ? NULL : new_bytes(naming);
+    if (attributes == NULL) return NULL;
+    OWNED traits = PyTuple_Pack(3, kind, boolean(span->has_failed), attributes);
+    if (traits == NULL) return NULL;
+    PyObject *found = PyDict_GetItemWithError(groups, traits);
+    if (found != NULL || PyErr_Occurred()) return found;
+    OWNED group = Py_BuildValue("N[][]{}[]", PyByteArray_FromStringAndSize(NULL, 0));
+    return group == NULL || PyDict_SetItem(groups, traits, group) < 0 ? NULL : group;
+}
+
+static bool extend(PyObject *bytearray, Span more) {
+    Py_ssize_t size = PyByteArray_Size(bytearray);
+    if (PyByteArray_Resize(bytearray, size + (Py_ssize_t)more.size) < 0) return false;
+    Writer to = {(uint8_t *)PyByteArray_AsString(bytearray), (size_t)size + more.size};
+    write_later(&to, (size_t)size);
+    write_span(&to, more);
+    return true;
+}
+
+// Returns a borrowed reference to the key of a call in a histogram.
+static PyObject *slot_of(Grouping *grouping, uint64_t end_us, uint64_t duration_us) {
+    uint64_t interval_s = end_us / (INTERVAL_S * 1000000) * INTERVAL_S;
+    long cell = cell_of((double)(duration_us > 0 ? duration_us : 1) / 1e6);
+    ASSERT(cell >= CELL_MIN && cell <= CELL_MAX);
+    size_t i = (size_t)(cell - CELL_MIN);
+    if (grouping->slots[i] == NULL || grouping->intervals_s[i] != interval_s) {
+        Py_XDECREF(grouping->slots[i]);
+        grouping->slots[i] = acyclic(Py_BuildValue("Ll", (long long)interval_s, cell));
+        grouping->intervals_s[i] = interval_s;
+    }
+    return grouping->slots[i];
+}
+
+static bool count_call(PyObject *histogram, PyObject *slot) {
+    if (slot == NULL) return false;
+    PyObject *before = PyDict_GetItem(histogram, slot);
+    OWNED after = PyLong_FromLong(before == NULL ? 1 : PyLong_AsLong(before) + 1);
+    return after != NULL && PyDict_SetItem(histogram, slot, after) == 0;
+}
+
+// The spans of a group mostly have the same name, so the group's last one is used again.
+static PyObject *new_name(PyObject *earlier, Span utf8, uint64_t chars_max) {
+    Py_ssize_t count = PyList_Size(earlier);
+    PyObject *last = count > 0 ? PyList_GetItem(earlier, count - 1) : NULL;
+    Span known;
+    if (last != NULL && as_utf8(last, &known) && span_equals(known, utf8)) return Py_NewRef(last);
+    OWNED name = new_text(utf8);
+    if (name != NULL) return PyUnicode_Substring(name, 0, (Py_ssize_t)chars_max);
+    if (!PyErr_ExceptionMatches(PyExc_UnicodeDecodeError)) return NULL;
+    PyErr_Clear();
+    return DECLINED;
+}
+
+// Returns None if the span was added to its group.
+static PyObject *add_span(PyObject *encoding, Grouping *grouping) {
     Span encoded;
     OtlpSpan span;
     if (!as_span(encoding, &encoded) || !parse_otlp_span(encoded, &span)) return DECLINED;
+    uint64_t start_us = span.start_ns / 1000, end_us = span.end_ns / 1000;
+    if (start_us < grouping->earliest_us || start_us >= grouping->latest_us || end_us < start_us ||
+        end_us - start_us > DURATION_US_MAX) {
+        return DECLINED;
+    }
     uint8_t naming[NAMING_BYTES_CAPACITY];
     Writer to = {naming, sizeof naming};
-    if (span.kind >= SPAN_KIND_SERVER && span.kind <= SPAN_KIND_CONSUMER &&
-        !copy_attributes(encoded, span.kind == SPAN_KIND_SERVER ? incoming : outgoing, &to)) {
-        return DECLINED;
+    const Keys *wanted = span.kind == SPAN_KIND_SERVER ? &grouping->incoming : &grouping->outgoing;
+    bool is_call = span.kind >= SPAN_KIND_SERVER && span.kind <= SPAN_KIND_CONSUMER;
+    if (is_call && !copy_attributes(encoded, wanted, &to)) return DECLINED;
+    PyObject *group = group_of(grouping->groups, &span, (Span){naming, sizeof naming - to.room});
+    if (group == NULL) return NULL;
+    PyObject *span_names = PyTuple_GetItem(group, GROUP_NAMES);
+    OWNED name = new_name(span_names, span.name, grouping->name_chars_max);
+    if (name == NULL || name == Py_NotImplemented) return Py_XNewRef(name);
+
+    uint64_t client = span.kind == SPAN_KIND_SERVER ? span.parent : span.id;
+    if (PyList_Size(span_names) == 0 || (client & grouping->unjoined) == 0) {
+        OWNED id = PyLong_FromLongLong((long long)client);
+        if (id == NULL || PyList_Append(PyTuple_GetItem(group, GROUP_JOINED), id) < 0) return NULL;
     }
-    OWNED name = new_text(span.name);
-    if (name == NULL) {
-        if (!PyErr_ExceptionMatches(PyExc_UnicodeDecodeError)) return NULL;
-        PyErr_Clear();
-        return DECLINED;
-    }
-    long long start_us = (long long)(span.start_ns / 1000);
-    return Py_BuildValue(
-        "LLLLLLOiOy#", (long long)span.trace_hi, (long long)span.trace_lo, (long long)span.id,
-        (long long)span.parent, start_us, (long long)(span.end_ns / 1000) - start_us, name,
-        (int)span.kind, boolean(span.has_failed), (const char *)naming,
-        (Py_ssize_t)(sizeof naming - to.room)
-    );
+    // `SPAN_NUMBERS`, in the machine's byte order.
+    const uint64_t numbers[] = {start_us, span.trace_hi, span.trace_lo,
+                                span.id,  span.parent,   end_us - start_us};
+    Span packed = {(const uint8_t *)numbers, sizeof numbers};
+    PyObject *histogram = PyTuple_GetItem(group, GROUP_HISTOGRAM);
+    bool is_added = extend(PyTuple_GetItem(group, GROUP_NUMBERS), packed) &&
+                    PyList_Append(span_names, name) == 0 &&
+                    PyList_Append(PyTuple_GetItem(group, GROUP_ENCODINGS), encoding) == 0 &&
+                    count_call(histogram, slot_of(grouping, end_us, end_us - start_us));
+    return is_added ? NONE : NULL;
 }
 
-PyObject *twin_fields_of_spans(PyObject *self, PyObject *const *arguments) {
-    Keys incoming, outgoing;
-    bool is_usual = PyList_CheckExact(arguments[0]) && as_keys(shared.INCOMING_KEYS, &incoming) &&
-                    as_keys(shared.OUTGOING_KEYS, &outgoing);
+static void release_slots(Grouping *grouping) {
+    for (size_t i = 0; i <= CELL_MAX - CELL_MIN; i++)
+        Py_XDECREF(grouping->slots[i]);
+}
+
+PyObject *twin_group_spans(PyObject *self, PyObject *const *arguments) {
+    __attribute__((cleanup(release_slots))) Grouping grouping = {0};
+    if (!read_limit(names.TELEMETRY_NAME_CHARS_MAX, &grouping.name_chars_max)) return NULL;
+    bool is_usual = PyList_CheckExact(arguments[0]) &&
+                    as_number(arguments[1], &grouping.earliest_us) &&
+                    as_number(arguments[3], &grouping.latest_us) &&
+                    as_number(arguments[4], &grouping.unjoined) &&
+                    as_keys(shared.INCOMING_KEYS, &grouping.incoming) &&
+                    as_keys(shared.OUTGOING_KEYS, &grouping.outgoing);
     if (!is_usual) return DECLINED;
     // A tuple, because an allocation may run Python code that changes the list.
     OWNED encodings = PyList_AsTuple(arguments[0]);
-    OWNED found = PyList_New(0);
-    if (encodings == NULL || found == NULL) return NULL;
+    OWNED groups = grouping.groups = encodings == NULL ? NULL : PyDict_New();
+    if (groups == NULL) return NULL;
     for (Py_ssize_t i = 0; i < PyTuple_Size(encodings); i++) {
-        OWNED fields = fields_of(PyTuple_GetItem(encodings, i), &incoming, &outgoing);
-        if (fields == Py_NotImplemented) return DECLINED;
-        if (fields == NULL || PyList_Append(found, fields) < 0) return NULL;
+        OWNED outcome = add_span(PyTuple_GetItem(encodings, i), &grouping);
+        if (outcome != Py_None) return Py_XNewRef(outcome);
     }
-    return Py_NewRef(found);
+    return Py_BuildValue("Oii", groups, 0, 0);
 }

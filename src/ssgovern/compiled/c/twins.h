@@ -61,7 +61,7 @@ enum { ENTRY_SHARD, ENTRY_EPOCH, ENTRY_REVISION, ENTRY_BODY, ENTRY_KIND, ENTRY_I
     X(apply_entries, "_apply_entries", 2, "LogEntry decode_record") \
     X(open_envelope, "_open_envelope", 1, "") \
     X(published, "published", 2, "Outcome Proposal") \
-    X(fields_of_spans, "fields_of_spans", 1, "INCOMING_KEYS OUTGOING_KEYS") \
+    X(group_spans, "group_spans", 5, "INCOMING_KEYS OUTGOING_KEYS") \
     X(plain_text_of, "plain_text_of", 1, "") \
     X(plain_entry, "plain_entry", 5, "sha256") \
     X(apply_publish, "Items.apply", 3, \

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import random
+from array import array
 from contextlib import closing
 
 import duckdb
 import pytest
 
+from ssgovern.capabilities.telemetry.ingest.span_table import IndexedColumn
 from ssgovern.capabilities.telemetry.store import columns
 from ssgovern.capabilities.telemetry.store.columns import append_columns
 
@@ -35,6 +37,10 @@ def test_rows_are_read_back_as_written(count: int) -> None:
         assert not columns._unreleased
         connection.commit()
         assert connection.execute("select * from t").fetchall() == rows
+        indexes = memoryview(array("q", rng.choices(range(count), k=2 * count)))[::2]
+        indexed = [IndexedColumn(each, indexes) for each in zip(*rows, strict=True)]
+        append_columns(connection.execute("delete from t"), "t", TYPES, indexed)
+        assert connection.execute("select * from t").fetchall() == [rows[each] for each in indexes]
 
 
 @pytest.mark.parametrize("table", ["missing", "small"])

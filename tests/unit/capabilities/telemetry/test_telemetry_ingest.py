@@ -237,16 +237,20 @@ def test_a_loaded_collector_gathers_a_row_group(
         await send(intake, 1024)
         small_bytes, waiting = logged_bytes(), send(intake, 1024)
         assert not (await asyncio.wait([waiting], timeout=0.1))[0]
-        monkeypatch.setattr(intake_module, "_SILENCE_S", 0.01)
         await asyncio.gather(waiting, send(intake, 1024))
         assert logged_bytes() - small_bytes < small_bytes / 4
+        # A commit's bytes end the wait too, because a longer queue would only refuse senders.
+        with intake.room("traces") as reserve:
+            reserve(limits.TELEMETRY_BODY_BYTES_MAX)
+            await send(intake, 1024)
+            monkeypatch.setattr(intake_module, "_SILENCE_S", 0.01)
         # A request that no other follows is stored too.
         await send(intake, 1)
         await cancelled(writing)
 
     with closing(Stores(tmp_path)) as stores, ThreadPoolExecutor(1) as thread:
         asyncio.run(asyncio.wait_for(load(Intake(stores.writer, thread, lambda: NOW_MS)), 30))
-        assert stores.writer.stored["spans"] == 3 * 1024 + 2
+        assert stores.writer.stored["spans"] == 4 * 1024 + 2
 
 
 def test_a_stalled_grpc_call_loses_its_place(

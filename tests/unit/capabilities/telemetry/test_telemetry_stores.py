@@ -116,6 +116,14 @@ def test_an_address_becomes_the_service_that_answers_there(
     assert edges_in(stores.ask(q.TopologyQuery())) == {("web", "pay"): 2}
 
 
+def test_spans_that_differ_only_in_their_url_have_their_own_peers(stores: Stores) -> None:
+    """A client span without any address is stored, but counts as no call."""
+    urls = "http://a/1", "http://b/1", "http://a/2", ""
+    stores.send("traces", spans_of("web", *(span(CLIENT, {"http.url": each}) for each in urls)))
+    assert edges_in(stores.ask(q.TopologyQuery())) == {("web", "a"): 2, ("web", "b"): 1}
+    assert sorted(each.peer for each in stores.ask(q.TracesQuery()).traces) == ["", "a", "a", "b"]
+
+
 def test_envoys_clusters_become_edges(stores: Stores) -> None:
     """With or without a client span, a proxied call counts once, for the service that answered."""
     to_pool = {"upstream_cluster": "pool"}
@@ -255,6 +263,51 @@ def test_a_trace_is_found_in_finished_files(stores: Stores) -> None:
     assert newest is None
     assert all(first.may_hold(*TRACE_ID.unpack(each)) for each in ids)
     assert sum(first.may_hold(*TRACE_ID.unpack(rng.randbytes(16))) for _ in range(1000)) < 50
+
+
+def test_filters_are_saved_and_built_again_if_wrong(tmp_path: Path) -> None:
+    """A start reuses a saved filter, unless it is damaged or its file has grown since."""
+    sent: list[bytes] = []
+
+    def start(*, sends: int = 0) -> None:
+        with closing(Stores(tmp_path, NOW_MS + len(sent) * 60_000)) as stores:
+            for _ in range(sends):
+                sent.append((one := span())["trace_id"])
+                stores.send("traces", spans_of("a", one))
+                stores.maintain(later_s=2 * 3600)
+            assert all(stores.ask(q.TraceQuery(trace_id=each.hex())).spans for each in sent)
+
+    start(sends=2)
+    [saved] = tmp_path.glob("records/*.traces")
+    content, written_ns = saved.read_bytes(), saved.stat().st_mtime_ns
+    start()
+    assert saved.stat().st_mtime_ns == written_ns
+    for damaged in (b"", content[:-1], content[:20] + bytes(len(content) - 20)):
+        saved.write_bytes(damaged)
+        start()
+        assert saved.read_bytes() == content
+    # Without the newer file, the finished one is written again.
+    max(tmp_path.glob("records/*.duckdb")).unlink()
+    del sent[1]
+    start(sends=2)
+    assert saved.read_bytes() != content
+
+
+def test_a_failed_commit_keeps_the_retrys_samples(stores: Stores) -> None:
+    """A running total yields its rate when its report is sent again."""
+
+    def total(time_ms: int, value: float) -> bytes:
+        sample = {"time_ms": time_ms, "name": "process.cpu.time", "value": value, "is_total": True}
+        return report("web", instance="i", samples=[sample])
+
+    stores.send("report", total(NOW_MS - 20_000, 100))
+    with stores.writer.counts.database.writing() as connection:
+        connection.execute("drop table receipts")
+    second = total(NOW_MS - 10_000, 105)
+    with pytest.raises(UnavailableError):
+        stores.send("report", second)
+    stores.send("report", second)
+    assert [each.value for each in stores.ask(q.RuntimesQuery()).runtimes[0].samples] == [0.5]
 
 
 def test_a_damaged_file_costs_only_its_own_records(tmp_path: Path) -> None:

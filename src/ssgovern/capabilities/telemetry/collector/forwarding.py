@@ -30,10 +30,10 @@ from ssgovern.capabilities.telemetry.ingest.batch import (
     Emitter,
     LogRow,
     LossName,
-    SpanRow,
     TelemetryBatch,
 )
 from ssgovern.capabilities.telemetry.ingest.deliveries import RESPONSES, Signal, TelemetryDelivery
+from ssgovern.capabilities.telemetry.ingest.span_table import SpanTable
 from ssgovern.capabilities.telemetry.sdk.collectors import PROTOBUF
 from ssgovern.capabilities.telemetry.store.records import level_of
 from ssgovern.capabilities.telemetry.store.remote import RemoteSystem
@@ -241,7 +241,7 @@ def _add_resource(groups: Any, emitter: Emitter) -> Any:
     return group
 
 
-def _encode_spans(rows: Sequence[SpanRow], emitters: Mapping[int, Emitter]) -> bytes:
+def _encode_spans(rows: SpanTable, emitters: Mapping[int, Emitter]) -> bytes:
     request = ExportTraceServiceRequest()
     for id_, some in grouped(rows, lambda row: row[5]).items():
         spans = _add_resource(request.resource_spans, emitters[id_]).scope_spans.add().spans

@@ -116,10 +116,10 @@ class Intake:
                         await self._arrived.wait()
 
     async def _gather(self, requests: float, due_s: float) -> None:
-        """Wait until that many requests are queued, requests stop arriving, or `due_s`."""
-        loop = asyncio.get_running_loop()
+        """Wait for that many requests or for a commit's bytes, until a silence or `due_s`."""
+        loop, bytes_max = asyncio.get_running_loop(), limits.TELEMETRY_BODY_BYTES_MAX
         try:
-            while len(self._queue) < requests:
+            while len(self._queue) < requests and self.queued_bytes < bytes_max:
                 self._arrived.clear()
                 async with asyncio.timeout_at(min(due_s, loop.time() + _SILENCE_S)):
                     await self._arrived.wait()

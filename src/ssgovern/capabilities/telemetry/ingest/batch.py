@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from ssgovern import limits
 from ssgovern.capabilities.rules.sdk.counts import CELLS_PER_DOUBLING
+from ssgovern.capabilities.telemetry.ingest.span_table import SpanTable
 from ssgovern.errors import LimitExceededError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, Reach, ServiceKey, check_name
 
@@ -93,9 +94,6 @@ class LossName(NamedTuple):
     why: str
 
 
-SpanRow = tuple[int, int, int, int, int, int, str, int, int, bool, str, str, str, bytes]
-"""start_us, trace_hi, trace_lo, span, parent, emitter, name, kind, duration_us, failed, peer,
-route, lane, and the encoded OTLP `Span`. Rows are plain tuples, because named ones cost more."""
 LogRow = tuple[int, int, int, int, int, int, int, str, str, str]
 """time_us, trace_hi, trace_lo, span, id, emitter, severity, lane, body, attributes as JSON."""
 CallKey = tuple[str, str, str, str, str, int, str, str, int]
@@ -118,7 +116,7 @@ class TelemetryBatch:
     It is the reporter's id and a sequence number, or else the request's digest and 0.
     """
     emitters: dict[int, Emitter] = field(default_factory=dict)
-    spans: list[SpanRow] = field(default_factory=list)
+    spans: SpanTable = field(default_factory=SpanTable)
     logs: list[LogRow] = field(default_factory=list)
     calls: dict[CallKey, CallHistogram] = field(default_factory=dict)
     samples: list[tuple[SampleName, int, float, bool]] = field(default_factory=list)
@@ -197,6 +195,13 @@ class TelemetryBatch:
         """Return the counts of a kind of call, for the caller to add to."""
         return self.calls.setdefault(name, {})
 
+    def add_calls(self, name: CallKey, histogram: CallHistogram) -> None:
+        """Count calls. The batch may keep `histogram` and add to it later."""
+        earlier = self.calls.setdefault(name, histogram)
+        if earlier is not histogram:
+            for slot, count in histogram.items():
+                earlier[slot] = earlier.get(slot, 0) + count
+
     def note_emitter(self, emitter: Emitter) -> int:
         """Return the id by which rows refer to an emitter."""
         id_ = emitter.id
@@ -216,7 +221,7 @@ class TelemetryBatch:
         ):
             for id_, count in ids.items():
                 self.lose(self.emitters[id_], what, why, count)
-        self.spans, self.logs = [], []
+        self.spans, self.logs = SpanTable(), []
 
     @property
     def plausible_us(self) -> range:

@@ -7,19 +7,15 @@ its call are decoded.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable
-from math import floor, log2
+from collections.abc import Sequence
 
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 from opentelemetry.proto.trace.v1.trace_pb2 import ResourceSpans
 
 from ssgovern import limits
-from ssgovern.capabilities.rules.sdk.counts import CELLS_PER_DOUBLING
 from ssgovern.capabilities.telemetry.ingest.addresses import AddressBook
 from ssgovern.capabilities.telemetry.ingest.attributes import cut_span, emitter_of
 from ssgovern.capabilities.telemetry.ingest.batch import (
-    DURATION_US_MAX,
-    INTERVAL_S,
     CallHistogram,
     CallKey,
     CallView,
@@ -34,18 +30,11 @@ from ssgovern.capabilities.telemetry.ingest.conventions import (
     address_in_url,
     call_of,
 )
-from ssgovern.capabilities.telemetry.ingest.span_fields import fields_of_spans
+from ssgovern.capabilities.telemetry.ingest.span_groups import CallTraits, SpanGroup, group_spans
+from ssgovern.capabilities.telemetry.ingest.span_table import SPAN, column_of
 from ssgovern.wire.codec import decode
 from ssgovern.wire.pb.otlp_views_pb2 import EncodedSpansView
 
-_CallTraits = tuple[int, bool, bytes]
-"""A span's kind, whether it failed, and its naming attributes."""
-_KnownCall = tuple[str, str, str, str, str, CallKey, CallHistogram | None]
-"""Peer, address, cluster, route, lane, name and histogram. The histogram is None without a peer."""
-_ProxiedCall = tuple[int, str, CallKey, tuple[int, int]]
-"""The id of Envoy's server span, its cluster, the name of its call, and its slot."""
-
-_INTERVAL_US = INTERVAL_S * 1_000_000
 _ALL_JOINED_MAX, _UNJOINED_BITS = 100, 0b111
 """Limits the spans that the address book examines in a request of more than 100 spans.
 
@@ -80,7 +69,7 @@ def read_spans(body: bytes, namespace: str, batch: TelemetryBatch, book: Address
                 _check_attributes(resource, batch)
             # Use `[:]`, because slicing is several times as fast as protobuf's iterator.
             encodings = [each for scope in view.scopes for each in scope.spans[:]]
-            _add_spans(encodings, emitter, lane, batch, book)
+            _EmitterSpans(emitter, lane, batch, book, encodings).add_all()
 
 
 def _check_attributes(resource: ResourceSpans, batch: TelemetryBatch) -> None:
@@ -91,118 +80,113 @@ def _check_attributes(resource: ResourceSpans, batch: TelemetryBatch) -> None:
                 batch.check_attributes(len(event.attributes))
 
 
-def _add_spans(
-    encodings: list[bytes],
-    emitter: Emitter,
-    default_lane: str,
-    batch: TelemetryBatch,
-    book: AddressBook,
-) -> None:
-    emitter_id = batch.note_emitter(emitter)
-    own, now_ms, add_row = (emitter.namespace, emitter.service), batch.now_ms, batch.spans.append
-    earliest_us, latest_us = batch.plausible_us.start, batch.plausible_us.stop
-    unjoined = 0 if len(encodings) <= _ALL_JOINED_MAX else _UNJOINED_BITS
-    bytes_max, chars_max = limits.TELEMETRY_RECORD_BYTES_MAX, limits.TELEMETRY_NAME_CHARS_MAX
-    known: dict[_CallTraits, _KnownCall] = {}
-    proxied: list[_ProxiedCall] = []
-    for fields, encoded in zip(fields_of_spans(encodings), encodings, strict=True):
-        if fields is None:
-            batch.lose(emitter, "spans", "invalid")
-            continue
-        hi, lo, id_, parent, start_us, duration_us, title, kind, failed, naming = fields
-        if not (earliest_us <= start_us < latest_us and 0 <= duration_us <= DURATION_US_MAX):
-            batch.lose(emitter, "spans", "clock")
-            duration_us = duration_us if 0 <= duration_us <= DURATION_US_MAX else 0
-            if not earliest_us <= start_us < latest_us:
-                start_us = now_ms * 1000 - duration_us
-        if not SERVER <= kind <= CONSUMER:
-            peer, route, lane = "", "", default_lane
-        else:
-            key = kind, failed, naming
-            call = known.get(key)
-            is_new = call is None
-            if call is None:
-                call = known[key] = _known_call(key, emitter, default_lane, batch)
-            peer, address, cluster, route, lane, name, histogram = call
-            if kind == SERVER:
-                if parent and (is_new or not parent & unjoined):
-                    book.on_server_span(parent, own, now_ms)
-            elif histogram is None or (address and not id_ & unjoined):
-                found = address or address_in_url(encoded)
-                if found:
-                    place = own[0], found, own[1] if cluster else ""
-                    if cluster:
-                        book.spawning.put(place, now_ms)
-                    peer = book.on_client_span(id_, place, now_ms)
-                    histogram = batch.histogram((*own, peer, *name[3:]))
-                    if address:
-                        known[key] = peer, address, cluster, route, lane, name, histogram
-            if histogram is not None:
-                slot = (
-                    (start_us + duration_us) // _INTERVAL_US * INTERVAL_S,
-                    floor(CELLS_PER_DOUBLING * log2((duration_us or 1) / 1e6)),
-                )
-                histogram[slot] = histogram.get(slot, 0) + 1
-                if cluster and kind == SERVER:
-                    proxied.append((id_, cluster, name, slot))
-        if len(encoded) > bytes_max:
-            batch.lose(emitter, "spans", "cut")
-            encoded = cut_span(encoded, batch.check_attributes)
-        add_row((
-            start_us, hi, lo, id_, parent, emitter_id, title[:chars_max], kind, duration_us,
-            failed, peer, route, lane, encoded,
-        ))  # fmt: skip
-    _count_proxied(proxied, batch, book)
+class _EmitterSpans:
+    """Adds the spans of one process to a batch, a group at a time."""
 
+    def __init__(
+        self,
+        emitter: Emitter,
+        default_lane: str,
+        batch: TelemetryBatch,
+        book: AddressBook,
+        encodings: list[bytes],
+    ) -> None:
+        self._emitter, self._emitter_id = emitter, batch.note_emitter(emitter)
+        self._own = emitter.namespace, emitter.service
+        self._default_lane, self._batch, self._book = default_lane, batch, book
+        self._encodings = encodings
+        self._unjoined = 0 if len(encodings) <= _ALL_JOINED_MAX else _UNJOINED_BITS
+        self._has_large = max(map(len, encodings)) > limits.TELEMETRY_RECORD_BYTES_MAX
+        self._proxied: list[tuple[Sequence[int], str, CallKey, CallHistogram]] = []
+        """Groups of Envoy's server spans: their ids, cluster, call name and histogram."""
 
-def _count_proxied(calls: Iterable[_ProxiedCall], batch: TelemetryBatch, book: AddressBook) -> None:
-    """Count the calls that Envoy forwarded, from its server spans.
+    def add_all(self) -> None:
+        """Store every span, and count the calls."""
+        groups, invalid, corrected = self._grouped(self._encodings)
+        self._batch.lose(self._emitter, "spans", "invalid", invalid)
+        self._batch.lose(self._emitter, "spans", "clock", corrected)
+        for traits, group in groups.items():
+            kind = traits[0]
+            if kind in (CLIENT, PRODUCER):
+                self._add_outgoing(traits, group)
+            elif kind in (SERVER, CONSUMER):
+                self._add_incoming(traits, group)
+            else:
+                self._store(traits, group, "", "", self._default_lane)
+        self._count_proxied()
 
-    By default Envoy sends no client spans. Clusters for which it recently sent one are skipped.
-    """
-    for span_id, cluster, (namespace, _, proxy, route, method, status, lane, _, _), slot in calls:
-        place = namespace, cluster, proxy
-        if batch.now_ms - (book.spawning.get(place) or 0) >= _SPAWNING_MS:
-            callee = book.on_client_span(span_id, place, batch.now_ms)
-            name = namespace, proxy, callee, route, method, status, lane, "", _CALLER
-            histogram = batch.histogram(name)
-            histogram[slot] = histogram.get(slot, 0) + 1
+    def _grouped(self, encodings: list[bytes]) -> tuple[dict[CallTraits, SpanGroup], int, int]:
+        plausible, now_us = self._batch.plausible_us, self._batch.now_ms * 1000
+        return group_spans(encodings, plausible.start, now_us, plausible.stop, self._unjoined)
 
+    def _add_incoming(self, traits: CallTraits, group: SpanGroup) -> None:
+        kind, failed, naming = traits
+        peer, _, route, method, status_class, lane, cluster = call_of(naming)
+        numbers, _, _, histogram, joined = group
+        own, lane, version = self._own, lane or self._default_lane, self._emitter.version
+        status_class = status_class or (5 if failed else 2)
+        name = own[0], peer, own[1], route, method, status_class, lane, version, _CALLEE
+        if kind == SERVER:
+            for parent in filter(None, joined):
+                self._book.on_server_span(parent, own, self._batch.now_ms)
+            if cluster:
+                self._proxied.append((column_of(numbers, SPAN), cluster, name, histogram.copy()))
+        self._batch.add_calls(name, histogram)
+        self._store(traits, group, peer, route, lane)
 
-def _known_call(
-    key: _CallTraits, emitter: Emitter, default_lane: str, batch: TelemetryBatch
-) -> _KnownCall:
-    """Describe the calls of spans with the same traits."""
-    kind, failed, naming = key
-    peer, address, route, method, status_class, lane, cluster = call_of(naming)
-    lane, is_outgoing = lane or default_lane, kind in (CLIENT, PRODUCER)
-    status_class = status_class or (2 if not failed else 0 if is_outgoing else 5)
-    name: CallKey
-    if is_outgoing:
-        name = (
-            emitter.namespace,
-            emitter.service,
-            peer,
-            route,
-            method,
-            status_class,
-            lane,
-            "",
-            _CALLER,
-        )
-    else:
-        version = emitter.version
-        name = (
-            emitter.namespace,
-            peer,
-            emitter.service,
-            route,
-            method,
-            status_class,
-            lane,
-            version,
-            _CALLEE,
-        )
-    if peer or not is_outgoing:
-        return peer, "", cluster, route, lane, name, batch.histogram(name)
-    return "", cluster or address, cluster, route, lane, name, None
+    def _add_outgoing(
+        self, traits: CallTraits, group: SpanGroup, url_address: str | None = None
+    ) -> None:
+        _, failed, naming = traits
+        peer, address, route, method, status_class, lane, cluster = call_of(naming)
+        _, _, encodings, histogram, joined = group
+        (namespace, service), lane = self._own, lane or self._default_lane
+        address = cluster or address or url_address or ""
+        if not peer and address:
+            place, now_ms = (namespace, address, service if cluster else ""), self._batch.now_ms
+            if cluster:
+                self._book.spawning.put(place, now_ms)
+            for span_id in joined:
+                peer = self._book.on_client_span(span_id, place, now_ms)
+        elif not peer and url_address is None:
+            self._split_by_url(traits, encodings)
+            return
+        if peer:
+            status_class = status_class or (0 if failed else 2)
+            name = namespace, service, peer, route, method, status_class, lane, "", _CALLER
+            self._batch.add_calls(name, histogram)
+        self._store(traits, group, peer, route, lane)
+
+    def _split_by_url(self, traits: CallTraits, encodings: list[bytes]) -> None:
+        """Add client spans whose attributes name no peer, in one group for each URL's address."""
+        by_address: dict[str, list[bytes]] = {}
+        for each in encodings:
+            by_address.setdefault(address_in_url(each), []).append(each)
+        for address, some in by_address.items():
+            self._add_outgoing(traits, self._grouped(some)[0][traits], address)
+
+    def _store(
+        self, traits: CallTraits, group: SpanGroup, peer: str, route: str, lane: str
+    ) -> None:
+        (kind, failed, _), (numbers, names, encodings, _, _) = traits, group
+        if self._has_large:
+            for index, each in enumerate(encodings):
+                if len(each) > limits.TELEMETRY_RECORD_BYTES_MAX:
+                    self._batch.lose(self._emitter, "spans", "cut")
+                    encodings[index] = cut_span(each, self._batch.check_attributes)
+        run = self._emitter_id, kind, failed, peer, route, lane, numbers, names, encodings
+        self._batch.spans.add(run)
+
+    def _count_proxied(self) -> None:
+        """Count the calls that Envoy forwarded, from its server spans.
+
+        By default Envoy sends no client spans. Clusters for which it recently sent one are skipped.
+        """
+        (namespace, proxy), book, now_ms = self._own, self._book, self._batch.now_ms
+        for span_ids, cluster, (_, _, _, route, method, status, lane, _, _), calls in self._proxied:
+            place = namespace, cluster, proxy
+            if now_ms - (book.spawning.get(place) or 0) >= _SPAWNING_MS:
+                for span_id in span_ids:
+                    callee = book.on_client_span(span_id, place, now_ms)
+                name = namespace, proxy, callee, route, method, status, lane, "", _CALLER
+                self._batch.add_calls(name, calls)

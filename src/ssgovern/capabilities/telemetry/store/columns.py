@@ -15,9 +15,8 @@ from functools import cache
 from itertools import accumulate
 from typing import Any
 
+from ssgovern.capabilities.telemetry.ingest.span_table import Column, IndexedColumn
 from ssgovern.capabilities.telemetry.store.database import Connection
-
-Column = Sequence[Any]
 
 _FORMATS: dict[type, bytes] = {int: b"l", bool: b"C", str: b"U", bytes: b"Z"}
 """Arrow's codes for 64-bit integers, single bytes, and texts and blobs with 64-bit offsets."""
@@ -71,16 +70,19 @@ def _pointers(structures: Sequence[ctypes.Structure]) -> ctypes.Array[c_void_p]:
 
 
 @cache
-def _fields(types: tuple[type, ...]) -> tuple[ctypes.Array[c_void_p], list[ArrowSchema]]:
-    """Return pointers to descriptions of columns, and the descriptions themselves."""
-    fields = [
-        ArrowSchema(_FORMATS[each], b"c%d" % index, release=_RELEASE_SCHEMA)
-        for index, each in enumerate(types)
-    ]
-    return _pointers(fields), fields
+def _field(position: int, kind: type, *, is_indexed: bool = False) -> ArrowSchema:
+    """Return the description of a column. The cache keeps every description alive."""
+    field = ArrowSchema(_FORMATS[int if is_indexed else kind], b"c%d" % position)
+    field.release = _RELEASE_SCHEMA
+    if is_indexed:
+        field.dictionary = addressof(_field(position, kind))
+    return field
 
 
-def _buffers(kind: type, column: Column) -> list[bytes]:
+def _buffers(kind: type, column: Sequence[Any]) -> list[bytes]:
+    if isinstance(column, memoryview):
+        assert (kind, column.format) == (int, "q"), "only numbers are packed beforehand"
+        return [column.tobytes()]
     if kind is int:
         return [struct.pack(f"{len(column)}q", *column)]
     if kind is bool:
@@ -94,38 +96,48 @@ def _buffers(kind: type, column: Column) -> list[bytes]:
     return [struct.pack(f"{len(column) + 1}q", 0, *accumulate(map(len, column))), values]
 
 
+def _array(length: int, buffers: ctypes.Array[c_char_p]) -> ArrowArray:
+    return ArrowArray(
+        length, n_buffers=len(buffers), buffers=addressof(buffers), release=_RELEASE_ARRAY
+    )
+
+
 class ColumnBatch:
     """Columns of one length, which DuckDB reads through Arrow's PyCapsule interface."""
 
     def __init__(self, types: tuple[type, ...], columns: Sequence[Column]) -> None:
         [self._length] = set(map(len, columns))
-        self._fields = _fields(types)
-        # An Arrow array's first buffer marks its null values. These columns have none.
-        self._buffers = [
-            (c_char_p * 3)(None, *_buffers(kind, column))
-            for kind, column in zip(types, columns, strict=True)
-        ]
-        self._arrays = [
-            self._array(each, 2 if kind in (int, bool) else 3)
-            for kind, each in zip(types, self._buffers, strict=True)
-        ]
+        self._held: list[object] = []
+        """The buffers and dictionaries that the arrays point to."""
+        self._fields = _pointers([
+            _field(position, kind, is_indexed=isinstance(column, IndexedColumn))
+            for position, (kind, column) in enumerate(zip(types, columns, strict=True))
+        ])  # fmt: skip
+        self._arrays = list(map(self._column, types, columns))
         self._children, self._no_nulls = _pointers(self._arrays), (c_char_p * 1)()
         self._schemas: list[ArrowSchema] = []
         self._exports: list[ArrowArray] = []
 
-    def _array(self, buffers: ctypes.Array[c_char_p], count: int) -> ArrowArray:
-        return ArrowArray(
-            self._length, n_buffers=count, buffers=addressof(buffers), release=_RELEASE_ARRAY
-        )
+    def _column(self, kind: type, column: Column) -> ArrowArray:
+        if isinstance(column, IndexedColumn):
+            array, dictionary = self._column(int, column.indexes), self._column(kind, column.values)
+            array.dictionary = addressof(dictionary)
+            self._held.append(dictionary)
+            return array
+        contents = _buffers(kind, column)
+        # An Arrow array's first buffer marks its null values. These columns have none.
+        buffers = (c_char_p * (1 + len(contents)))(None, *contents)
+        self._held.append(buffers)
+        return _array(len(column), buffers)
 
     def __arrow_c_schema__(self) -> object:
         schema = ArrowSchema(_STRUCT, b"", n_children=len(self._arrays), release=_RELEASE_SCHEMA)
-        schema.children = addressof(self._fields[0])
+        schema.children = addressof(self._fields)
         self._schemas.append(schema)
         return _capsule(addressof(schema), b"arrow_schema", None)
 
     def __arrow_c_array__(self, requested_schema: object = None) -> tuple[object, object]:
-        array = self._array(self._no_nulls, 1)
+        array = _array(self._length, self._no_nulls)
         array.n_children, array.children = len(self._arrays), addressof(self._children)
         array.private_data = addressof(array)
         self._exports.append(array)

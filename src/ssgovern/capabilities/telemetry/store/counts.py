@@ -75,6 +75,9 @@ _FIRST_NUMBER = 1 << 32
 DuckDB appends a `bigint` four times as fast if the value does not fit into 32 bits.
 """
 
+_Total = tuple[int, float]
+"""The time in milliseconds and the value of a running total's last sample."""
+
 
 class CallColumns(NamedTuple):
     """New rows of `calls_10s`."""
@@ -106,9 +109,7 @@ class CountStore:
         self._names = NameNumbers(0, 0)
         self._reporters: RecentTable[bytes, int]
         self._digests: RecentTable[bytes, int]
-        self._totals: RecentTable[SampleName, tuple[int, float]] = RecentTable(
-            2 * limits.TELEMETRY_NAMES_MAX
-        )
+        self._totals: RecentTable[SampleName, _Total] = RecentTable(2 * limits.TELEMETRY_NAMES_MAX)
         self._rolled_s: dict[str, int] = {}
         self._pruned_s = 0
 
@@ -162,12 +163,14 @@ class CountStore:
 
         `renames` maps an address to the service that was found behind it.
         """
+        # Totals are remembered only after the commit, or a retry would skip its samples as old.
+        totals: dict[SampleName, _Total] = {}
         with self.database.writing() as connection:
             if abs(now_s - self._names.since_s) >= DAY_S:
                 self._names = NameNumbers(self._names.last, now_s)
             self._serial += 1
             calls = self._call_columns(batches)
-            samples = [row for batch in batches for row in self._sample_rows(batch)]
+            samples = [row for batch in batches for row in self._sample_rows(batch, totals)]
             lost = Counter(losses)
             for batch in batches:
                 lost.update(batch.losses)
@@ -186,11 +189,14 @@ class CountStore:
             connection.commit()
         self._names.new_calls.clear()
         self._names.new_samples.clear()
+        for name, total in totals.items():
+            self._totals.put(name, total)
         for sender, sequence in sorted(receipts):
             self._receipts_like(sequence).put(sender, sequence)
 
     def _call_columns(self, batches: Sequence[TelemetryBatch]) -> CallColumns:
         merged: dict[int, CallHistogram] = {}
+        copied: set[int] = set()
         for batch in batches:
             for name, histogram in batch.calls.items():
                 id_ = self._names.of_call(name)
@@ -198,8 +204,12 @@ class CountStore:
                     loss = LossName(name[0], own_service(CallName(*name)), "calls", "cardinality")
                     batch.losses[loss] += sum(histogram.values())
                 elif (earlier := merged.get(id_)) is None:
-                    merged[id_] = histogram.copy()
+                    merged[id_] = histogram
                 else:
+                    if id_ not in copied:
+                        # The batch's own histogram is still needed for the running totals.
+                        earlier = merged[id_] = earlier.copy()
+                        copied.add(id_)
                     for slot, count in histogram.items():
                         earlier[slot] = earlier.get(slot, 0) + count
         ids: list[int] = []
@@ -210,7 +220,7 @@ class CountStore:
         slots = list(chain.from_iterable(chain.from_iterable(merged.values())))
         return CallColumns([self._serial] * len(ids), slots[::2], ids, slots[1::2], counts)
 
-    def _sample_rows(self, batch: TelemetryBatch) -> list[Row]:
+    def _sample_rows(self, batch: TelemetryBatch, totals: dict[SampleName, _Total]) -> list[Row]:
         rows = []
         for name, time_ms, value, is_total in batch.samples:
             id_ = self._names.of_sample(name)
@@ -218,10 +228,10 @@ class CountStore:
                 batch.losses[LossName(name.namespace, name.service, "samples", "cardinality")] += 1
                 continue
             if is_total:
-                last = self._totals.get(name)
+                last = totals.get(name) or self._totals.get(name)
                 if last is not None and time_ms <= last[0]:
                     continue
-                self._totals.put(name, (time_ms, value))
+                totals[name] = time_ms, value
                 # If a running total is lower than before, a restart has reset it.
                 if last is None or value < last[1]:
                     continue

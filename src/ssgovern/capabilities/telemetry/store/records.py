@@ -22,10 +22,10 @@ from ssgovern.capabilities.telemetry.ingest.batch import (
     TRACE_ID,
     Emitter,
     LogRow,
-    SpanRow,
     TelemetryBatch,
 )
 from ssgovern.capabilities.telemetry.ingest.logs import SEVERITIES, LevelName
+from ssgovern.capabilities.telemetry.ingest.span_table import SpanRow
 from ssgovern.capabilities.telemetry.queries import LogsQuery, TracesQuery
 from ssgovern.capabilities.telemetry.store.database import QueryScope
 

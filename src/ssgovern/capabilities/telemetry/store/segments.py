@@ -17,8 +17,9 @@ from typing import Any, get_args
 import duckdb
 
 from ssgovern import limits
-from ssgovern.capabilities.telemetry.ingest.batch import Emitter, LogRow, SpanRow, TelemetryBatch
+from ssgovern.capabilities.telemetry.ingest.batch import Emitter, LogRow, TelemetryBatch
 from ssgovern.capabilities.telemetry.ingest.logs import SEVERITIES
+from ssgovern.capabilities.telemetry.ingest.span_table import SpanRow, span_columns
 from ssgovern.capabilities.telemetry.queries import LogsQuery, RecordsQuery, TracesQuery
 from ssgovern.capabilities.telemetry.store.columns import append_columns
 from ssgovern.capabilities.telemetry.store.database import (
@@ -33,6 +34,7 @@ from ssgovern.capabilities.telemetry.store.database import (
 from ssgovern.capabilities.telemetry.store.levels import HOUR_S
 from ssgovern.capabilities.telemetry.store.records import StoredLog, StoredSpan, trace_numbers
 from ssgovern.capabilities.telemetry.store.trace_filter import TraceFilter
+from ssgovern.errors import SsGovernError
 
 log = logging.getLogger("ssgovern.telemetry")
 
@@ -63,8 +65,11 @@ class RecordFile:
     path: Path
     first_us: int = 1 << 62
     last_us: int = 0
+    rows: int = 0
+    """The number of spans and logs."""
     traces: TraceFilter | None = None
-    """Built by the first search for a trace after the file was finished."""
+    """Set by the first upkeep after the file was finished. Without it, searches scan the file."""
+    needs_filter: bool = True
 
     @property
     def begun_s(self) -> int:
@@ -79,14 +84,13 @@ class RecordFile:
         return list(self.path.parent.glob(f"{self.path.name}*"))
 
     @property
-    def size_bytes(self) -> int:
-        paths = self.path, self.path.with_name(f"{self.path.name}.wal")
-        return sum(each.stat().st_size for each in paths if each.exists())
+    def filter_path(self) -> Path:
+        return self.path.with_name(f"{self.path.name}.traces")
 
-    def may_hold(self, reader: Connection, trace: tuple[int, int]) -> bool:
-        """Whether a finished file may have records of a trace."""
-        self.traces = self.traces or TraceFilter(reader, self.alias)
-        return self.traces.may_hold(*trace)
+    @property
+    def size_bytes(self) -> int:
+        paths = self.path, self.path.with_name(f"{self.path.name}.wal"), self.filter_path
+        return sum(each.stat().st_size for each in paths if each.exists())
 
 
 class DuckRecords:
@@ -142,8 +146,9 @@ class DuckRecords:
         connection.execute(f"attach '{quoted}' as {file.alias} (row_group_size {rows})")
         connection.execute(f"use {file.alias}; {_SCHEMA}")
         for table in ("spans", "logs"):
-            sql = f"select min(time_us), max(time_us) from {table}"
-            [(first_us, last_us)] = connection.execute(sql).fetchall()
+            sql = f"select min(time_us), max(time_us), count(*) from {table}"
+            [(first_us, last_us, count)] = connection.execute(sql).fetchall()
+            file.rows += count
             if last_us is not None:
                 file.first_us = min(file.first_us, first_us)
                 file.last_us = max(file.last_us, last_us)
@@ -151,7 +156,7 @@ class DuckRecords:
     # --- writing ---------------------------------------------------------------------------
 
     def write(self, batches: Sequence[TelemetryBatch], now_s: int) -> None:
-        spans = list(zip(*chain.from_iterable(each.spans for each in batches), strict=True))
+        spans = span_columns(each.spans for each in batches)
         logs = list(zip(*chain.from_iterable(each.logs for each in batches), strict=True))
         if not spans and not logs:
             return
@@ -173,6 +178,7 @@ class DuckRecords:
             append_columns(connection, "spans", get_args(SpanRow), spans)
             append_columns(connection, "logs", get_args(LogRow), logs)
             connection.commit()
+            file.rows += sum(len(each.spans) + len(each.logs) for each in batches)
             self._emitters.update(emitters)
 
     def _begin_file(self, connection: Connection, now_s: int) -> None:
@@ -205,6 +211,21 @@ class DuckRecords:
                 or now_s >= self._files[-1].begun_s + period_s
                 or self._files[-1].size_bytes > max(bytes_max // _FILES_BY_SIZE, 1 << 20)
             )
+        for file in self._files[:-1]:
+            if file.needs_filter:
+                file.needs_filter = False
+                self._add_filter(file)
+
+    def _add_filter(self, file: RecordFile) -> None:
+        """Load or build a finished file's filter. A failure only makes searches slower."""
+        file.traces = TraceFilter.load(file.filter_path, file.rows)
+        if file.traces is None:
+            try:
+                with self.database.reading() as reader:
+                    file.traces = TraceFilter.build(reader, file.alias, file.rows)
+                file.traces.save(file.filter_path)
+            except (SsGovernError, OSError) as error:
+                log.warning("cannot write %s: %s", file.filter_path, error)
 
     def _delete(self, connection: Connection, file: RecordFile) -> None:
         self._files = tuple(each for each in self._files if each.path != file.path)
@@ -302,14 +323,13 @@ class DuckRecords:
         hint = "materialized" if query is None else "not materialized"
         rows: list[Row] = []
         emitters: dict[int, Emitter] = {}
-        # Take the list of files before the transaction begins, so that the transaction sees all
-        # rows of every file that the list shows as finished.
+        # A transaction does not see files that are attached after it begins.
         files = self._files
         with self.database.reading() as reader:
             for file in reversed(files):
                 if file.last_us < since_us or file.first_us >= until_us:
                     continue
-                if trace and file is not files[-1] and not file.may_hold(reader, trace):
+                if trace and file.traces and not file.traces.may_hold(*trace):
                     continue
                 sql = (
                     f"with hits as {hint} (select {source.format(file=file.alias)} where {where})"

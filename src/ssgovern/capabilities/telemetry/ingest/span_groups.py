@@ -1,0 +1,95 @@
+"""Sorts encoded spans into groups that describe the same kind of call. Pure.
+
+This step is the only one that handles every span, so it has a compiled twin.
+"""
+
+from __future__ import annotations
+
+import struct
+from math import floor, log2
+
+from ssgovern import limits
+from ssgovern.capabilities.rules.sdk.counts import CELLS_PER_DOUBLING
+from ssgovern.capabilities.telemetry.ingest.batch import DURATION_US_MAX, INTERVAL_S, CallHistogram
+from ssgovern.capabilities.telemetry.ingest.conventions import (
+    CONSUMER,
+    INCOMING_KEYS,
+    OUTGOING_KEYS,
+    SERVER,
+    has_key,
+)
+from ssgovern.capabilities.telemetry.ingest.span_table import SPAN_NUMBERS
+from ssgovern.compiled import twin
+from ssgovern.wire.codec import decode
+from ssgovern.wire.handmade import varint
+from ssgovern.wire.pb.otlp_views_pb2 import EncodedSpansView, SpanFieldsView
+
+CallTraits = tuple[int, bool, bytes]
+"""A span's kind, whether it failed, and an encoded span with only the attributes that name its
+call."""
+SpanGroup = tuple[bytearray, list[str], list[bytes], CallHistogram, list[int]]
+"""Each span's `SPAN_NUMBERS`, name and encoding; the histogram of the spans' durations; and the
+ids of some client spans, which are the parents of server spans and the own ids of other spans."""
+
+_ERROR = b"\x18\x02"
+"""The last bytes of an encoded `Status` with the code ERROR."""
+_ATTRIBUTE_TAG = b"\x4a"
+_NO_PARENT = bytes(8)
+_INTERVAL_US = INTERVAL_S * 1_000_000
+_unpack_ids = struct.Struct(">qqqq").unpack_from
+_names_incoming, _names_outgoing = has_key(*INCOMING_KEYS), has_key(*OUTGOING_KEYS)
+
+
+@twin(INCOMING_KEYS=INCOMING_KEYS, OUTGOING_KEYS=OUTGOING_KEYS)
+def group_spans(
+    encodings: list[bytes], earliest_us: int, now_us: int, latest_us: int, unjoined: int
+) -> tuple[dict[CallTraits, SpanGroup], int, int]:
+    """Return the groups, the number of spans with invalid ids, and the number with wrong times.
+
+    Spans with invalid ids are left out. A span that begins before `earliest_us`, or at `latest_us`
+    or later, is moved to end at `now_us`. A group lists its first client span's id, and every
+    further one that has none of the bits `unjoined`.
+    """
+    # Parse all spans as one message, which is faster than parsing them one by one.
+    scope = EncodedSpansView.Scope(spans=encodings).SerializeToString()
+    spans = decode(SpanFieldsView.Scope, scope).spans[:]
+    described = [span.attributes[:] if SERVER <= span.kind <= CONSUMER else () for span in spans]
+    # Spans share most of their attributes, so test each distinct attribute only once.
+    outgoing = {
+        each: _ATTRIBUTE_TAG + varint(len(each)) + each
+        for each in filter(_names_outgoing, set[bytes]().union(*described))
+    }
+    incoming = {each: outgoing[each] for each in filter(_names_incoming, outgoing)}
+    groups: dict[CallTraits, SpanGroup] = {}
+    invalid = corrected = 0
+    for span, attributes, encoded in zip(spans, described, encodings, strict=True):
+        trace_id, span_id, kind = span.trace_id, span.span_id, span.kind
+        if len(trace_id) != 16 or len(span_id) != 8:
+            invalid += 1
+            continue
+        start_us = span.start_ns // 1000
+        duration_us = span.end_ns // 1000 - start_us
+        if not (earliest_us <= start_us < latest_us and 0 <= duration_us <= DURATION_US_MAX):
+            corrected += 1
+            duration_us = duration_us if 0 <= duration_us <= DURATION_US_MAX else 0
+            if not earliest_us <= start_us < latest_us:
+                start_us = now_us - duration_us
+        wanted = incoming if kind == SERVER else outgoing
+        naming = b"".join(filter(None, map(wanted.get, attributes)))
+        traits = kind, span.status[-2:] == _ERROR, naming
+        if (group := groups.get(traits)) is None:
+            group = groups[traits] = bytearray(), [], [], {}, []
+        numbers, names, members, histogram, joined = group
+        hi, lo, id_, parent = _unpack_ids(trace_id + span_id + span.parent_id + _NO_PARENT)
+        client = parent if kind == SERVER else id_
+        if not members or not client & unjoined:
+            joined.append(client)
+        numbers += SPAN_NUMBERS.pack(start_us, hi, lo, id_, parent, duration_us)
+        names.append(span.name[: limits.TELEMETRY_NAME_CHARS_MAX])
+        members.append(encoded)
+        slot = (
+            (start_us + duration_us) // _INTERVAL_US * INTERVAL_S,
+            floor(CELLS_PER_DOUBLING * log2((duration_us or 1) / 1e6)),
+        )
+        histogram[slot] = histogram.get(slot, 0) + 1
+    return groups, invalid, corrected

@@ -1,0 +1,86 @@
+"""The spans of one request, kept in runs so that storing them needs no Python object per number."""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from itertools import chain
+from operator import mul
+from typing import Any
+
+SpanRow = tuple[int, int, int, int, int, int, str, int, int, bool, str, str, str, bytes]
+"""start_us, trace_hi, trace_lo, span, parent, emitter, name, kind, duration_us, failed, peer,
+route, lane, and the encoded OTLP `Span`. Rows are plain tuples, because named ones cost more."""
+SpanRun = tuple[int, int, bool, str, str, str, bytes | bytearray, list[str], list[bytes]]
+"""The emitter, kind, failed, peer, route and lane that some spans share; then each span's
+`SPAN_NUMBERS`, name and encoding."""
+
+START, TRACE_HI, TRACE_LO, SPAN, PARENT, DURATION = range(_NUMBERS := 6)
+SPAN_NUMBERS = struct.Struct(f"{_NUMBERS}q")
+_pack_index = struct.Struct("q").pack
+
+
+def column_of(numbers: bytes | bytearray, position: int) -> memoryview:
+    """Return one number of each span, such as `PARENT`, as a view of the packed numbers."""
+    return memoryview(numbers).cast("q")[position::_NUMBERS]
+
+
+@dataclass(frozen=True, slots=True)
+class IndexedColumn:
+    """A column that holds, for each row, the index of its value."""
+
+    values: Sequence[Any]
+    indexes: memoryview
+
+    def __len__(self) -> int:
+        return len(self.indexes)
+
+    def __iter__(self) -> Iterator[Any]:
+        return map(self.values.__getitem__, self.indexes)
+
+
+Column = Sequence[Any] | IndexedColumn
+
+
+class SpanTable:
+    """Spans in no particular order. Iterating yields rows."""
+
+    __slots__ = ("_count", "runs")
+
+    def __init__(self) -> None:
+        self.runs: list[SpanRun] = []
+        self._count = 0
+
+    def __len__(self) -> int:
+        return self._count
+
+    def __iter__(self) -> Iterator[SpanRow]:
+        return zip(*span_columns([self]), strict=True)
+
+    def add(self, run: SpanRun) -> None:
+        """Add a run of spans."""
+        self.runs.append(run)
+        self._count += len(run[-1])
+
+    def append(self, row: SpanRow) -> None:
+        """Add one span."""
+        emitter, name, kind, duration_us, failed, peer, route, lane, encoded = row[5:]
+        numbers = SPAN_NUMBERS.pack(*row[:5], duration_us)
+        self.add((emitter, kind, failed, peer, route, lane, numbers, [name], [encoded]))
+
+
+def span_columns(tables: Iterable[SpanTable]) -> list[Column]:
+    """Return the spans of tables as the columns of `SpanRow`, or no columns if there are none."""
+    runs = [run for table in tables for run in table.runs]
+    if not runs:
+        return []
+    *shared, packed, names, encodings = zip(*runs, strict=True)
+    numbers, each_index = b"".join(packed), map(_pack_index, range(len(runs)))
+    indexes = memoryview(b"".join(map(mul, each_index, map(len, names)))).cast("q")
+    emitters, kinds, failed, peers, routes, lanes = (IndexedColumn(one, indexes) for one in shared)
+    return [
+        *(column_of(numbers, each) for each in (START, TRACE_HI, TRACE_LO, SPAN, PARENT)),
+        *(emitters, list(chain.from_iterable(names)), kinds, column_of(numbers, DURATION)),
+        *(failed, peers, routes, lanes, list(chain.from_iterable(encodings))),
+    ]
