@@ -762,8 +762,8 @@ CONSUL_EXPECTED_MAX = 4_096
 CONSUL_FILTER_CHARS_MAX = 2_048
 CONSUL_FILTER_DEPTH_MAX = 16
 CONSUL_KEY_CHANGES_KEPT = 4_096
-"""Recent key changes that a node remembers. A blocking query whose index is older than all of them
-is answered at once.
+"""Keys whose latest change a node remembers. A blocking query whose index is older than a forgotten
+change is answered at once.
 """
 CONSUL_WOKEN_AT_ONCE_MAX = 8
 CONSUL_HEAD_START_MS = 15
@@ -836,7 +836,9 @@ LIMIT_KEY_CHARS_MAX = 128
 BULKHEAD_WAITING_MAX = 1_000
 """Calls that wait for a place under one key. Further ones are rejected."""
 METHOD_BREAKERS_MAX = 1_000
-"""Per-method breakers under one breaker rule. At the limit, the closed breakers are dropped."""
+"""Per-method breakers under one breaker rule. At the limit, only the most recently opened breakers
+are kept, up to half of the limit.
+"""
 CALL_SERIES_MAX = 10_000
 CALL_SERIES_PER_CALLEE_MAX = 1_000
 """Histograms of calls, in total and per callee. Calls that would need a further histogram are
@@ -887,7 +889,7 @@ TELEMETRY_SKEW_MS = 30_000
 """The times in a report are corrected if the sender's clock is off by more than this."""
 TELEMETRY_SERVICE_NAMES_MAX = 5_000
 """Kinds of calls stored per service and day. Beyond the limit, new routes are stored as `(other)`.
-If the number keeps growing, new peers are too.
+At twice the limit, new peers are too.
 """
 TELEMETRY_NAMES_MAX = 200_000
 """Kinds of calls that a collector stores per day. Sampled series have the same limit."""

@@ -278,7 +278,7 @@ def test_an_append_without_a_quorum_has_unknown_outcome() -> None:
     async def play(stage: Stage) -> None:
         after = await stage.lead()
         stage.obedient = False
-        with pytest.raises(UnavailableError, match="not known"):
+        with pytest.raises(UnavailableError, match="may or may not be committed"):
             await stage.driver.append(b"one", after=after)
         assert not stage.driver.is_leader
 

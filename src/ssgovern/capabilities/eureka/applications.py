@@ -83,8 +83,8 @@ class Applications:
     def __init__(self) -> None:
         self._apps: dict[str, dict[str, ListedInstance]] = {}
         self._hidden: dict[tuple[str, str], dict[str, ListedInstance]] = {}
-        """Instances that are hidden because a service of the same application has the same instance
-        id.
+        """Instances that are hidden because another service, whose name differs only in case,
+        has an instance with the same id.
         """
         self._statuses: Counter[str] = Counter()
         self._recent: OrderedDict[tuple[str, str], tuple[int, ListedInstance]] = OrderedDict()

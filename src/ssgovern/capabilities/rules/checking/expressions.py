@@ -182,6 +182,8 @@ def _times(ways: Counter[int], factor: int) -> Counter[int]:
 def _most_ways(automaton: _Automaton, *, ignores_case: bool) -> int:
     """Return an upper bound on the number of ways in which a text can match the expression.
 
+    Partial matches count too, and texts have at most `REGEX_INPUT_CHARS_MAX` characters.
+
     Texts that reach the same set of places are merged, keeping the higher count for each place.
     """
     kinds = _kinds_of_characters(automaton.places, ignores_case=ignores_case)

@@ -24,7 +24,7 @@ class Selection:
 
     pool: ZonedPool | CallRefusal
     ejected: Sequence[Upstream]
-    """The instances that would be selected if they were not ejected. Calls may probe them."""
+    """Ejected instances that would otherwise be selected. This selection's calls may probe them."""
     owner_of: Callable[[RequestFacts], Upstream] | None
     """For balancing by hash: returns the instance that a call would get if none were ejected."""
     fresh_until_s: float

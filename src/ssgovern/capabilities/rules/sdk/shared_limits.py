@@ -69,7 +69,7 @@ def _kind_of(rule: LimitRule) -> type[Allowance | Estimates | RateLimiter]:
 class _Crowd:
     """The state that a divided limit needs in order to ask the primary about each call.
 
-    The limit does so while it has too many clients to be divided exactly.
+    The limit may do so only while it has too many clients to be divided exactly.
     """
 
     def __init__(self, rule: LimitRule, allowance: Allowance) -> None:

@@ -296,7 +296,7 @@ def _urgent_part(ledger: AlarmLedger) -> object:
 def _lasting_part(ledger: AlarmLedger) -> bytes:
     """Return the part of the ledger whose changes need a checkpoint.
 
-    This part rarely changes while all alarms are `ok`.
+    While all alarms are `ok`, this part changes only if alarms or rules come or go.
     """
     alarms = [
         (each.key, each.progress.phase, each.progress.streak_s, each.value)

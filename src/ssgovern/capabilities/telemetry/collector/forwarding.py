@@ -86,7 +86,7 @@ class OtlpForwarder:
 
     @property
     def problem(self) -> str:
-        """Why the receiver rejected the latest request of some signal; empty if it accepted all."""
+        """Why the latest request of some signal failed or was rejected; empty if none was."""
         return next(filter(None, self._problems.values()), "")
 
     def requests_of(

@@ -33,7 +33,7 @@ class WaterfallRow(NamedTuple):
 
     @property
     def id(self) -> str:
-        """The span's id in URLs. The span id is not enough: a client and a server may share it."""
+        """The row's id in URLs. A client span and a server span may have the same span id."""
         return f"{self.span.span_id}-{self.span.kind}"
 
     @property

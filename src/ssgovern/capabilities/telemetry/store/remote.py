@@ -23,7 +23,7 @@ from ssgovern.version import __version__
 _HEADER = re.compile(r"([A-Za-z0-9_-]+) *[:=] *([ -~]+)")
 _HEADERS_BYTES_MAX = 64 << 10
 _IDLE_S = 5.0
-"""Idle connections are closed after this long, because a firewall may silently drop them."""
+"""A connection that was idle this long is not reused: a firewall may have silently dropped it."""
 
 
 class RemoteReply(NamedTuple):

@@ -108,7 +108,8 @@ class RpcChannels:
 class RpcExchange(Exchange[Any]):
     """One RPC.
 
-    Its response is the library's call object, or a finished stand-in if no instance was called.
+    Its response is the library's call object, or a finished stand-in if a rule or a fallback
+    supplies the answer.
     """
 
     method = "POST"
