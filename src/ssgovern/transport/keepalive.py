@@ -32,7 +32,10 @@ def start_keepalive(transport: asyncio.Transport | None, idle_s: int) -> bool:
     if sock is None or getattr(sock, "platform", sys.platform) != "linux":
         return False
     try:
-        sock.getsockopt(socket.IPPROTO_TCP, TCP_INFO, LAST_RECEIVED.size)
+        info = sock.getsockopt(socket.IPPROTO_TCP, TCP_INFO, LAST_RECEIVED.size)
+        if len(info) < LAST_RECEIVED.size:
+            # QEMU, which runs containers of another architecture, returns only four bytes.
+            return False
         sock.setsockopt(socket.IPPROTO_TCP, TCP_KEEPIDLE, min(idle_s, _IDLE_S_MAX))
         sock.setsockopt(socket.IPPROTO_TCP, TCP_KEEPINTVL, 1)
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
