@@ -192,3 +192,20 @@ def test_an_error_in_a_match_releases_the_lock() -> None:
         admit_request(ruled.guard, PlainRequest(headers=None), [])
     with pytest.raises(RuntimeError, match="un-acquired"):
         ruled.surroundings.lock.release()
+
+
+def test_an_end_that_raises_can_be_repeated() -> None:
+    """The second `end` frees the place, as in the reference."""
+
+    class Unreadable(PlainRequest):
+        def __getattribute__(self, name: str) -> Any:
+            if name == "rpc":
+                raise KeyboardInterrupt
+            return super().__getattribute__(name)
+
+    guard = Ruled(limit="{concurrency: 1}").guard
+    admission = admit_request(guard, Unreadable(), [])
+    with pytest.raises(KeyboardInterrupt):
+        admission.end(200)
+    admission.end(200, "/orders")
+    assert admit_request(guard, PlainRequest(), []).refusal is None

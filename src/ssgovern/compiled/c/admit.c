@@ -156,11 +156,12 @@ static PyObject *end_locked(PyObject *admission, PyObject *const *arguments) {
         (status == NOT_FOUND && is_empty_text(arguments[1]))) {
         return DECLINED;
     }
-    set(admission, Admission._is_ended, Py_True);
     OWNED version = Py_NewRef(get(guard, ServiceGuard.version));
     OWNED now = read_clock(get(admission, Admission._surroundings));
     OWNED route = now == NULL ? NULL : route_of(arguments[1], get(admission, Admission._facts));
     if (route == NULL) return NULL;
+    // Only now, so that a second `end` frees the places if Python code raised above.
+    set(admission, Admission._is_ended, Py_True);
     OWNED finished = finish((Answered){
         .passage = admission,
         .callee = get(guard, ServiceGuard.name),

@@ -215,7 +215,9 @@ bool is_unremarkable(PyObject *surroundings, PyObject *finished, bool is_sampled
     PyObject *counts = get(surroundings, Surroundings.counts), *key = PyTuple_GetItem(finished, 0);
     uint64_t class;
     if (is_sampled || !as_number(PyTuple_GetItem(key, KEY_STATUS_CLASS), &class)) return false;
-    PyObject *slow = PyDict_GetItem(get(counts, CallCounts._slow_s), key);
+    // Another thread may replace the table, because the lock is not held here.
+    OWNED slow_by_key = Py_NewRef(get(counts, CallCounts._slow_s));
+    PyObject *slow = PyDict_GetItem(slow_by_key, key);
     double duration_s, slow_s;
     return class != SERVER_ERROR_CLASS && as_seconds(PyTuple_GetItem(finished, 1), &duration_s) &&
            as_seconds(slow == NULL ? shared.SLOW_DEFAULT_S : slow, &slow_s) && duration_s <= slow_s;
