@@ -50,6 +50,18 @@ class Part(Topics[Topic[Any]]):
         self.companions.setdefault(service, {})[topic] = None
         self.companions[topic] = {service: None}
 
+    def update_companion(self, topic: Topic[Any]) -> None:
+        """List a linked topic under its service only while the topic has documents.
+
+        The link from the topic stays, as does an empty list: a client that was away still needs
+        both to apply the deletion in order.
+        """
+        for service in self.companions.get(topic.key, ()):
+            if topic.documents:
+                self.companions[service][topic.key] = None
+            else:
+                self.companions[service].pop(topic.key, None)
+
     def apply(self, at: LogPosition, time_ms: int, body: bytes) -> Outcome:
         """Apply the next entry of the capability. Reads no clock and no randomness."""
         raise NotImplementedError

@@ -150,6 +150,7 @@ class Items(Part):
                 item.forget_superseded(ended)
                 self.note(item, revision, ended, None)
                 del documents[ended]
+        self.update_companion(item)
 
         item.append(version, encoded)
         item.compact(entry.versions_kept or 1, entry.kept_after_ms)
@@ -296,6 +297,7 @@ class Items(Part):
             del item.documents[PREPARED]
         else:
             item.documents[PREPARED] = PushedVersion(0, marker)
+        self.update_companion(item)
 
     def _decided(self, revision: int, time_ms: int, decided: pb.ConfigDecided) -> Outcome:
         """Publish or discard a proposal."""
@@ -382,6 +384,7 @@ class Items(Part):
         if saved.versions:
             item = self.get_or_create(key)
             item.revision = max(item.restore(saved.versions[:]), saved.revision)
+            self.update_companion(item)
 
     def validate(self, now: int) -> None:
         super().validate(now)

@@ -226,6 +226,23 @@ def test_a_list_does_not_wait_for_a_deleted_rule() -> None:
     with_node(body)
 
 
+def test_a_service_is_linked_only_with_rules_that_exist() -> None:
+    """A deletion removes the link, and a new version restores it."""
+
+    async def body(stage: Stage, _connect: Connect, admin: ssgovern.Registry) -> None:
+        def linked() -> list[str]:
+            parts = stage.node.server.registry.state_of(ORDERS).parts.values()
+            return [key.service for part in parts for key in part.companions[ORDERS]]
+
+        for _ in range(2):
+            await admin.configuration.publish(ITEM, route("name: old"))
+            assert linked() == [ITEM]
+            await admin.configuration.delete(ITEM)
+            assert linked() == []
+
+    with_node(body)
+
+
 def test_a_node_without_companions_is_followed(monkeypatch: pytest.MonkeyPatch) -> None:
     """An older node names no revisions, so its lists take effect at once."""
     monkeypatch.setattr(push, "companions_of", lambda *_: None)
