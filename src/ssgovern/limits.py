@@ -1017,6 +1017,8 @@ is long enough to cover a client's pause between two attempts to connect.
 """
 QUOTA_ASK_MS = 20
 """How long a call waits for the primary under a limit that is too small to divide."""
+QUOTA_SWITCH_MS = 10
+"""After this long without the primary's answer, such a call asks another node, the stand-in."""
 QUOTA_REPORTS_MAX = 256
 """The number of shared limits that one report may cover."""
 QUOTA_HOLDERS_MAX = 100_000
@@ -1028,6 +1030,10 @@ QUOTA_COUNTERS_MAX = 200_000
 
 Beyond it, the service with the most counters loses its oldest one.
 """
+QUOTA_CEILINGS_MAX = 256
+"""Counters on one node that remember their last second's calls; the most recently used stay."""
+QUOTA_CEILING_CALLS_MAX = 1_024
+"""Calls that such a counter remembers. A higher ceiling is ignored."""
 QUOTA_CLIENT_KEYS_MAX = 10_000
 """Keys per rule for which a client remembers counters. The least recently used key is dropped."""
 QUOTA_CLIENT_REQUESTS_MAX = 256

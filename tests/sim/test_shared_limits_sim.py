@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import random
 from bisect import bisect_left
 from collections.abc import Callable, Iterator
@@ -20,6 +21,7 @@ from ssgovern.capabilities.rules.quota.counters import CounterClaim, CounterTabl
 from ssgovern.capabilities.rules.sdk.governor import Governor
 from ssgovern.capabilities.rules.sdk.guard import Admission
 from ssgovern.capabilities.rules.sdk.waiting import wait
+from ssgovern.client.capability import CapabilityClient
 from ssgovern.model import shard_of
 from ssgovern.node.config.load import load_config
 from ssgovern.node.node import Node
@@ -35,6 +37,9 @@ SEEDS = "n1:7420,n2:7420,n3:7420"
 LIMIT = 1000
 INSTANCES = 8
 TICK_S = 0.01
+WORLD_SEEDS = range(1, 1 + int(os.environ.get("LIMIT_SEEDS", "1")))
+THEN_S = 1.5 if len(WORLD_SEEDS) == 1 else 6.5
+"""How long an asked limit is watched after a failover. Longer runs include the recovery's end."""
 Load = Callable[[int], float]
 """The calls per second that reach an instance."""
 
@@ -51,7 +56,7 @@ def skewed(times: float) -> Load:
 class Story:
     """Three nodes, and instances of a service that has one shared limit."""
 
-    def __init__(self, world: World, rule: str) -> None:
+    def __init__(self, world: World, rule: str, instances: int) -> None:
         self.world = world
         self.load: Load = even(0)
         self.admitted: list[float] = []
@@ -62,11 +67,11 @@ class Story:
         self._ready = 0
         self.nodes = {n: world.process(f"n{n}", partial(self._node, n)) for n in (1, 2, 3)}
         self.instances = [
-            world.process(f"orders{n}", partial(self._instance, n)) for n in range(INSTANCES)
+            world.process(f"orders{n}", partial(self._instance, n)) for n in range(instances)
         ]
         for process in (*self.nodes.values(), world.process("operator", self._operator)):
             process.start()
-        assert world.run_until(lambda: self._ready == INSTANCES, 60.0)
+        assert world.run_until(lambda: self._ready == instances, 60.0)
         self.wait(limits.QUOTA_RECOVERY_MS / 1000)
 
     async def _node(self, number: int, runtime: SimRuntime) -> None:
@@ -138,8 +143,8 @@ class Story:
         self.wait(settle_s)
         return self.world.now
 
-    def fail_over(self, *, power: bool, late_s: float = 0.0) -> None:
-        """Kill the primary, and wait until its successor has recovered the shares."""
+    def fail_over(self, *, power: bool, late_s: float = 0.0, then_s: float = 5.5) -> None:
+        """Kill the primary, and by default wait until its successor has recovered the shares."""
         primary = self.primary
         assert primary is not None
         primary.kill(power=power)
@@ -149,7 +154,7 @@ class Story:
         self.world.network.partition(late, [each.name for each in self.nodes.values()])
         self.wait(late_s)
         self.world.network.heal()
-        self.wait(limits.QUOTA_RECOVERY_MS / 1000 + 0.5)
+        self.wait(then_s)
 
     def extremes(self, since: float) -> tuple[int, int]:
         """Return the fewest and the most admitted calls in any second, in steps of 50 ms."""
@@ -160,9 +165,9 @@ class Story:
 
 
 @contextmanager
-def told(seed: int, rule: str = f"rate: {LIMIT}/s") -> Iterator[Story]:
+def told(seed: int, rule: str = f"rate: {LIMIT}/s", instances: int = INSTANCES) -> Iterator[Story]:
     with few_shards(8), World(seed) as world:
-        yield Story(world, rule)
+        yield Story(world, rule, instances)
         assert world.errors == []
 
 
@@ -200,34 +205,27 @@ def after_losing_instances(seed: int) -> tuple[int, int]:
         return story.extremes(since)
 
 
-def small_in_failover(seed: int) -> tuple[int, int]:
-    with told(seed, "rate: 50/s") as story:
-        since = story.begin(skewed(0.15), 3.0)
-        story.fail_over(power=True)
-        assert max(story.waits) <= limits.QUOTA_ASK_MS / 1000 + 0.001
+def asked_in_failover(
+    seed: int, rate: int, instances: int = INSTANCES, times: float = 3.0
+) -> tuple[int, int]:
+    """Overload a limit whose calls ask the primary. Odd seeds cut the primary's power."""
+    with told(seed, f"rate: {rate}/s", instances) as story:
+        since = story.begin(lambda _: times * rate / instances, 2.0)
+        story.wait(1.0)
+        story.fail_over(power=bool(seed % 2), then_s=THEN_S)
+        assert 0 < max(story.waits) <= limits.QUOTA_ASK_MS / 1000 + 0.001
         return story.extremes(since)
 
 
-def crowded(seed: int) -> dict[str, tuple[int, int]]:
-    """A fifth of the limit, which is too little to divide among the instances, in three phases."""
-
+def asked_after_jumps(seed: int, rate: int, instances: int = INSTANCES) -> tuple[int, int]:
     def pair(first: int) -> Load:
-        return lambda number: 0.12 * LIMIT * (number in (first, first + 1)) + 3.0
+        return lambda number: rate * (0.6 * (number in (first, first + 1)) + 0.015)
 
-    with told(seed, f"rate: {LIMIT // 5}/s") as story:
-        since = story.world.now
-        story.begin(even(0.6), 1.5)
-        found = {"cold": story.extremes(since)}
-        since = story.world.now
-        story.wait(1.0)
-        story.fail_over(power=True)
-        found["failover"] = story.extremes(since)
-        since = story.world.now
-        for first in (0, 2):
+    with told(seed, f"rate: {rate}/s", instances) as story:
+        since = story.begin(pair(0), 1.5)
+        for first in (2, 4):
             story.begin(pair(first), 1.2)
-        found["jumps"] = story.extremes(since)
-        assert 0 < max(story.waits) <= limits.QUOTA_ASK_MS / 1000 + 0.001
-        return {phase: (5 * least, 5 * most) for phase, (least, most) in found.items()}
+        return story.extremes(since)
 
 
 def in_cold_start(seed: int, rate: int) -> int:
@@ -255,12 +253,38 @@ def test_shares_follow_a_jump_of_demand() -> None:
     assert holds(extremes, 0.8, 1.1), extremes
 
 
-def test_a_limit_with_many_clients_asks_and_holds() -> None:
-    """Its calls ask the primary, and fall back to their shares during a failover."""
-    found = crowded(0)
-    assert found["cold"][1] <= LIMIT, found
-    assert holds(found["failover"]), found
-    assert holds(found["jumps"], 0.8, 1.2), found
+@pytest.mark.parametrize("seed", WORLD_SEEDS)
+@pytest.mark.parametrize(
+    ("rate", "instances", "times"), [(400, 16, 2.0), (200, 8, 3.0), (100, 8, 3.0), (50, 8, 3.0)]
+)
+def test_a_limit_that_asks_holds_in_every_second_of_a_failover(
+    rate: int, instances: int, times: float, seed: int
+) -> None:
+    """Between 95 and 102 % are admitted, and no call waits longer than 20 ms."""
+    least, most = asked_in_failover(seed, rate, instances, times)
+    # At 50/s the bounds leave room for only one call too many; see docs/shared-limits.md.
+    calls = 1 if rate == 50 else 0
+    assert 0.95 * rate - calls <= least <= most <= 1.02 * rate + calls
+
+
+@pytest.mark.parametrize("seed", WORLD_SEEDS)
+def test_a_limit_that_asks_follows_a_jump_of_demand(seed: int) -> None:
+    """At least 80 % are admitted in the worst second."""
+    least, most = asked_after_jumps(seed, 200)
+    assert 160 <= least <= most <= 240
+
+
+def test_a_stand_in_admits_only_the_parts_of_its_clients() -> None:
+    """Two of eight instances that lose only the primary get a quarter of the limit on top."""
+    with told(0, "rate: 50/s") as story:
+        story.begin(even(0.15), 3.0)
+        assert story.primary is not None
+        cut_off = [each.name for each in story.instances[:2]]
+        story.world.network.partition(cut_off, [story.primary.name])
+        since = story.begin(even(0.15), 0.5)
+        story.wait(1.5)
+        least, most = story.extremes(since)
+        assert 55 <= least <= most <= 70
 
 
 @pytest.mark.parametrize("rate", [LIMIT, 50])
@@ -300,12 +324,6 @@ def test_light_load_is_admitted_and_idle_instances_are_silent() -> None:
         story.wait(3.0)
         assert story.answers == before
         assert not any(n.server.services["rules"].shares.holders for n in story._serving.values())
-
-
-def test_a_small_limit_holds_in_a_failover() -> None:
-    """No call waits longer than 20 ms, and the new primary gives no new burst."""
-    least, most = small_in_failover(0)
-    assert 50 - 2 * INSTANCES <= least <= most <= 50 + 2 * INSTANCES
 
 
 @pytest.mark.parametrize("rate", [f"{LIMIT}/s", "50/s"])
@@ -364,4 +382,11 @@ def test_a_counter_that_restarts_empty_is_found(monkeypatch: pytest.MonkeyPatch)
         "on_take",
         lambda self, *given: on_take(self, *given[:3], CounterClaim(), given[4]),
     )
-    assert small_in_failover(0)[1] > 50 + 2 * INSTANCES
+    assert asked_in_failover(0, 50)[1] > 55
+
+
+def test_instances_that_decide_alone_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Planted bug: no node stands in for the primary."""
+    monkeypatch.setattr(CapabilityClient, "copies_of", lambda *_: [])
+    least, most = asked_in_failover(0, 50)
+    assert least < 47 or most > 52

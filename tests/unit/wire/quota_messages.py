@@ -24,4 +24,9 @@ PARTS = {
         taken=3,
     ),
     "quota-take-response": quota_pb2.TakeResponse(admitted=True, used=3.0, asked=8.0),
+    "quota-report-with-usage": quota_pb2.ShareReport(limit=b"rule", unused_us=-5, rejected_us=6),
+    "quota-grant-with-extra": quota_pb2.ShareGrant(share=1, extra_us=4),
+    "quota-take-at-stand-in": quota_pb2.TakeRequest(
+        stand_in=True, moved=True, full=True, ceiling=6
+    ),
 }

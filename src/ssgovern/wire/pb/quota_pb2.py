@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from ssgovern.wire.pb import model_pb2 as ssgovern_dot_v1_dot_model__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x17ssgovern/v1/quota.proto\x12\x0bssgovern.v1\x1a\x17ssgovern/v1/model.proto\"J\n\x0bShareReport\x12\r\n\x05limit\x18\x01 \x01(\x0c\x12\x0e\n\x06\x64\x65mand\x18\x02 \x01(\x04\x12\x0c\n\x04held\x18\x03 \x01(\r\x12\x0e\n\x06leaves\x18\x04 \x01(\x08\"d\n\rSharesRequest\x12(\n\x07service\x18\x01 \x01(\x0b\x32\x17.ssgovern.v1.ServiceKey\x12)\n\x07reports\x18\x02 \x03(\x0b\x32\x18.ssgovern.v1.ShareReport\"n\n\nShareGrant\x12\r\n\x05share\x18\x01 \x01(\r\x12\x0b\n\x03\x64ue\x18\x02 \x01(\r\x12\x0f\n\x07holders\x18\x03 \x01(\r\x12\x11\n\tcontended\x18\x04 \x01(\x08\x12\x0c\n\x04\x63old\x18\x05 \x01(\x08\x12\x12\n\nrecovering\x18\x06 \x01(\x08\"9\n\x0eSharesResponse\x12\'\n\x06grants\x18\x01 \x03(\x0b\x32\x17.ssgovern.v1.ShareGrant\"\xdb\x01\n\x0bTakeRequest\x12(\n\x07service\x18\x01 \x01(\x0b\x32\x17.ssgovern.v1.ServiceKey\x12\x0f\n\x07\x63ounter\x18\x02 \x01(\x0c\x12\x13\n\x0b\x63\x61lls_per_s\x18\x03 \x01(\x01\x12\r\n\x05\x62urst\x18\x04 \x01(\x01\x12\x0e\n\x06wait_s\x18\x05 \x01(\x01\x12\x0c\n\x04used\x18\x06 \x01(\x01\x12\r\n\x05\x61sked\x18\x07 \x01(\x01\x12\r\n\x05share\x18\x08 \x01(\x01\x12\x12\n\ncold_calls\x18\t \x01(\x01\x12\x0e\n\x06\x63old_s\x18\n \x01(\x01\x12\r\n\x05taken\x18\x0b \x01(\r\"=\n\x0cTakeResponse\x12\x10\n\x08\x61\x64mitted\x18\x01 \x01(\x08\x12\x0c\n\x04used\x18\x02 \x01(\x01\x12\r\n\x05\x61sked\x18\x03 \x01(\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x17ssgovern/v1/quota.proto\x12\x0bssgovern.v1\x1a\x17ssgovern/v1/model.proto\"r\n\x0bShareReport\x12\r\n\x05limit\x18\x01 \x01(\x0c\x12\x0e\n\x06\x64\x65mand\x18\x02 \x01(\x04\x12\x0c\n\x04held\x18\x03 \x01(\r\x12\x0e\n\x06leaves\x18\x04 \x01(\x08\x12\x11\n\tunused_us\x18\x05 \x01(\x12\x12\x13\n\x0brejected_us\x18\x06 \x01(\x04\"d\n\rSharesRequest\x12(\n\x07service\x18\x01 \x01(\x0b\x32\x17.ssgovern.v1.ServiceKey\x12)\n\x07reports\x18\x02 \x03(\x0b\x32\x18.ssgovern.v1.ShareReport\"\x80\x01\n\nShareGrant\x12\r\n\x05share\x18\x01 \x01(\r\x12\x0b\n\x03\x64ue\x18\x02 \x01(\r\x12\x0f\n\x07holders\x18\x03 \x01(\r\x12\x11\n\tcontended\x18\x04 \x01(\x08\x12\x0c\n\x04\x63old\x18\x05 \x01(\x08\x12\x12\n\nrecovering\x18\x06 \x01(\x08\x12\x10\n\x08\x65xtra_us\x18\x07 \x01(\r\"9\n\x0eSharesResponse\x12\'\n\x06grants\x18\x01 \x03(\x0b\x32\x17.ssgovern.v1.ShareGrant\"\x9b\x02\n\x0bTakeRequest\x12(\n\x07service\x18\x01 \x01(\x0b\x32\x17.ssgovern.v1.ServiceKey\x12\x0f\n\x07\x63ounter\x18\x02 \x01(\x0c\x12\x13\n\x0b\x63\x61lls_per_s\x18\x03 \x01(\x01\x12\r\n\x05\x62urst\x18\x04 \x01(\x01\x12\x0e\n\x06wait_s\x18\x05 \x01(\x01\x12\x0c\n\x04used\x18\x06 \x01(\x01\x12\r\n\x05\x61sked\x18\x07 \x01(\x01\x12\r\n\x05share\x18\x08 \x01(\x01\x12\x12\n\ncold_calls\x18\t \x01(\x01\x12\x0e\n\x06\x63old_s\x18\n \x01(\x01\x12\r\n\x05taken\x18\x0b \x01(\r\x12\x10\n\x08stand_in\x18\x0c \x01(\x08\x12\r\n\x05moved\x18\r \x01(\x08\x12\x0c\n\x04\x66ull\x18\x0e \x01(\x08\x12\x0f\n\x07\x63\x65iling\x18\x0f \x01(\r\"=\n\x0cTakeResponse\x12\x10\n\x08\x61\x64mitted\x18\x01 \x01(\x08\x12\x0c\n\x04used\x18\x02 \x01(\x01\x12\r\n\x05\x61sked\x18\x03 \x01(\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -33,15 +33,15 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'ssgovern.v1.quota_pb2', _gl
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_SHAREREPORT']._serialized_start=65
-  _globals['_SHAREREPORT']._serialized_end=139
-  _globals['_SHARESREQUEST']._serialized_start=141
-  _globals['_SHARESREQUEST']._serialized_end=241
-  _globals['_SHAREGRANT']._serialized_start=243
-  _globals['_SHAREGRANT']._serialized_end=353
-  _globals['_SHARESRESPONSE']._serialized_start=355
-  _globals['_SHARESRESPONSE']._serialized_end=412
-  _globals['_TAKEREQUEST']._serialized_start=415
-  _globals['_TAKEREQUEST']._serialized_end=634
-  _globals['_TAKERESPONSE']._serialized_start=636
-  _globals['_TAKERESPONSE']._serialized_end=697
+  _globals['_SHAREREPORT']._serialized_end=179
+  _globals['_SHARESREQUEST']._serialized_start=181
+  _globals['_SHARESREQUEST']._serialized_end=281
+  _globals['_SHAREGRANT']._serialized_start=284
+  _globals['_SHAREGRANT']._serialized_end=412
+  _globals['_SHARESRESPONSE']._serialized_start=414
+  _globals['_SHARESRESPONSE']._serialized_end=471
+  _globals['_TAKEREQUEST']._serialized_start=474
+  _globals['_TAKEREQUEST']._serialized_end=757
+  _globals['_TAKERESPONSE']._serialized_start=759
+  _globals['_TAKERESPONSE']._serialized_end=820
 # @@protoc_insertion_point(module_scope)

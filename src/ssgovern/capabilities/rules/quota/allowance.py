@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from ssgovern import limits
 from ssgovern.capabilities.rules.language.model import LimitRule
-from ssgovern.capabilities.rules.quota.shares import COLD_S, DEMAND_MAX, WHOLE, GrantedShare
+from ssgovern.capabilities.rules.quota.shares import COLD_S, DEMAND_MAX, WHOLE, GrantedShare, Usage
 
 BURST_S = 0.2
 """The default burst, in seconds of the rate. It evens out the noise between two reports."""
@@ -64,6 +64,7 @@ class Demand(NamedTuple):
     demand: int
     held: int
     leaves: bool
+    usage: Usage
 
 
 class _DemandMeter:
@@ -113,6 +114,8 @@ class Allowance:
         self._holders = 1
         self._peak = 0.0
         """The highest recent share. It sets the bucket's size, so that batches of calls fit."""
+        self._extra = 0.0
+        """Room in the bucket for the extra calls that the primary has granted lately."""
         self._due = 0.0
         self._advance_until_s = 0.0
         """After a jump in demand, the client may use its fair share before the primary grants it.
@@ -121,9 +124,11 @@ class Allowance:
         self._tokens = 0.0
         self._borrowed = 0
         self._filled_s = self._reported_s = self._called_s = self._trusted_until_s = 0.0
-        self._asked = 0
+        self._asked = self._admitted = 0
+        self._earned = 0.0
+        """The calls that the share has earned since the last report."""
         self._meter = _DemandMeter()
-        self._is_cut_off = self._is_contended = self._is_recovering = False
+        self._is_cut_off = self._is_contended = False
         self._cold_until_s = self._cold_calls = 0.0
         """`_cold_calls` is the number of calls that the shares have allowed so far in a cold start,
         minus the number of calls admitted.
@@ -131,7 +136,7 @@ class Allowance:
         self.configure(rule)
 
     def __repr__(self) -> str:
-        return f"<Allowance share={self._share:.1%} tokens={self._tokens:.1f}>"
+        return f"<Allowance share={self.share:.1%} tokens={self._tokens:.1f}>"
 
     def configure(self, rule: LimitRule) -> None:
         """Follow a new version of the rule. The share stays."""
@@ -144,7 +149,7 @@ class Allowance:
     @property
     def is_hurried(self) -> bool:
         """Whether to report early, because other clients still hold much of this one's share."""
-        return self._share < 0.75 * self._due
+        return self.share < 0.75 * self._due
 
     @property
     def is_cold(self) -> bool:
@@ -158,30 +163,26 @@ class Allowance:
 
     @property
     def is_crowded(self) -> bool:
-        """Whether the limit has too many clients to be divided exactly."""
-        return self._calls_per_s < CROWDED_PER_S * self._holders
+        """Whether the client has a share, of a limit with too many clients to divide exactly."""
+        return self._held is not None and self._calls_per_s < CROWDED_PER_S * self._holders
 
     @property
-    def may_ask(self) -> bool:
-        """Whether the primary knows all clients, so that its counter can decide their calls."""
-        return self._held is not None and not (self._is_recovering or self._is_cut_off)
+    def is_overloaded(self) -> bool:
+        """Whether demand exceeds the limit and the cold start is over."""
+        return self._is_contended and not self.is_cold
 
     @property
-    def overload_share(self) -> float | None:
-        """This client's share if demand exceeds the limit and the cold start is over; else None."""
-        return self._share if self._is_contended and not self.is_cold else None
-
-    @property
-    def _share(self) -> float:
+    def share(self) -> float:
+        """This client's part of the limit."""
         return 1.0 / self._holders if self._held is None else self._held / WHOLE
 
     @property
     def _capacity(self) -> float:
-        part = self._share if self._held is None else max(self._share, self._peak, self._due)
+        part = self.share if self._held is None else max(self.share, self._peak, self._due)
         # Halve the default burst under steady overload: tokens saved in one second and spent in the
         # next would exceed the limit.
         is_halved = self._is_contended and self._meter.is_steady and self._rule.burst is None
-        return _SPARE_CALLS + self._burst * part * (0.5 if is_halved else 1.0)
+        return _SPARE_CALLS + self._extra + self._burst * part * (0.5 if is_halved else 1.0)
 
     # --- calls -----------------------------------------------------------------------------
 
@@ -207,6 +208,7 @@ class Allowance:
         self._tokens -= 1.0
         self._cold_calls -= 1.0
         self._borrowed += 1
+        self._admitted += 1
         return verdict
 
     def _keep_cold_start(self, now_s: float) -> None:
@@ -214,7 +216,7 @@ class Allowance:
         if left_s <= 0.0:
             self._cold_until_s = 0.0
             return
-        coming = left_s * self._calls_per_s * max(self._share, self._due) * COLD_PART
+        coming = left_s * self._calls_per_s * max(self.share, self._due) * COLD_PART
         self._tokens = min(self._tokens, max(0.0, self._cold_calls + coming))
 
     def give_back(self) -> None:
@@ -223,11 +225,13 @@ class Allowance:
         self._borrowed = max(0, self._borrowed - 1)
         self._cold_calls += 1.0
         self._asked = max(0, self._asked - 1)
+        self._admitted = max(0, self._admitted - 1)
 
     def _wake(self, now_s: float) -> None:
         self.is_active = True
         self._filled_s = self._reported_s = now_s
-        self._asked = self._borrowed = 0
+        self._asked = self._admitted = self._borrowed = 0
+        self._earned = 0.0
         self._cold_until_s, self._cold_calls = now_s + COLD_S, 0.0
         self._meter = _DemandMeter()
         self._tokens = self._capacity
@@ -235,15 +239,16 @@ class Allowance:
             self._trusted_until_s = now_s + limits.QUOTA_LEASE_MS / 1000.0
 
     def _fill(self, now_s: float) -> float:
-        calls_per_s = self._calls_per_s * self._share
+        calls_per_s = self._calls_per_s * self.share
         if self._is_contended and self.is_crowded:
             calls_per_s *= _CROWDED_PART
         if now_s > self._filled_s:
             earned = (now_s - self._filled_s) * calls_per_s
             if self._held is not None:
                 self._cold_calls += earned * COLD_PART
+                self._earned += earned
             if (advance_s := min(now_s, self._advance_until_s) - self._filled_s) > 0.0:
-                earned += advance_s * self._calls_per_s * (self._due - self._share)
+                earned += advance_s * self._calls_per_s * (self._due - self.share)
             self._tokens = min(self._tokens + earned, self._capacity)
             self._filled_s = now_s
         return calls_per_s
@@ -254,7 +259,9 @@ class Allowance:
         """Return the next report. Its outcome goes to `on_left`, `on_grant` or `on_failure`."""
         if now_s - self._called_s >= _IDLE_S:
             self.is_active = False
-            return Demand(0, 0, leaves=True)
+            return Demand(0, 0, leaves=True, usage=Usage())
+        self._fill(now_s)
+        usage = Usage()
         seconds = now_s - self._reported_s
         if not self._meter.per_s:
             # One call just after a pause does not indicate a high rate.
@@ -262,9 +269,13 @@ class Allowance:
         if seconds > 0.0:
             self._meter.add(self._asked, seconds)
             self._peak -= self._peak * _weight(seconds, _PEAK_S)
-            self._asked, self._reported_s = 0, now_s
+            self._extra -= self._extra * _weight(seconds, _PEAK_S)
+            call_us = 1e6 / self._calls_per_s
+            unused, rejected = self._earned - self._admitted, self._asked - self._admitted
+            usage = Usage(round(unused * call_us), round(rejected * call_us))
+            self._asked, self._admitted, self._earned, self._reported_s = 0, 0, 0.0, now_s
         demand = math.ceil(WHOLE * self._meter.per_s / self._calls_per_s)
-        return Demand(min(demand, DEMAND_MAX), self._held or 0, leaves=False)
+        return Demand(min(demand, DEMAND_MAX), self._held or 0, leaves=False, usage=usage)
 
     def on_grant(self, grant: GrantedShare, sent_s: float, now_s: float) -> None:
         """Use a new share.
@@ -277,12 +288,15 @@ class Allowance:
             self._tokens = -min(self._borrowed, self._capacity)
         if self._held is None and (self._rule.burst is not None or not grant.cold):
             self._cold_until_s = 0.0
-        self._is_recovering = grant.recovering
-        self._held, self._holders = min(grant.share, WHOLE), max(1, grant.holders)
+        self._held = min(grant.share, WHOLE)
+        # A recovering primary does not know all clients yet.
+        self._holders = max(self._holders if grant.recovering else 1, grant.holders)
         self._is_contended = grant.contended
         self._due = min(grant.due, WHOLE) / WHOLE
-        self._peak = max(self._share, self._peak)
-        self._tokens = min(self._tokens, self._capacity)
+        self._peak = max(self.share, self._peak)
+        extra = grant.extra_us / 1e6 * self._calls_per_s
+        self._extra = max(self._extra, min(extra, _SPARE_CALLS))
+        self._tokens = min(self._tokens + extra, self._capacity)
         is_advanced = self.is_hurried and not self._meter.is_steady
         self._advance_until_s = now_s + limits.QUOTA_REPORT_MS / 1000.0 if is_advanced else 0.0
         self._trusted_until_s = sent_s + limits.QUOTA_LEASE_MS / 1000.0

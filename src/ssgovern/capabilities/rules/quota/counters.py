@@ -1,16 +1,19 @@
 """The counters of limits that are too small to divide, on the primary of the service's shard.
 
-Pure. This is soft state: a primary that lacks a counter starts from the client's estimate, so that
-a failover does not give every key a new burst. For a while after that, the primary admits only the
-part of the rate that belongs to the clients that have contacted it. The other clients are still
-admitting their parts locally.
+Pure. While the primary is silent, a replica keeps the counters as its stand-in.
+
+This is soft state: a node that lacks a counter starts from the client's estimate, so that a
+failover does not give every key a new burst. For a while after that, the node admits only the part
+of the rate that belongs to the clients that have contacted it. The other clients are still getting
+their parts elsewhere.
 """
 
 from __future__ import annotations
 
 import math
-from collections import OrderedDict
+from collections import OrderedDict, deque
 from collections.abc import Hashable
+from dataclasses import dataclass
 from typing import NamedTuple
 
 from ssgovern import limits
@@ -18,6 +21,14 @@ from ssgovern import limits
 _MEMORY_S = 5.0
 _MEMORY_CALLS = 20
 _RECOVERING_CLIENTS_MAX = 64
+_MOVING_S = 0.3
+"""The time that clients get to move to another node. Until then no rate is reserved for them."""
+_ALL_SHARES = 0.9
+"""Clients estimate their shares, so a sum this high means that no client is absent."""
+_NEARLY_FULL_S = 0.1
+"""A counter is nearly full if it has room for less than this many seconds of its rate."""
+_CEILING_S = 1.002
+"""A second, plus a margin for answers that travel at different speeds."""
 _ROUNDING = 1e-9
 
 
@@ -29,8 +40,9 @@ class Bucket(NamedTuple):
     wait_s: float = 0.0
     cold_calls: float = 0.0
     cold_s: float = 0.0
-    """For its first `cold_s` seconds, a new counter admits only `cold_calls` calls, with no burst.
-    """
+    """In its first `cold_s` seconds, a new counter admits only `cold_calls` calls in total."""
+    ceiling: int = 0
+    """Unless 0, the most calls in any second while the counter is nearly full."""
 
     def has_room(self, used: float) -> bool:
         """Whether one more call is admitted, possibly after a delay."""
@@ -64,11 +76,25 @@ class CounterClaim(NamedTuple):
     share: float = 1.0
     taken: int = 0
     """The calls that the client has admitted without the counter since its last request."""
+    stand_in: bool = False
+    moved: bool = False
+    full: bool = False
+    """For these three, see `TakeRequest` in quota.proto."""
 
 
-class _Recovery(NamedTuple):
+@dataclass(slots=True)
+class _Recovery:
+    """The period in which a restored counter reserves the rate of absent clients."""
+
+    since_s: float
     until_s: float
     shares: dict[bytes, float]
+
+    def reserved_s(self, from_s: float, to_s: float) -> float:
+        """Return how much of an interval's draining belongs to absent clients."""
+        present = sum(self.shares.values())
+        seconds = min(to_s, self.until_s) - max(from_s, self.since_s)
+        return 0.0 if present >= _ALL_SHARES else (1.0 - present) * max(0.0, seconds)
 
 
 class _Counter(NamedTuple):
@@ -86,6 +112,18 @@ def _has_cooled(counter: _Counter, bucket: Bucket, now_s: float) -> bool:
     return now_s >= max(drained_s, counter.at_s + bucket.cold_s)
 
 
+def _continued(old: _Counter | None, bucket: Bucket, claim: CounterClaim, now_s: float) -> float:
+    """Return the level of a counter that this node takes over from another node."""
+    used = 0.0 if old is None else bucket.drained(old.used, now_s - old.at_s)
+    used = min(max(used, claim.reading.used), bucket.burst)
+    if not claim.full:
+        return used
+    # No call was admitted while the client waited for the primary.
+    waited_s = limits.QUOTA_SWITCH_MS / 1000.0 if claim.stand_in else 0.0
+    # Add whole calls only: the fraction keeps the times at which the counter has room.
+    return used + max(0, math.floor(bucket.burst - used - waited_s * bucket.calls_per_s))
+
+
 class CounterTable:
     """The counters of one node.
 
@@ -97,6 +135,8 @@ class CounterTable:
         self._owners: OrderedDict[Hashable, OrderedDict[bytes, _Counter]] = OrderedDict()
         """Owners and their counters; the least recently used come first."""
         self._largest: Hashable = None
+        self._admitted_s: OrderedDict[tuple[Hashable, bytes], deque[float]] = OrderedDict()
+        """The times of the last admissions, for the most recently used counters with a ceiling."""
         self.counters = 0
         self.evicted = 0
         """The number of counters that were dropped for lack of room."""
@@ -116,9 +156,15 @@ class CounterTable:
         self._owners.move_to_end(owner)
         counter = counters.pop(name, None)
         self.counters += counter is None
-        if counter is None or (bucket.cold_s and _has_cooled(counter, bucket, now_s)):
+        recovered_s = now_s + limits.QUOTA_RECOVERY_MS / 1000.0
+        if claim.moved and (counter is None or now_s - counter.at_s > _MOVING_S):
+            used, asked = _continued(counter, bucket, claim, now_s), claim.reading.asked
+            recovery: _Recovery | None = _Recovery(now_s + _MOVING_S, recovered_s, {})
+            cold_until_s = now_s
+            self._admitted_s.pop((owner, name), None)
+        elif counter is None or (bucket.cold_s and _has_cooled(counter, bucket, now_s)):
             used, asked = min(claim.reading.used, bucket.burst), claim.reading.asked
-            recovery = _Recovery(now_s + limits.QUOTA_RECOVERY_MS / 1000.0, {}) if used else None
+            recovery = _Recovery(now_s, recovered_s, {}) if used else None
             cold_until_s = now_s
             if bucket.cold_s and not used:
                 used, cold_until_s = bucket.burst - bucket.cold_calls, now_s + bucket.cold_s
@@ -126,8 +172,7 @@ class CounterTable:
             recovery, cold_until_s, used = counter.recovery, counter.cold_until_s, counter.used
             seconds = now_s - max(counter.at_s, cold_until_s)
             if recovery is not None:
-                reserved = max(0.0, 1.0 - sum(recovery.shares.values()))
-                seconds -= reserved * (min(now_s, recovery.until_s) - counter.at_s)
+                seconds -= recovery.reserved_s(counter.at_s, now_s)
             if now_s >= cold_until_s:
                 used = bucket.drained(used, seconds)
             # The rule may have been changed to a smaller burst.
@@ -139,11 +184,14 @@ class CounterTable:
                 # Take the highest estimate of any client. The first client to ask may be one with
                 # few calls, whose estimate is too low.
                 used = max(used, min(claim.reading.used, bucket.burst))
+            if claim.stand_in:
+                # The absent clients may still reach the primary, for any length of time.
+                recovery.until_s = recovered_s
             if now_s >= recovery.until_s or len(recovery.shares) > _RECOVERING_CLIENTS_MAX:
                 recovery = None
         if recovery is None:
             used = max(used, min(used + claim.taken, bucket.burst))
-        admitted = bucket.has_room(used)
+        admitted = bucket.has_room(used) and self._fits_ceiling((owner, name), bucket, used, now_s)
         reading = Reading(used + admitted, asked + 1.0)
         unneeded_s = max(now_s, cold_until_s) + max(_MEMORY_S, reading.used / bucket.calls_per_s)
         counters[name] = _Counter(*reading, now_s, unneeded_s, recovery, cold_until_s)
@@ -154,6 +202,27 @@ class CounterTable:
             self._drop_oldest(self._largest)
             self.evicted += 1
         return admitted, reading._replace(used=max(0.0, reading.used))
+
+    def _fits_ceiling(
+        self, key: tuple[Hashable, bytes], bucket: Bucket, used: float, now_s: float
+    ) -> bool:
+        """Count a call against the ceiling, if it fits.
+
+        Under overload, a chance gap between calls saves room, which would make one second too full.
+        """
+        if not bucket.ceiling:
+            return True
+        times = self._admitted_s.pop(key, None)
+        if times is None or times.maxlen != bucket.ceiling:
+            times = deque(maxlen=bucket.ceiling)
+        self._admitted_s[key] = times
+        if len(self._admitted_s) > limits.QUOTA_CEILINGS_MAX:
+            self._admitted_s.popitem(last=False)
+        is_reached = len(times) == bucket.ceiling and now_s - times[0] < _CEILING_S
+        if is_reached and bucket.burst - used < _NEARLY_FULL_S * bucket.calls_per_s:
+            return False
+        times.append(now_s)
+        return True
 
     def _drop_unneeded(self, owner: Hashable, now_s: float) -> None:
         """Drop up to two drained counters, so that the table shrinks as it is used."""

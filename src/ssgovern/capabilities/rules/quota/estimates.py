@@ -21,6 +21,12 @@ from ssgovern.capabilities.rules.quota.allowance import (
 from ssgovern.capabilities.rules.quota.counters import Bucket, Reading
 from ssgovern.capabilities.rules.quota.shares import COLD_S
 
+_EXCESS = 0.02
+"""The part of the rate by which a second under steady overload may exceed it."""
+_FULL_S = 1.0
+"""How long a full counter that other clients also use is assumed to stay full."""
+_FULL_PART = 0.9
+
 
 @dataclass(slots=True)
 class Estimate:
@@ -38,6 +44,17 @@ class Estimate:
     asked_here: float = 0.0
     share: float = 1.0
     """The fraction of the counter's recent requests that came from this client."""
+    taken: int = 0
+    """The calls that this client has admitted since its last request to the primary."""
+    node: int = 0
+    """The node that answered last, or 0 if the client has decided alone since."""
+    full_until_s: float = 0.0
+    """Until this time, other clients probably keep the counter full."""
+
+    def on_decided_alone(self, verdict: CallVerdict) -> None:
+        """Record a call that no node has counted."""
+        self.taken += verdict.admitted
+        self.node = 0
 
 
 class Estimates:
@@ -55,7 +72,7 @@ class Estimates:
     def configure(self, rule: LimitRule) -> None:
         """Follow a new version of the rule. The counts stay."""
         assert rule.rate is not None, "only rate limits are shared"
-        self._alone = rule.alone
+        self.alone = rule.alone
         calls, per_s = rule.rate
         rate = calls / per_s
         if rule.burst is not None:
@@ -68,6 +85,8 @@ class Estimates:
             self.bucket = Bucket(rate, calls, rule.wait_s)
         else:
             self.bucket = Bucket(rate, calls, 0.0, calls, min(per_s, COLD_S))
+        if self.bucket.cold_s and not rule.by and rate * _EXCESS >= 1.0:
+            self.bucket = self.bucket._replace(ceiling=int(rate + rate * _EXCESS))
         for each in self._known.values():
             each.used = min(each.used, self.bucket.burst)
             each.used_alone = min(each.used_alone, self.bucket.burst)
@@ -97,19 +116,19 @@ class Estimates:
 
         The primary's next answer overwrites the local count.
         """
-        if self._alone != "last-share":
-            return ADMITTED if self._alone == "open" else CLOSED
-        # Require room for one call from every client. Otherwise all clients would see the same free
-        # place and admit a call at the same moment.
+        if self.alone != "last-share":
+            return ADMITTED if self.alone == "open" else CLOSED
+        # Require room for one call per client, or all clients would admit one at the same moment.
         before = estimate.used_alone + min(1.0 / estimate.share, self.bucket.burst) - 1.0
         if not self.bucket.has_room(before):
             return self._rejection(before)
         estimate.used_alone += 1.0 / estimate.share
         return CallVerdict(admitted=True, delay_s=self.bucket.delay_s(before + 1.0))
 
-    def on_answer(self, counter: bytes, reading: Reading, now_s: float) -> None:
-        """Record the primary's state of a counter."""
+    def on_answer(self, counter: bytes, reading: Reading, now_s: float, node: int = 0) -> None:
+        """Record a node's state of a counter."""
         estimate = self.of(counter, now_s)
+        estimate.node = node
         estimate.used = estimate.used_alone = reading.used
         estimate.asked = max(reading.asked, 1.0)
         # Compute the share from the earlier requests only. The current request is always this
@@ -117,6 +136,8 @@ class Estimates:
         earlier = estimate.asked - 1.0
         estimate.share = min(1.0, max(estimate.asked_here, 0.5) / earlier) if earlier > 0.5 else 1.0
         estimate.asked_here += 1.0
+        is_full = estimate.share < _FULL_PART and reading.used > _FULL_PART * self.bucket.burst
+        estimate.full_until_s = now_s + _FULL_S if is_full else 0.0
 
     def _rejection(self, used: float) -> CallVerdict:
         return CallVerdict(admitted=False, delay_s=self.bucket.delay_s(used + 1.0))

@@ -10,7 +10,7 @@ from ssgovern.capabilities.rules.quota.service import QuotaService
 
 
 def families(quota: QuotaService) -> Iterator[Metric]:
-    """Yield the metric families. They cover the shards that this node leads."""
+    """Yield the metric families."""
     yield GaugeMetricFamily(
         "ssgovern_quota_shares", "Shares of limits that clients hold", quota.shares.holders
     )

@@ -1,4 +1,4 @@
-"""Shared limits on a node: checks requests, and answers them for the shards that it leads."""
+"""Shared limits on a node: checks requests, and answers them for the shards that it holds."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Literal
 
 from ssgovern import limits
 from ssgovern.capabilities.rules.quota.counters import Bucket, CounterClaim, CounterTable, Reading
-from ssgovern.capabilities.rules.quota.shares import NO_GRANT, ShareTable
+from ssgovern.capabilities.rules.quota.shares import NO_GRANT, ShareTable, Usage
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
 from ssgovern.model import ServiceKey, shard_of
 from ssgovern.service import checks
@@ -54,8 +54,9 @@ class QuotaService:
                 self.shares.on_leave(limit, session)
                 grant = NO_GRANT
             else:
+                usage = Usage(report.unused_us, report.rejected_us)
                 grant = self.shares.on_report(
-                    limit, session, report.demand, report.held, now_s, took_over_s
+                    limit, session, report.demand, report.held, now_s, took_over_s, usage
                 )
                 self.answers["share" if grant.holders else "no-room"] += 1
             response.grants.add(**grant._asdict())
@@ -65,7 +66,7 @@ class QuotaService:
         self, side: LimitSide, session: bytes, request: quota_pb2.TakeRequest, now_s: float
     ) -> quota_pb2.TakeResponse:
         """Decide on one call."""
-        key = self._led(request.service)
+        key = self._led(request.service, replica_too=request.stand_in)
         _check_digest("counter", request.counter)
         bucket = Bucket(
             _number("calls_per_s", request.calls_per_s, 1.0 / _NUMBER_MAX),
@@ -73,18 +74,22 @@ class QuotaService:
             _number("wait_s", request.wait_s, 0.0),
             _number("cold_calls", request.cold_calls, 0.0),
             _number("cold_s", request.cold_s, 0.0),
+            request.ceiling if request.ceiling <= limits.QUOTA_CEILING_CALLS_MAX else 0,
         )
         estimate = Reading(_number("used", request.used, 0.0), _number("asked", request.asked, 0.0))
-        claim = CounterClaim(session, estimate, _number("share", request.share, 0.0), request.taken)
+        share = _number("share", request.share, 0.0)
+        claim = CounterClaim(
+            session, estimate, share, request.taken, request.stand_in, request.moved, request.full
+        )
         admitted, reading = self.counters.on_take(
             (key, side), request.counter, bucket, claim, now_s
         )
         self.answers["admitted" if admitted else "rejected"] += 1
         return quota_pb2.TakeResponse(admitted=admitted, used=reading.used, asked=reading.asked)
 
-    def _led(self, service: model_pb2.ServiceKey) -> ServiceKey:
+    def _led(self, service: model_pb2.ServiceKey, *, replica_too: bool = False) -> ServiceKey:
         key = checks.service_key(service)
-        self._registry.placement.check_read(shard_of(*key), replica_too=False)
+        self._registry.placement.check_read(shard_of(*key), replica_too=replica_too)
         return key
 
     def _took_over_s(self, key: ServiceKey) -> float | None:

@@ -1,7 +1,8 @@
 """Divides shared limits among the clients that use them, on the primary of the service's shard.
 
 Pure. This is soft state: it is in no log, and a new primary rebuilds it from the clients' reports.
-Shares and demands are integers, in millionths of the limit. A report costs constant time.
+Shares and demands are integers, in millionths of the limit. Numbers of calls are given as the
+microseconds in which the limit allows them. A report costs constant time.
 
 Invariant: the shares of a limit never add up to more than the whole. A client's share therefore
 grows only after other clients have been sent smaller shares.
@@ -9,6 +10,7 @@ grows only after other clients have been sent smaller shares.
 
 from __future__ import annotations
 
+import math
 from collections import Counter, OrderedDict
 from collections.abc import Hashable
 from dataclasses import dataclass
@@ -24,9 +26,23 @@ COLD_S = 1.0
 During a cold start, the burst counts towards the rate instead of being allowed on top of it.
 """
 _UNCLAIMED = WHOLE // 10
-"""The most that a new primary may grant before any client has reported a share from the old
-primary.
-"""
+"""The part of the limit that a new primary may grant until a client reports an old share."""
+_SLACK_MIN_US = 25_000
+"""Less slack than this is noise, and is not handed out."""
+_SLACK_MAX_US = 200_000
+_SLACK_MEMORY_S = 1.0
+_SLACK_OFFERS = 2.0
+"""How many times the slack is handed out in one period of reports. Many extra calls stay unused."""
+
+
+class Usage(NamedTuple):
+    """A client's use of its share since its last report; see `ShareReport` in quota.proto."""
+
+    unused_us: int = 0
+    rejected_us: int = 0
+
+
+_NO_USAGE = Usage()
 
 
 class GrantedShare(NamedTuple):
@@ -38,10 +54,38 @@ class GrantedShare(NamedTuple):
     contended: bool
     cold: bool = False
     recovering: bool = False
+    extra_us: int = 0
 
 
 NO_GRANT = GrantedShare(0, 0, 0, contended=False)
 """The answer to a client that is leaving, or that does not fit in the table."""
+
+
+@dataclass(slots=True)
+class _Slack:
+    """The part of a limit that shares have earned lately and no call has used.
+
+    A client with few calls needs long to notice that its demand has changed, but the sum over all
+    clients shows at once that shares are in the wrong place. Clients that reject calls then get
+    extra calls, which reduce the slack when they are used.
+    """
+
+    at_s: float
+    unused_us: float = 0.0
+    rejected_us: float = 0.0
+    """The calls that all clients have rejected in about one period of reports."""
+
+    def on_usage(self, usage: Usage, now_s: float) -> int:
+        """Record a client's usage, and return its extra calls in microseconds of the limit."""
+        seconds, self.at_s = now_s - self.at_s, now_s
+        unused_us = self.unused_us * math.exp(-seconds / _SLACK_MEMORY_S) + usage.unused_us
+        self.unused_us = max(0.0, min(unused_us, _SLACK_MAX_US))
+        self.rejected_us *= math.exp(-seconds * 1000.0 / limits.QUOTA_REPORT_MS)
+        self.rejected_us += usage.rejected_us
+        if not usage.rejected_us or self.unused_us <= _SLACK_MIN_US:
+            return 0
+        offered_us = _SLACK_OFFERS * (self.unused_us - _SLACK_MIN_US)
+        return int(offered_us * usage.rejected_us / self.rejected_us)
 
 
 @dataclass(slots=True)
@@ -50,6 +94,7 @@ class _Division:
 
     recovers_until_s: float
     cold_until_s: float
+    slack: _Slack
     claimed: int = 0
     """The sum of the shares that clients report having received from an earlier primary."""
     holders: int = 0
@@ -111,6 +156,7 @@ class ShareTable:
         held: int,
         now_s: float,
         took_over_s: float | None = None,
+        usage: Usage = _NO_USAGE,
     ) -> GrantedShare:
         """Record a client's demand and return its new share.
 
@@ -146,6 +192,7 @@ class ShareTable:
             contended=division.demand > capacity,
             cold=now_s < division.cold_until_s and not division.claimed,
             recovering=now_s < division.recovers_until_s,
+            extra_us=division.slack.on_usage(usage, now_s),
         )
 
     def on_leave(self, limit: Hashable, session: bytes) -> None:
@@ -183,7 +230,8 @@ class ShareTable:
         division = self._divisions.get(limit)
         if division is None:
             recovers_until_s = _recovery_end(held, now_s, took_over_s)
-            division = self._divisions[limit] = _Division(recovers_until_s, now_s + COLD_S)
+            division = _Division(recovers_until_s, now_s + COLD_S, _Slack(now_s))
+            self._divisions[limit] = division
         division.holders += 1
         division.claimed += held
         self._per_session[session] += 1

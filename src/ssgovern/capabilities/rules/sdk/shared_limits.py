@@ -4,7 +4,8 @@ A limit of `DIVIDED_PER_S` or more without `by` is divided: each client gets a s
 do not wait for a node. Any other limit is called small: the client asks the primary about each
 call, and waits at most `QUOTA_ASK_MS` for the answer. A divided limit of up to `ASKED_PER_S_MAX` is
 also decided by the primary, call by call, while it has too many clients; the shares then decide
-only when no primary answers. The decisions are in `quota/`.
+only when no node answers. While the primary is silent, calls ask a stand-in: the first other node
+with a copy of the shard. The decisions are in `quota/`.
 
 `take` and `give_back` may run in any thread; everything else runs on the registry's loop.
 Invariant: a client whose limits see no calls sends nothing and has no task.
@@ -20,21 +21,22 @@ from contextlib import suppress
 from contextvars import Context
 from hashlib import blake2b
 from math import ceil, inf
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 from google.protobuf.message import Message
 
 from ssgovern import limits
 from ssgovern.capabilities.rules.language.model import LimitRule
-from ssgovern.capabilities.rules.quota.allowance import ADMITTED, Allowance, CallVerdict
+from ssgovern.capabilities.rules.quota.allowance import Allowance, CallVerdict
 from ssgovern.capabilities.rules.quota.counters import Reading
-from ssgovern.capabilities.rules.quota.estimates import Estimates
+from ssgovern.capabilities.rules.quota.estimates import Estimate, Estimates
 from ssgovern.capabilities.rules.quota.shares import GrantedShare
 from ssgovern.capabilities.rules.sdk.limiting import RateLimiter, Ticket
 from ssgovern.client.base import RegistryBase
 from ssgovern.client.capability import CapabilityClient
+from ssgovern.client.connecting.shard_map import NOBODY
 from ssgovern.errors import ClosedError, Retry, SsGovernError
-from ssgovern.model import ServiceKey
+from ssgovern.model import NodeId, ServiceKey
 from ssgovern.runtime.tasks import cancelled
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import quota_pb2
@@ -48,11 +50,17 @@ DIVIDED_PER_S = 100.0
 ASKED_PER_S_MAX = 1000.0
 """Above this rate, a request for each call would cost the primary too much."""
 _ASK_S = limits.QUOTA_ASK_MS / 1000.0
+_SWITCH_S = limits.QUOTA_SWITCH_MS / 1000.0
+_PATIENT_S = 5.0
+"""After a late answer from the primary, calls do not switch to the stand-in for this long.
+
+A slow primary and its stand-in would otherwise both admit calls all the time.
+"""
 _REQUEST_S = 0.5
 _HURRIED_S = 0.025
 """The pause between reports while shares are moving between clients."""
 _SILENT_S = 0.1
-"""After this long without an answer from the primary, calls stop waiting for it."""
+"""After this long without an answer from a node, calls stop waiting for it."""
 _REJECTED_S = 5.0
 """The pause after an error that a retry does not cure, such as a missing right or operation."""
 
@@ -66,33 +74,45 @@ def _kind_of(rule: LimitRule) -> type[Allowance | Estimates | RateLimiter]:
     return Estimates if rule.by or calls < DIVIDED_PER_S * per_s else Allowance
 
 
-class _Crowd:
-    """The state that a divided limit needs in order to ask the primary about each call.
+class _Crowd(NamedTuple):
+    """A divided limit that asks about each call because it has many clients."""
 
-    The limit may do so only while it has too many clients to be divided exactly.
-    """
+    allowance: Allowance
+    verdict: CallVerdict
+    """The share's verdict on the present call."""
 
-    def __init__(self, rule: LimitRule, allowance: Allowance) -> None:
-        self._allowance = allowance
-        self.estimates = Estimates(rule, is_divided=True)
-        self.by_share = ADMITTED
-        """The verdict that the local share gave for the current call."""
-        self.taken = 0
-        """The calls that the share has admitted since the last request."""
 
-    def claim(self, request: quota_pb2.TakeRequest, *, is_sent: bool) -> None:
-        """Add this client's use of its share to a request.
+class _Question(NamedTuple):
+    """One call that waits for a node's verdict."""
 
-        The primary's counter then starts from that state instead of from zero.
-        """
-        share = self._allowance.overload_share
-        request.used, request.share = (0.0, 1.0) if share is None else (request.burst, share)
-        if not self._allowance.is_cold:
-            request.cold_s = 0.0
-        if is_sent:
-            request.taken, self.taken = min(self.taken, ceil(request.calls_per_s)), 0
-        else:
-            self.taken += self.by_share.admitted
+    estimates: Estimates
+    request: quota_pb2.TakeRequest
+    ticket: Ticket
+    alone: CallVerdict
+    """The verdict if no node answers in time."""
+    share: float
+
+
+class _Silence:
+    """Measures for how long a node has left requests unanswered."""
+
+    def __init__(self) -> None:
+        self._unanswered = 0
+        self._since_s = inf
+
+    def is_long(self, now_s: float) -> bool:
+        """Whether calls should stop waiting for the node."""
+        return now_s >= self._since_s + _SILENT_S
+
+    def on_sent(self, now_s: float) -> None:
+        """Record a request."""
+        self._unanswered += 1
+        self._since_s = min(self._since_s, now_s)
+
+    def on_ended(self, now_s: float, *, is_silent: bool) -> None:
+        """Record the end of a request. With `is_silent`, the silence is long until the next end."""
+        self._unanswered -= 1
+        self._since_s = -inf if is_silent else now_s if self._unanswered else inf
 
 
 class SharedLimits:
@@ -111,13 +131,14 @@ class SharedLimits:
         self._tasks: dict[asyncio.Task[None], None] = {}
         self._active: dict[bytes, Allowance] = {}
         self._is_reporting = False
-        self._unanswered = 0
-        self._awaited_since_s: float | None = None
-        """When the current wait for the primary began; None if it has answered every request.
-
-        An answer restarts the wait. A failed request moves this time into the past, so that the
-        primary is treated as not responding.
-        """
+        self._questions = 0
+        self._primary_silence, self._stand_in_silence = _Silence(), _Silence()
+        self._last_asked = NOBODY
+        """The primary to which the last call was sent. No call is sent to a silent primary."""
+        self._is_probing = False
+        self._patient_until_s = 0.0
+        """Until this time the primary is known to be slow, so a late answer is no sign of death."""
+        self._no_stand_in_until_s = 0.0
         self._paused_until_s = 0.0
         self._fault = ""
 
@@ -206,8 +227,10 @@ class SharedLimits:
         with self.lock:
             sent_s = self.now_s()
             for name, allowance in batch:
-                demand, held, leaves = allowance.report(sent_s)
-                request.reports.add(limit=name, demand=demand, held=held, leaves=leaves)
+                demand, held, leaves, usage = allowance.report(sent_s)
+                request.reports.add(
+                    limit=name, demand=demand, held=held, leaves=leaves, **usage._asdict()
+                )
         response = await self._request("share", request, quota_pb2.SharesResponse)
         grants = [] if response is None else response.grants[:]
         with self.lock:
@@ -230,65 +253,137 @@ class SharedLimits:
     ) -> CallVerdict | Ticket:
         """Decide on one call under a small limit. The caller holds the lock."""
         now_s = self.now_s()
-        estimate, bucket = estimates.of(counter, now_s), estimates.bucket
-        since_s = self._awaited_since_s
-        is_silent = since_s is not None and now_s - since_s >= _SILENT_S
-        may_send = now_s >= self._paused_until_s and self._unanswered < (
-            1 if is_silent else limits.QUOTA_CLIENT_REQUESTS_MAX
-        )
-        if not is_silent and (rejection := estimates.certain_rejection(estimate)):
+        estimate = estimates.of(counter, now_s)
+        may_send = now_s >= self._paused_until_s
+        is_silent = self._primary_silence.is_long(now_s)
+        if is_silent and may_send and not self._is_probing:
+            self._is_probing = True
+            self._start(self._probe)
+        is_alone = is_silent and not self._may_stand_in(estimates, now_s)
+        if not is_alone and (rejection := estimates.certain_rejection(estimate)):
             return rejection
-        request = quota_pb2.TakeRequest(
-            service=key_to_wire(self.service),
-            counter=counter,
-            calls_per_s=bucket.calls_per_s,
-            burst=bucket.burst,
-            wait_s=bucket.wait_s,
-            used=estimate.used_alone if estimate.asked else 0.0,
-            asked=estimate.asked,
-            share=estimate.share,
-            cold_calls=bucket.cold_calls,
-            cold_s=bucket.cold_s,
-        )
-        alone = estimates.take_alone(estimate) if crowd is None else crowd.by_share
-        if crowd is not None:
-            crowd.claim(request, is_sent=may_send)
-        if not may_send:
+        request = _request_for(estimates, counter, estimate, crowd)
+        alone = estimates.take_alone(estimate) if crowd is None else crowd.verdict
+        if is_alone or not may_send or self._questions >= limits.QUOTA_CLIENT_REQUESTS_MAX:
+            estimate.on_decided_alone(alone)
             return alone
-        # While the primary does not respond, send one request at a time and let no call wait.
-        ticket = None if is_silent else Ticket(_ASK_S + bucket.wait_s, alone.admitted)
-        self._unanswered += 1
-        if since_s is None:
-            self._awaited_since_s = now_s
-        self._start(lambda: self._take(estimates, request, ticket, alone))
-        return alone if ticket is None else ticket
+        ticket = Ticket(_ASK_S + request.wait_s, alone.admitted)
+        share = estimate.share if crowd is None else crowd.allowance.share
+        self._questions += 1
+        self._start(lambda: self._decide(_Question(estimates, request, ticket, alone, share)))
+        return ticket
 
-    async def _take(
-        self,
-        estimates: Estimates,
-        request: quota_pb2.TakeRequest,
-        ticket: Ticket | None,
-        alone: CallVerdict,
-    ) -> None:
-        # The ticket's time-out includes the rule's `wait`, so it is too long for the primary's
-        # answer. Limit the wait for that answer with a separate timer.
+    def _may_stand_in(self, estimates: Estimates, now_s: float) -> bool:
+        return (
+            estimates.alone == "last-share"
+            and now_s >= self._no_stand_in_until_s
+            and not self._stand_in_silence.is_long(now_s)
+        )
+
+    def _stand_in(self) -> NodeId:
+        """Return the node that counts in place of the silent primary, or 0 if there is none."""
+        copies = self._client.copies_of(self._home)
+        return next((node for node in copies if node != self._last_asked), NOBODY)
+
+    async def _decide(self, question: _Question) -> None:
+        ticket = question.ticket
+        # The ticket's time-out includes the rule's `wait`, so it is too long for a node's answer.
         timer = None
-        if ticket is not None and request.wait_s:
-            timer = self._loop.call_later(_ASK_S, self._settle, ticket, alone)
-        response = await self._request("take", request, quota_pb2.TakeResponse)
+        if question.request.wait_s:
+            timer = self._loop.call_later(_ASK_S, self._settle, ticket, question.alone)
+        question.request.service.CopyFrom(key_to_wire(self.service))
+        verdict = None
+        if not self._primary_silence.is_long(self.now_s()):
+            verdict = await self._ask_primary(question)
+        if verdict is None:
+            verdict = await self._ask_stand_in(question)
         with self.lock:
-            now_s, verdict = self.now_s(), alone
-            self._unanswered -= 1
-            if response is None:
-                self._awaited_since_s = now_s - _SILENT_S
-            else:
-                self._awaited_since_s = now_s if self._unanswered else None
-                estimates.on_answer(request.counter, Reading(response.used, response.asked), now_s)
-                verdict = CallVerdict(response.admitted, estimates.bucket.delay_s(response.used))
+            self._questions -= 1
         if timer is not None:
             timer.cancel()
-        if ticket is not None and (timer is None or now_s < timer.when()):
+        if timer is None or self.now_s() < timer.when():
             self._settle(ticket, verdict)
+
+    async def _ask_primary(self, question: _Question) -> CallVerdict | None:
+        """Return the primary's verdict, or None if the stand-in may still decide in time."""
+        node = self._last_asked = self._client.primary_of(self._home)
+        with self.lock:
+            now_s = self.now_s()
+            estimate = self._address(question, node, now_s)
+            question.request.taken = min(estimate.taken, ceil(question.request.burst))
+            estimate.taken = 0
+            self._primary_silence.on_sent(now_s)
+            may_switch = (
+                now_s >= self._patient_until_s
+                # A limit that allows less than a call during the wait loses nothing by waiting.
+                and question.request.calls_per_s * _ASK_S >= 1.0
+                and self._may_stand_in(question.estimates, now_s)
+                and bool(self._stand_in())
+            )
+        response = None
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_SWITCH_S if may_switch else None):
+                response = await self._request("take", question.request, quota_pb2.TakeResponse)
+        with self.lock:
+            self._primary_silence.on_ended(self.now_s(), is_silent=response is None)
+            if response is not None:
+                if self.now_s() > now_s + _SWITCH_S:
+                    self._patient_until_s = self.now_s() + _PATIENT_S
+                return self._verdict(question, node, response)
+        return None if may_switch else question.alone
+
+    async def _ask_stand_in(self, question: _Question) -> CallVerdict:
+        node, request, response = self._stand_in(), question.request, None
+        with self.lock:
+            now_s = self.now_s()
+            estimate = self._address(question, node, now_s)
+            request.stand_in, request.taken = True, 0
+            if not self._may_stand_in(question.estimates, now_s):
+                estimate.on_decided_alone(question.alone)
+                return question.alone
+            self._stand_in_silence.on_sent(now_s)
+        try:
+            response = await self._client.ask_node(
+                node, f"take-at-{self._side}", request, quota_pb2.TakeResponse, timeout=_REQUEST_S
+            )
+        except SsGovernError as error:
+            _logger.debug("no node stands in for the limits of %s: %s", self.service, error)
+        with self.lock:
+            self._stand_in_silence.on_ended(self.now_s(), is_silent=False)
+            if response is None:
+                self._no_stand_in_until_s = self.now_s() + _REQUEST_S
+                estimate.on_decided_alone(question.alone)
+                return question.alone
+            estimate.taken += response.admitted
+            return self._verdict(question, node, response)
+
+    def _address(self, question: _Question, node: NodeId, now_s: float) -> Estimate:
+        """Complete a request for a node, which may have to continue another node's counter."""
+        request = question.request
+        estimate = question.estimates.of(request.counter, now_s)
+        if estimate.node and estimate.node != node:
+            request.moved, request.full = True, now_s < estimate.full_until_s
+            request.used, request.share = estimate.used, question.share
+        return estimate
+
+    def _verdict(
+        self, question: _Question, node: NodeId, response: quota_pb2.TakeResponse
+    ) -> CallVerdict:
+        reading = Reading(response.used, response.asked)
+        question.estimates.on_answer(question.request.counter, reading, self.now_s(), node)
+        return CallVerdict(response.admitted, question.estimates.bucket.delay_s(response.used))
+
+    async def _probe(self) -> None:
+        """Find out whether a primary answers again, with a request that counts nothing."""
+        request = quota_pb2.SharesRequest(service=key_to_wire(self.service))
+        with self.lock:
+            self._primary_silence.on_sent(self.now_s())
+        response = await self._request("share", request, quota_pb2.SharesResponse)
+        with self.lock:
+            self._is_probing = False
+            self._primary_silence.on_ended(self.now_s(), is_silent=response is None)
+            if response is not None and self._client.primary_of(self._home) == self._last_asked:
+                self._patient_until_s = self.now_s() + _PATIENT_S
 
     def _settle(self, ticket: Ticket, verdict: CallVerdict) -> None:
         if verdict.admitted and verdict.delay_s:
@@ -298,11 +393,39 @@ class SharedLimits:
             ticket.settle(verdict.admitted)
 
 
-def _crowd_of(rule: LimitRule, state: object) -> _Crowd | None:
+def _request_for(
+    estimates: Estimates, counter: bytes, estimate: Estimate, crowd: _Crowd | None
+) -> quota_pb2.TakeRequest:
+    """Describe a counter and this client's use of it, from which a node can restore it."""
+    bucket = estimates.bucket
+    request = quota_pb2.TakeRequest(
+        counter=counter,
+        calls_per_s=bucket.calls_per_s,
+        burst=bucket.burst,
+        wait_s=bucket.wait_s,
+        used=estimate.used_alone if estimate.asked else 0.0,
+        asked=estimate.asked,
+        share=estimate.share,
+        cold_calls=bucket.cold_calls,
+        cold_s=bucket.cold_s,
+        ceiling=bucket.ceiling,
+    )
+    if crowd is not None:
+        allowance = crowd.allowance
+        request.used, request.share = (
+            (bucket.burst, allowance.share) if allowance.is_overloaded else (0.0, 1.0)
+        )
+        if not allowance.is_cold:
+            request.cold_s = 0.0
+    return request
+
+
+def _crowd_estimates(rule: LimitRule, state: object) -> Estimates | None:
+    """Return the estimates of a divided limit that asks per call while it has many clients."""
     assert rule.rate is not None, "only rate limits are shared"
     calls, per_s = rule.rate
     if isinstance(state, Allowance) and calls <= ASKED_PER_S_MAX * per_s:
-        return _Crowd(rule, state)
+        return Estimates(rule, is_divided=True)
     return None
 
 
@@ -313,7 +436,7 @@ class SharedLimiter:
         self._shared = shared
         self._name = blake2b(rule.id.encode(errors="replace"), digest_size=16).digest()
         self._state = _kind_of(rule)(rule)
-        self._crowd = _crowd_of(rule, self._state)
+        self._estimates = _crowd_estimates(rule, self._state)
 
     def __repr__(self) -> str:
         return f"<SharedLimiter {self._state!r}>"
@@ -343,14 +466,14 @@ class SharedLimiter:
     def _take_divided(self, allowance: Allowance) -> CallVerdict | Ticket:
         # Count every call against the local share too, so that the share can take over from the
         # primary's counter at any moment.
-        verdict, crowd = allowance.take(self._shared.now_s()), self._crowd
-        if crowd is None:
+        now_s = self._shared.now_s()
+        verdict, estimates = allowance.take(now_s), self._estimates
+        if estimates is None:
             return verdict
-        if not (allowance.is_crowded and allowance.may_ask):
-            crowd.taken += verdict.admitted
+        if not allowance.is_crowded:
+            estimates.of(self._name, now_s).on_decided_alone(verdict)
             return verdict
-        crowd.by_share = verdict
-        return self._shared.ask(crowd.estimates, self._name, crowd)
+        return self._shared.ask(estimates, self._name, _Crowd(allowance, verdict))
 
     def give_back(self, _key: str, /) -> None:
         """Undo an admission. A call that the primary has counted stays counted."""
@@ -366,7 +489,7 @@ class SharedLimiter:
                 self._state.configure(rule)
             else:
                 self._state = kind(rule)
-            self._crowd = _crowd_of(rule, self._state)
+            self._estimates = _crowd_estimates(rule, self._state)
 
     def close(self) -> None:
         """Do nothing: the share is returned automatically once the limit sees no more calls."""

@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import random
+from bisect import bisect_left
+from collections import defaultdict
+from itertools import accumulate
 from typing import Any
 
 import pytest
@@ -10,6 +14,7 @@ from hypothesis import strategies as st
 
 from ssgovern import limits
 from ssgovern.capabilities.rules.language.model import LimitRule, Rate
+from ssgovern.capabilities.rules.quota import shares
 from ssgovern.capabilities.rules.quota.allowance import Allowance
 from ssgovern.capabilities.rules.quota.counters import Bucket, CounterClaim, CounterTable, Reading
 from ssgovern.capabilities.rules.quota.estimates import Estimates
@@ -178,3 +183,58 @@ def test_a_client_that_misses_answers_keeps_its_share_reserved() -> None:
     assert table.on_report("l", b"b", WHOLE, 0, 0.1).share == 0
     table.on_report("l", b"a", WHOLE, HALF, 0.2)
     assert table.on_report("l", b"b", WHOLE, 0, 0.2).share == HALF
+
+
+def test_a_moved_counter_keeps_its_schedule_and_waits_for_its_clients() -> None:
+    """It has room at the same times as before, and reserves absent clients' rate only later."""
+    table, bucket = CounterTable(), Bucket(10.0, 10.0)
+    claim = CounterClaim(b"a", Reading(6.55), 0.5, stand_in=True, moved=True, full=True)
+    times = [at for at in range(1000) if table.on_take("o", b"k", bucket, claim, at / 100)[0]]
+    assert times[:5] == [6, 16, 26, 41, 61]
+    assert times[-1] - times[-2] == 20, "a stand-in never gets the rate of absent clients"
+
+
+@pytest.mark.parametrize(("ceiling", "most"), [(51, range(51, 52)), (0, range(52, 60))])
+def test_the_ceiling_removes_the_peaks_of_random_overload(ceiling: int, most: range) -> None:
+    """No second has more calls than the ceiling, and the mean stays at the rate."""
+    table, bucket, rng = CounterTable(), Bucket(50.0, 50.0, ceiling=ceiling), random.Random(0)
+    calls = accumulate(rng.expovariate(150.0) for _ in range(4000))
+    times = [at for at in calls if table.on_take("o", b"k", bucket, CounterClaim(), at)[0]]
+    seconds = [bisect_left(times, at + 1) - index for index, at in enumerate(times) if 9 < at < 24]
+    assert max(seconds) in most
+    assert sum(10 <= at < 20 for at in times) == pytest.approx(500, abs=2)
+
+
+def _worst_second_of_a_jump(rate: int, clients: int) -> float:
+    """Move 1.2 times the limit from one half of the clients to the other half."""
+    table, rng, half = ShareTable(), random.Random(0), clients // 2
+    allowances = [Allowance(rule(rate)) for _ in range(clients)]
+    reporting: defaultdict[int, list[int]] = defaultdict(list)
+    times = []
+    for ms in range(4500):
+        now_s, left = ms / 1000, 1.28 * rate / 1000
+        while (left := left - rng.expovariate(1.0)) > 0:
+            number = rng.randrange(half) + half * ((now_s >= 3.0) != (rng.random() < 0.03))
+            if not allowances[number].is_active:
+                reporting[ms].append(number)
+            if allowances[number].take(now_s).admitted:
+                times.append(now_s)
+        for number in reporting.pop(ms, ()):
+            each, session = allowances[number], bytes([number])
+            demand, held, leaves, usage = each.report(now_s)
+            if leaves:
+                table.on_leave("l", session)
+                each.on_left()
+                continue
+            grant = table.on_report("l", session, demand, held, now_s, usage=usage)
+            each.on_grant(grant, now_s, now_s)
+            reporting[ms + (25 if each.is_hurried or each.is_new else 100)].append(number)
+    starts = [step / 20 for step in range(40, 70)]
+    return min(bisect_left(times, at + 1) - bisect_left(times, at) for at in starts) / rate
+
+
+def test_many_small_shares_follow_a_jump_of_demand(monkeypatch: pytest.MonkeyPatch) -> None:
+    """With 20 calls a second for each client, 80 % are admitted, but not without extra calls."""
+    assert _worst_second_of_a_jump(2000, 100) >= 0.8
+    monkeypatch.setattr(shares, "_SLACK_OFFERS", 0.0)
+    assert _worst_second_of_a_jump(2000, 100) < 0.7

@@ -35,7 +35,7 @@ TAKE: dict[str, Any] = {"service": SERVICE, "counter": b"k", "calls_per_s": 1.0,
 @pytest.fixture(autouse=True)
 def _patient(monkeypatch: pytest.MonkeyPatch) -> None:
     """Wait for the node however loaded the machine is."""
-    for name in ("_ASK_S", "_SILENT_S", "_REQUEST_S"):
+    for name in ("_ASK_S", "_SWITCH_S", "_SILENT_S", "_REQUEST_S"):
         monkeypatch.setattr(shared_limits, name, 60.0)
 
 
