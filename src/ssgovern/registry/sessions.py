@@ -261,6 +261,11 @@ class SessionTable:
         """Time without a heartbeat after which a session expires."""
         return self._timing.ttl_ms
 
+    @property
+    def quiet_ms(self) -> int:
+        """The longer heartbeat interval that `set_quiet` grants."""
+        return self._timing.quiet_ms
+
     def ids(self) -> Iterable[SessionId]:
         """Return the ids of all sessions, in no order."""
         return self._sessions.keys()

@@ -8,7 +8,7 @@ unsent bytes are all bounded.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from functools import cache, lru_cache
+from functools import lru_cache
 from itertools import count
 from typing import Any, Protocol
 
@@ -100,6 +100,8 @@ class ConnectionHost(Protocol):
     stopping: bool
     heartbeat_body: bytes
     """An encoded HeartbeatResponse."""
+    quiet_heartbeat_body: bytes
+    """An encoded HeartbeatResponse that grants the longer heartbeat interval."""
     heartbeats: int
     """Number of heartbeats received."""
 
@@ -343,8 +345,10 @@ class NativeConnection(FrameConnection):
         # Recognise the usual body by comparing bytes instead of decoding it. With cold CPU caches,
         # decoding makes a heartbeat about 50% more expensive.
         wanted = body == _ONLY_FOLLOWS or decode(native_pb2.HeartbeatRequest, body).only_follows
-        quiet_ms = self.host.registry.sessions.set_quiet(session, wanted=wanted)
-        self.reply(_HEARTBEAT, request_id, self.host.heartbeat_body + _encode_grant(quiet_ms))
+        host = self.host
+        quiet_ms = host.registry.sessions.set_quiet(session, wanted=wanted)
+        response = host.quiet_heartbeat_body if quiet_ms else host.heartbeat_body
+        self.reply(_HEARTBEAT, request_id, response)
 
     def _on_push(self, kind: int, type_: int, body: bytes) -> None:
         """Handle a non-request frame. Clients may push only heartbeats and applied positions."""
@@ -713,12 +717,6 @@ def _shared_features(features: str) -> str:
     `sys.intern` would be unbounded: Python 3.12 never frees an interned string.
     """
     return features
-
-
-@cache
-def _encode_grant(quiet_ms: int) -> bytes:
-    """Encode the `quiet_ms` field, for appending to an encoded HeartbeatResponse."""
-    return native_pb2.HeartbeatResponse(quiet_ms=quiet_ms).SerializeToString()
 
 
 Handler = Callable[[NativeConnection, ServerSession, int, bytes], None]

@@ -108,6 +108,8 @@ class NativeServer:
         self.stopping = False
         self._hello = hello
         self.observing = activity.ActivityRequests(registry, life, NodeId(hello.node_id))
+        self.quiet_ms = registry.sessions.quiet_ms
+        """The heartbeat interval of quiet sessions. The C twin of `handle` reads it here."""
         self.set_map_version(hello.map_version)
         self._cluster_status = cluster_status
         self._cluster_command = cluster_command
@@ -193,7 +195,10 @@ class NativeServer:
     def set_map_version(self, version: int) -> None:
         """Set the shard map version sent in hello and heartbeat responses."""
         self._hello.map_version = version
-        self.heartbeat_body = native_pb2.HeartbeatResponse(map_version=version).SerializeToString()
+        response = native_pb2.HeartbeatResponse(map_version=version)
+        self.heartbeat_body = response.SerializeToString()
+        response.quiet_ms = self.quiet_ms
+        self.quiet_heartbeat_body = response.SerializeToString()
 
     def stop_accepting(self) -> None:
         """Reject new connections and new requests."""

@@ -2,13 +2,18 @@
 // the twin of `NativeConnection.handle`.
 #include "twins.h"
 
+#include <string.h>
+
 #include "frames.h"
 #include "heartbeat.h"
 #include "sockets.h"
 
+// `connection._ONLY_FOLLOWS`.
+static const uint8_t ONLY_FOLLOWS[] = {0x08, 0x01};
+
 static bool is_lone_heartbeat(PyObject *connection, Span bytes, Frame *frame) {
     Span unread;
-    return bytes.size == FRAME_HEADER_BYTES && parse_frame(&bytes, 0, frame) &&
+    return parse_frame(&bytes, sizeof ONLY_FOLLOWS, frame) && bytes.size == 0 &&
            frame->type == TYPE_HEARTBEAT &&
            (frame->kind == KIND_PUSH || frame->kind == KIND_REQUEST) &&
            is_a(connection, &NativeConnection.class) &&
@@ -22,19 +27,30 @@ static bool has_session(PyObject *connection) {
            get(connection, NativeConnection.transport) != Py_None;
 }
 
-// Whether the usual response is due, and no other has to be sent before it.
+// Whether no other response has to be sent first.
 static bool is_answered_at_once(PyObject *connection) {
-    PyObject *session = get(connection, NativeConnection.session);
     PyObject *output = get(connection, NativeConnection._output);
-    uint64_t quiet_ms;
-    return as_number(get(session, ServerSession.quiet_ms), &quiet_ms) && quiet_ms == 0 &&
-           PyList_CheckExact(output) && PyList_Size(output) == 0 &&
+    return PyList_CheckExact(output) && PyList_Size(output) == 0 &&
            get(connection, NativeConnection._write_paused) == Py_False;
+}
+
+// Whether the heartbeat asks for the interval that its session already has. Returns -1 with an
+// exception set if the host has no `quiet_ms`.
+static int keeps_interval(PyObject *connection, Span body) {
+    PyObject *session = get(connection, NativeConnection.session);
+    uint64_t quiet_ms, granted_ms;
+    if (!as_number(get(session, ServerSession.quiet_ms), &quiet_ms)) return 0;
+    if (quiet_ms == 0) return body.size == 0;
+    if (body.size != sizeof ONLY_FOLLOWS || memcmp(body.at, ONLY_FOLLOWS, body.size) != 0) return 0;
+    OWNED granted = PyObject_GetAttr(get(connection, NativeConnection.host), names.quiet_ms);
+    return granted == NULL ? -1 : as_number(granted, &granted_ms) && granted_ms == quiet_ms;
 }
 
 int find_usual_heartbeat(PyObject *connection, Span received, Frame *frame) {
     if (!is_lone_heartbeat(connection, received, frame)) return 0;
     if (!has_session(connection) || !is_answered_at_once(connection)) return 0;
+    int is_kept = keeps_interval(connection, frame->body);
+    if (is_kept <= 0) return is_kept;
     OWNED transport = Py_NewRef(get(connection, NativeConnection.transport));
     OWNED is_closing = CALL(transport, names.is_closing);
     return is_closing == NULL ? -1 : is_closing == Py_False;
@@ -53,7 +69,8 @@ bool renew_session(PyObject *connection) {
 bool answer_heartbeat(PyObject *connection, const Frame *frame) {
     if (frame->kind == KIND_PUSH) return true;
     OWNED transport = Py_NewRef(get(connection, NativeConnection.transport));
-    OWNED response = PyObject_GetAttr(get(connection, NativeConnection.host), names.heartbeat_body);
+    PyObject *name = frame->body.size == 0 ? names.heartbeat_body : names.quiet_heartbeat_body;
+    OWNED response = PyObject_GetAttr(get(connection, NativeConnection.host), name);
     Span body;
     if (response == NULL || !as_span(response, &body)) return raise_unexpected(response);
     OWNED encoded = new_response_frame(TYPE_HEARTBEAT, frame->request_id, body);

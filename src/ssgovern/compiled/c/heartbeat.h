@@ -4,7 +4,7 @@
 #include "objects.h"
 #include "parse.h"
 
-// Whether a read is one heartbeat of a live session, which needs no response or the usual one.
+// Whether a read is one heartbeat of a live session, which keeps that session's interval.
 // Returns -1 with an exception set if the transport raises.
 int find_usual_heartbeat(PyObject *connection, Span received, Frame *frame);
 

@@ -98,4 +98,5 @@
     X(get_write_buffer_size) X(handle) X(heartbeat_body) \
     X(heartbeats) X(in_flight) X(is_closing) X(is_needed) \
     X(now_ms) X(on_frame) X(on_outcome) X(pop) X(popleft) X(propose) X(pushes) \
+    X(quiet_heartbeat_body) X(quiet_ms) \
     X(registrations) X(registry) X(reply) X(retains) X(sessions) X(touch) X(unpark) X(write)
