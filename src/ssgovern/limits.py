@@ -246,13 +246,21 @@ for up to `CLIENT_READ_PAUSE_MS_MAX` after each iteration of the event loop.
 """
 CLIENT_READ_FREE_BYTES = 512
 """A read up to this size, such as a heartbeat or a single request, is never queued."""
-PARKING_CONNECTIONS_MIN = 2_000
+PARKING_HEARTBEATS_PER_S_MIN = 100
+"""A node parks idle connections (`api.native.parking`) only from this heartbeat rate on."""
 PARKED_AFTER_READS = 2
-PARKED_POLL_MS = 10
-"""Settings for parking idle connections (`api.native.parking`).
+PARKED_AFTER_READS_MAX = 64
+"""A connection is parked after this many idle reads in a row.
 
-Once a node has `PARKING_CONNECTIONS_MIN` connections, it parks a connection after
-`PARKED_AFTER_READS` idle reads in a row. It reads parked connections every `PARKED_POLL_MS`.
+The number doubles whenever a request has waited in the parked socket, so that a client that sends a
+request every few seconds soon stays in the event loop.
+"""
+PARKED_HEARTBEATS_PER_POLL = 14
+PARKED_POLL_MS_MIN = 10
+PARKED_POLL_MS_MAX = 60
+"""A node reads its parked connections as often as this many heartbeats arrive, within these bounds.
+
+The period is also the longest time that a request waits in a parked socket.
 """
 PARKED_POSTPONED_MS_MAX = 200
 """How long a push to more than `FAN_OUT_SLICE` subscribers may keep parked connections unread.

@@ -121,7 +121,8 @@ def hot_path(request: pytest.FixtureRequest) -> Iterator[None]:
 
 @pytest.fixture(params=[uvloop.new_event_loop, asyncio.SelectorEventLoop], ids=["uvloop", "plain"])
 def run(request: pytest.FixtureRequest, hot_path: None, monkeypatch: pytest.MonkeyPatch) -> Run:
-    monkeypatch.setattr(limits, "PARKING_CONNECTIONS_MIN", 1)
+    monkeypatch.setattr(limits, "PARKING_HEARTBEATS_PER_S_MIN", 0)
+    monkeypatch.setattr(limits, "PARKED_POLL_MS_MAX", limits.PARKED_POLL_MS_MIN)
 
     async def main(body: Body) -> None:
         errors: list[object] = []
@@ -251,11 +252,48 @@ def test_a_small_node_parks_nothing(run: Run, monkeypatch: pytest.MonkeyPatch) -
 
     async def body(node: PortNode) -> None:
         client = await node.parked()
-        monkeypatch.setattr(limits, "PARKING_CONNECTIONS_MIN", 2)
+        monkeypatch.setattr(limits, "PARKING_HEARTBEATS_PER_S_MIN", 1)
         node.server.parking.unpark(client.connection)
-        for _ in range(2 * limits.PARKED_AFTER_READS):
+        for _ in range(client.connection.parked_after_reads):
             await client.beat()
         assert not client.is_parked
+
+    run(body)
+
+
+def test_a_delayed_request_postpones_the_next_parking(run: Run) -> None:
+    """A request right behind a heartbeat also returns the connection to its transport."""
+
+    async def body(node: PortNode) -> None:
+        client = await node.parked()
+        client.socket.sendall(HEARTBEAT_PUSH + request(MessageType.STATUS, 8))
+        assert await client.answered(1) == [8]
+        for _ in range(2 * limits.PARKED_AFTER_READS):
+            assert not client.is_parked
+            await client.beat()
+        assert client.is_parked
+        client.socket.sendall(HEARTBEAT_PUSH + request(MessageType.HEARTBEAT, 9))
+        assert await client.answered(1) == [9]
+        assert client.is_parked
+
+    run(body)
+
+
+def test_an_exception_leaves_no_request_of_its_batch_unread(run: Run) -> None:
+    """The event loop's handler receives the exception, and the transports read the rest."""
+
+    def fail(*_: object) -> None:
+        raise OSError("planted")
+
+    async def body(node: PortNode) -> None:
+        errors: list[object] = []
+        asyncio.get_running_loop().set_exception_handler(lambda _, error: errors.append(error))
+        failing, other = await node.parked("a"), await node.parked("b")
+        node.server.handlers = {MessageType.STATUS: fail}
+        failing.socket.sendall(request(MessageType.STATUS, 1))
+        other.socket.sendall(request(MessageType.HEARTBEAT, 2))
+        assert await other.answered(1) == [2]
+        await until(lambda: errors)
 
     run(body)
 

@@ -207,6 +207,7 @@ class NativeConnection(FrameConnection):
         "host",
         "in_flight",
         "nonce",
+        "parked_after_reads",
         "principal",
         "session",
         "subscriptions",
@@ -222,7 +223,9 @@ class NativeConnection(FrameConnection):
         It is None for simulated and TLS connections.
         """
         self._idle_reads = 0
-        """How many reads in a row contained heartbeats or applied positions."""
+        """How many reads in a row contained only heartbeats and applied positions."""
+        self.parked_after_reads = limits.PARKED_AFTER_READS
+        """How many such reads make the connection idle."""
         self._output: list[bytes] = []
         self._output_bytes = 0
         self._reading = False
@@ -261,7 +264,7 @@ class NativeConnection(FrameConnection):
             return
         self.handle(data)
         self._idle_reads = self._idle_reads + 1 if is_idle_read(data) else 0
-        if self._idle_reads == limits.PARKED_AFTER_READS:
+        if self._idle_reads >= self.parked_after_reads:
             self._idle_reads = 0
             self.host.idle(self)
 

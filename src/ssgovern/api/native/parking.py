@@ -5,8 +5,11 @@ handling it. So a connection that sends only heartbeats and applied positions is
 transport stops reading, and a timer reads all parked sockets that are ready. Other input, the end
 of the stream or an error returns the connection to its transport. Writing is not affected.
 
+A poll costs as much as about twenty heartbeats, so a node with fewer heartbeats polls less often.
+A heartbeat then costs about the same, however many nodes share the clients.
+
 Only sockets without TLS are parked, and only on Linux. To the rest of the node, parking looks like
-a network delay of up to `limits.PARKED_POLL_MS`.
+a network delay of up to `limits.PARKED_POLL_MS_MAX`.
 
 Invariant: a socket is read either by its transport or here, so its bytes are handled in order.
 """
@@ -35,18 +38,26 @@ class Parkable(Protocol):
 
     transport: asyncio.Transport | None
     descriptor: int | None
+    parked_after_reads: int
 
     def handle(self, data: bytes) -> None:
         """Handle bytes that the client sent."""
 
 
 def is_idle_read(received: bytes) -> bool:
-    """Whether `received` is short and begins with a heartbeat or applied positions.
+    """Whether `received` is short and holds only heartbeats and applied positions.
 
-    A short read means that the socket has no more data. The frame is not validated, because a wrong
-    result here only delays the next read from that client.
+    A short read means that the socket has no more data. The frames are not validated, because a
+    wrong guess only delays that client's next read.
     """
-    return len(received) < _READ_BYTES and received[6:8] in _IDLE_TYPES
+    if len(received) >= _READ_BYTES:
+        return False
+    at = 0
+    while received[at + 6 : at + 8] in _IDLE_TYPES:
+        at += 4 + int.from_bytes(received[at : at + 4])
+        if at == len(received):
+            return True
+    return False
 
 
 class Parking:
@@ -60,12 +71,29 @@ class Parking:
         self._is_overdue = False
         """Whether the last poll was skipped."""
         self._epoll: select.epoll | None = None
+        self._heartbeats = 0
+        self._counted_at_s = self._loop.time()
+        self._heartbeats_per_s = 0.0
 
     def __len__(self) -> int:
         return len(self._parked)
 
+    @property
+    def poll_ms(self) -> float:
+        """The time between two reads of the parked connections."""
+        batch_ms = 1000.0 * limits.PARKED_HEARTBEATS_PER_POLL / max(self._heartbeats_per_s, 1.0)
+        return min(max(batch_ms, limits.PARKED_POLL_MS_MIN), limits.PARKED_POLL_MS_MAX)
+
+    def measure_rate(self, heartbeats: int, now_s: float) -> None:
+        """Update the heartbeat rate from the port's total count. Call about once a second."""
+        if now_s > self._counted_at_s:
+            self._heartbeats_per_s = (heartbeats - self._heartbeats) / (now_s - self._counted_at_s)
+            self._heartbeats, self._counted_at_s = heartbeats, now_s
+
     def maybe_park(self, connection: Parkable) -> None:
-        """Park a connection whose transport is reading, unless its socket is unsuitable."""
+        """Park a connection whose transport is reading, if that is possible and saves time."""
+        if self._heartbeats_per_s < limits.PARKING_HEARTBEATS_PER_S_MIN:
+            return
         transport, descriptor = connection.transport, connection.descriptor
         if transport is None or transport.is_closing():
             return
@@ -92,6 +120,8 @@ class Parking:
         assert self._epoll is not None, "polling continues while connections are parked"
         del self._parked[descriptor]
         self._epoll.unregister(descriptor)
+        doubled = 2 * connection.parked_after_reads
+        connection.parked_after_reads = min(doubled, limits.PARKED_AFTER_READS_MAX)
         if connection.transport is not None:
             connection.transport.resume_reading()
 
@@ -109,7 +139,7 @@ class Parking:
             self._postponed_until_s = 0.0
 
     def _poll_later(self, epoll: select.epoll) -> None:
-        self._loop.call_later(limits.PARKED_POLL_MS / 1000.0, self._poll, epoll)
+        self._loop.call_later(self.poll_ms / 1000.0, self._poll, epoll)
 
     def _poll(self, epoll: select.epoll) -> None:
         if not self._parked:
@@ -124,7 +154,15 @@ class Parking:
         # whenever the event loop is slow.
         for _ in range(len(self._parked) // _EVENTS_MAX + 1):
             ready = epoll.poll(0, _EVENTS_MAX)
-            self._read(ready)
+            try:
+                self._read(ready)
+            except Exception:
+                # The epoll reports each arrival only once, so the rest of this batch would stay
+                # unread. The transports read it instead.
+                for descriptor in dict(ready):
+                    if descriptor in self._parked:
+                        self.unpark(self._parked[descriptor])
+                raise
             if len(ready) < _EVENTS_MAX:
                 break
 
@@ -139,6 +177,7 @@ class Parking:
                 # An error or the end of the stream is left for the transport to read and report.
                 received = os.read(descriptor, _READ_BYTES) if events == select.EPOLLIN else b""
             except OSError:
+                # The kernel returns waiting data before any error, so no error is lost here.
                 received = b""
             if not is_idle_read(received):
                 self.unpark(connection)

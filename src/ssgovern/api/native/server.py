@@ -238,6 +238,7 @@ class NativeServer:
     def sweep(self) -> None:
         """Close connections that sent no hello or stopped reading. Call about once a second."""
         now_ms = self.now_ms()
+        self.parking.measure_rate(self.heartbeats, now_ms / 1000.0)
         self.access.expire_tokens()
         if self._rights_due:
             self._rights_due = False
@@ -350,7 +351,7 @@ class NativeServer:
 
     def idle(self, connection: NativeConnection) -> None:
         # Never park a connection without a session: it may yet be handed over to the peer acceptor.
-        if len(self) >= limits.PARKING_CONNECTIONS_MIN and connection.session is not None:
+        if connection.session is not None:
             self.parking.maybe_park(connection)
 
     def congested(self, connection: NativeConnection) -> None:

@@ -13,10 +13,19 @@ enum { READ_BYTES = 512, TYPE_OFFSET = 6 };
 
 // `parking.is_idle_read`.
 static bool is_idle_read(Span received) {
-    Span before;
-    uint64_t type;
-    return received.size < READ_BYTES && read_span(&received, TYPE_OFFSET, &before) &&
-           read_big_endian(&received, 2, &type) && (type == TYPE_HEARTBEAT || type == TYPE_APPLIED);
+    if (received.size >= READ_BYTES) return false;
+    do {
+        Span header = received, skipped;
+        uint64_t length, type;
+        if (!read_big_endian(&header, FRAME_LENGTH_BYTES, &length) ||
+            !read_span(&header, TYPE_OFFSET - FRAME_LENGTH_BYTES, &skipped) ||
+            !read_big_endian(&header, 2, &type) ||
+            (type != TYPE_HEARTBEAT && type != TYPE_APPLIED) ||
+            !read_span(&received, FRAME_LENGTH_BYTES + length, &skipped)) {
+            return false;
+        }
+    } while (received.size > 0);
+    return true;
 }
 
 // Whether an item of `ready` is a descriptor and its events.
