@@ -201,6 +201,29 @@ def test_polls_are_postponed_only_once_in_a_row_and_for_a_limited_time(run: Run)
     run(body)
 
 
+def test_a_quiet_heartbeat_renews_the_whole_grant(run: Run) -> None:
+    """That holds for the first grant, for a renewal, and after a drain has shortened the grant."""
+    only_follows = native_pb2.HeartbeatRequest(only_follows=True).SerializeToString()
+
+    async def body(node: PortNode) -> None:
+        client, sessions = await node.parked(), node.registry.sessions
+        session = client.connection.session
+        assert session is not None
+        grant = native_pb2.HeartbeatResponse.FromString(node.server.heartbeat_body)
+        grant.quiet_ms = sessions.quiet_ms
+        expected = encode_frame(Kind.RESPONSE, MessageType.HEARTBEAT, 1, grant.SerializeToString())
+        for is_roused in (False, False, True):
+            if is_roused:
+                sessions.rouse(session, node.server.now_ms())
+            client.socket.sendall(request(MessageType.HEARTBEAT, 1, only_follows))
+            async with asyncio.timeout(20):
+                assert await asyncio.get_running_loop().sock_recv(client.socket, 99) == expected
+            assert session.quiet_ms == sessions.quiet_ms > 0
+            assert client.is_parked
+
+    run(body)
+
+
 def test_input_beyond_one_read_is_handled_in_order(run: Run) -> None:
     """The transport continues where the parked read has stopped, even within a frame."""
 
