@@ -90,9 +90,9 @@ class Callers:
             self._digest_key, f"{hashed}\0{password}".encode(errors="replace"), hashlib.sha256
         )
         # Throttle before looking in the cache; otherwise a client could try any number of passwords
-        # against the cache. A user who is in the cache is throttled only per address, so that
-        # failed attempts from other addresses cannot stop the user's real clients from renewing
-        # their leases.
+        # against the cache. For a user who is in the cache, only failures from the same address
+        # count. Failed attempts from other addresses then cannot stop the user's real clients from
+        # renewing their leases.
         attempt = self._attempts.begin(
             user, address, self._runtime.wall_ms(), is_known=user in self._verified
         )

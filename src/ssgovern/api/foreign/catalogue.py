@@ -251,8 +251,8 @@ class Catalogue:
         keys = (
             list(filter(target.matches, self._written)) if isinstance(target, Pattern) else [target]
         )
-        # Wait only for the writes made so far, so that a steady stream of new ones cannot delay the
-        # read.
+        # Wait only for the writes made so far, so that a steady stream of new writes cannot delay
+        # the read.
         awaited = {key: self._written[key][0] for key in keys if self._lacks_write(followed, key)}
         if not awaited:
             return

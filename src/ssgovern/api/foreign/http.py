@@ -403,7 +403,8 @@ class ForeignApp:
         if not is_of_browser(headers):
             return
         host = headers.get("host", "").rpartition(":")[0] or headers.get("host", "")
-        # DNS rebinding: a page that points its own name at this node counts as same-origin.
+        # Guard against DNS rebinding: an attacker points a public name at this node, and the
+        # browser then treats the attacker's page and this port as one origin.
         is_rebound = may_be_of_anybody(host.strip("[]")) and not self._access.enforced
         is_of_page = "origin" in headers or headers.get("sec-fetch-site", "none") != "none"
         if is_of_page or is_rebound:

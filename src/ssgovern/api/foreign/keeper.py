@@ -176,8 +176,9 @@ class Keeper:
             if name.holder:
                 return False
             raise
-        # Do not make reads wait for this removal if it names a holder. Another holder may remain,
-        # and then the instance list does not change.
+        # Make later reads wait for the removal only if `name` has no holder. If it has one, another
+        # holder may still own the instance. The instance list then does not change, and reads would
+        # wait in vain.
         if response.removed and not name.holder:
             self._catalogue.note_write(name.key, response.revision)
         if response.removed and self.document_of(response.before) is None:

@@ -37,8 +37,8 @@ class ApiContext:
 class Lingering:
     """Keeps the gateway's recent subscriptions open for a while, one per target.
 
-    An open subscription keeps the underlying watch alive, so the next long poll for the same target
-    can reuse that watch instead of fetching everything again.
+    The gateway keeps its copy of a target while a subscription to that target is open. The next
+    long poll can then reuse the copy instead of fetching everything again.
     """
 
     def __init__(self) -> None:

@@ -95,7 +95,7 @@ class Operation:
     tagged: bool = False
     """Whether responses have an ETag. If so, a GET also honours If-None-Match."""
     anywhere: bool = False
-    """Whether a caller may use the operation if it has the required right on at least one service.
+    """Whether the required right on any one service is enough to use the operation.
 
     The results then include only the services in `ApiRequest.reach`.
     """

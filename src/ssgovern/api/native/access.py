@@ -104,8 +104,9 @@ def _update(access: Access, principal: Principal | None, body: bytes) -> None:
 
 
 def _get(access: Access, principal: Principal | None, body: bytes) -> None:
-    # Skip decoding if the caller may read every service and the key is the key of a service. The
-    # keys of other capabilities can be recognised because they contain "@@".
+    # Fast path: a caller who may read every service needs no further check, unless the request is
+    # for a topic of another capability. The key of such a topic contains "@@", which can be found
+    # without decoding the request.
     if _has_everywhere(principal, "read") and b"@@" not in body:
         return
     if not _reads_everything(principal):
@@ -241,8 +242,8 @@ def _check_followed(access: Access, principal: Principal | None, target: Target)
     """Raise if a change in the principal's rights has invalidated a subscription.
 
     A subscription to a service is invalid if the principal may no longer read the service. A
-    subscription to a pattern is invalid if the principal may now read a different part of the
-    pattern than before.
+    subscription to a pattern is invalid if the set of names that the principal may read has changed
+    since it subscribed.
     """
     if isinstance(target, ServiceKey):
         access.check_topic(principal, target)

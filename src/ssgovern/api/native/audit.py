@@ -169,7 +169,7 @@ def _may_read(
 ) -> bool:
     """Whether the reply may include the instance.
 
-    It may if the client owns the instance or has the right `read`.
+    This is allowed if the client owns the instance or has the `read` right.
     """
     key = key_from_wire(request.service)
     if connection.host.access.allows(connection.principal, "read", key):

@@ -57,7 +57,7 @@ class NativeOperation(Generic[R]):
     action: str
     """The right that a caller needs for this operation; empty if any client may call it."""
     about: Callable[[R], model_pb2.ServiceKey | None] | None = None
-    """Returns the key of a request, on which the caller's right is checked.
+    """Returns the key that a request is about. The caller's right is checked for that key.
 
     If there is no key, the caller needs the right on at least one key, and the handler filters its
     results by `NativeRequest.reach`.
@@ -174,8 +174,9 @@ class NativeRequest(Generic[R]):
     ) -> None:
         """Propose a log entry, and reply once it is applied.
 
-        On success, `answer` builds the response and writes the audit entry. A rejection is audited
-        here under `action`, by default the operation's name.
+        On success, `answer` builds the response and writes the audit entry. If the entry is
+        rejected, this method writes the audit entry, and names the request `action`. The default
+        for `action` is the operation's name.
         """
         self._connection.take_slot()
         propose(_OutcomeReply(self, answer, target, action or self.operation))

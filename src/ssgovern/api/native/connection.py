@@ -386,8 +386,8 @@ class NativeConnection(FrameConnection):
 
     def on_writable(self) -> None:
         self.host.writable(self)
-        # Schedule a catch-up even if the connection has no subscriptions left, because a partly
-        # sent push must still be completed.
+        # Schedule a catch-up even if the connection has no subscriptions left, because the rest of
+        # a partly sent push may still have to be sent.
         self.host.wants_catch_up(self)
 
     def on_closed(self, cause: Exception | None) -> None:
@@ -482,8 +482,9 @@ class NativeConnection(FrameConnection):
     ) -> Reach | None:
         """Return the services that the client may see in a multi-service query; None means all.
 
-        `asked` holds patterns from the request that narrow the result further. If `like` is a group
-        of another capability, that capability's read right applies. See `Access.reach_like`.
+        `asked` holds patterns from the request that narrow the result further. If `like` names a
+        group of a capability other than the registry, the client needs that capability's read
+        right. See `Access.reach_like`.
         """
         return self.host.access.reach_like(self.principal, like, checks.reach(asked), under=under)
 

@@ -26,10 +26,12 @@ class ConnectionLimits:
     ) -> None:
         """`descriptors` is the process's file descriptor limit, or 0 if unknown.
 
-        The descriptor limit affects only the clients' fair shares. Other nodes can still connect
-        when descriptors run out, because the server then evicts the oldest connection that has not
-        sent a hello. Up to `spare` connections beyond the limits may start a handshake, because
-        they may come from other nodes.
+        The descriptor limit is used only to compute each client address's fair share. Other nodes
+        can still connect when descriptors run out, because the server then evicts the oldest
+        connection that has not sent a hello.
+
+        Up to `spare` connections beyond the limits may start a handshake, because they may come
+        from other nodes.
         """
         self._most = most
         self._most_per_address = most_per_address

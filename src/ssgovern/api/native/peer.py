@@ -114,7 +114,7 @@ class PeerConnection(FrameConnection):
         """The peer's hello. Untrusted until `is_proven`."""
         self.advertised_address = advertised_address
         self.is_link = is_link
-        """Whether the peer dialled this specific node id, rather than just this address."""
+        """True if the peer dialled this node by id; False if it dialled only an address."""
         self.proven: Proven | None = None
         self.in_flight = 0
         self.has_received = True

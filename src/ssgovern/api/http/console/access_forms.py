@@ -175,8 +175,9 @@ async def change_own_password(
     hashed = await confirm(current)
     if not hashed:
         raise InvalidArgumentError(renderer.say("current_wrong"), field="current")
-    # Make the change conditional on the hash that was just verified. The password may already have
-    # been changed without this node knowing, and the controller then rejects this change.
+    # Change the password only if its hash is still the one that was just verified. This node may
+    # not know yet of a more recent password change; in that case the controller rejects this
+    # request.
     await administration.set_user(wanted.me, password=new, if_password_hash=hashed)
 
 

@@ -121,8 +121,8 @@ class Streams:
     async def _pause(self, seen: int, *, is_busy: bool) -> bool:
         """Wait until the next refresh; return whether anything changed meanwhile.
 
-        A change of rights always ends the wait early. A change of data ends it early only if
-        `is_busy` is false, which means that nothing changed during the previous wait.
+        A change of rights always ends the wait early. `is_busy` says that data changed during the
+        previous wait. If it is false, a change of data also ends the wait early.
         """
         loop = asyncio.get_running_loop()
         ends_s = loop.time() + limits.CONSOLE_TICK_MS / 1000.0

@@ -63,7 +63,7 @@ class ClusterSummary:
         self._collecting = asyncio.Lock()
         self._fetched_s = self._counted_s = float("-inf")
         self._rest_s = 0.0
-        """Pause between queries to other nodes; it grows with their response time."""
+        """Seconds to pause between queries to other nodes. Slower responses lengthen it."""
         self._shards: dict[ShardId, tuple[LogPosition, list[ServiceCounts]]] = {}
         self._remote: list[ServiceCounts] = []
         self._lines: list[ServiceCounts] | None = []

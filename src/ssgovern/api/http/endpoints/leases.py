@@ -90,10 +90,10 @@ async def renew(context: ApiContext, request: ApiRequest) -> Answer:
 
 
 async def _why_unknown(context: ApiContext, key: ServiceKey, instance_id: str) -> SsGovernError:
-    """Return the error for an unknown lease. The error says whether the instance has a new owner.
+    """Return the error for a lease that the cluster does not know.
 
-    If so, the error includes the new owner's address. The previous owner should register again only
-    if it serves that same address.
+    If the lease's instance now has another owner, the error says so and includes the instance's
+    address. The previous owner should register again only if it serves that same address.
     """
     there = await Registrar(context.backend.gateway).find(key, instance_id)
     if there is None or has_lost_owner(there):

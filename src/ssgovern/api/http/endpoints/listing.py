@@ -332,8 +332,8 @@ async def _of_all_nodes(
 ) -> tuple[list[str], bool]:
     """Merge the namespaces of all nodes that respond.
 
-    A failed node is ignored if, for each of its shards, another in-sync copy responded. Otherwise
-    its error is raised.
+    A node's failure is ignored if another in-sync copy of each of its shards responded. Otherwise
+    the node's error is raised.
     """
     outcomes = await context.backend.gateway.ask_all(
         MessageType.NAMESPACES, request, native_pb2.NamespacesResponse

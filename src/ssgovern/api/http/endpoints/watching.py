@@ -143,12 +143,14 @@ def _has_reached(context: ApiContext, key: ServiceKey, known: LogPosition) -> bo
 
 
 def _is_newer(position: LogPosition, known: LogPosition, reached: LogPosition) -> bool:
-    """Return whether a service changed after `known`, according to an up-to-date node.
+    """Return whether a service changed after `known`, the position that the reader has.
 
-    `position` is the service's last change, and `reached` is the end of its shard's log. Besides
-    `position > known`, two other cases count as a change. If `known` is beyond `reached`, the
-    reader got `known` from an earlier cluster. If the reader has a revision but the service has
-    none, the service became empty and was evicted.
+    The other two positions come from an up-to-date node: `position` is the service's last change,
+    and `reached` is the end of its shard's log.
+
+    Besides `position > known`, two cases count as a change. First, `known` is beyond `reached`, so
+    the reader got it from an earlier cluster. Second, the reader has a revision but the service has
+    none, so the service became empty and was evicted.
     """
     if known > reached:
         return True

@@ -39,10 +39,12 @@ class Attempts:
         return len(self._failed)
 
     def begin(self, user: str, origin: str, now_ms: int, *, is_known: bool = False) -> list[_Key]:
-        """Count an attempt as failed in advance, so that concurrent ones cannot evade the limit.
+        """Count an attempt as failed before its password is checked.
 
-        `is_known` says whether the user has logged in from this browser before. Return the keys
-        that were counted. Raises TooManyAttemptsError while throttled.
+        Counting in advance keeps concurrent attempts from evading the limit. Set `is_known` if the
+        user has logged in before, for example from the same browser; then only the limit on the
+        (name, address) pair applies. Return the keys that were counted. Raises
+        TooManyAttemptsError while throttled.
         """
         user = user[: limits.ACCESS_NAME_BYTES_MAX]
         origin = counted_as(origin)
@@ -87,8 +89,8 @@ class Attempts:
         if now_ms > until_ms:
             count = 0
         if count == 0 or None not in key:
-            # For a key with a wildcard, later failures do not postpone the reset of the count. Many
-            # clients share such a key, so the count might otherwise never be reset.
+            # A key with a wildcard is reset a fixed time after its first failure, not its latest.
+            # Many clients share such a key, so its count might otherwise never be reset.
             until_ms = now_ms + limits.HTTP_LOGIN_FAILURES_MS
         self._failed[key] = _Failed(count + 1, now_ms, until_ms)
         while len(self._failed) > limits.HTTP_LOGIN_ATTEMPTS_MAX:

@@ -128,7 +128,7 @@ class ConnectionTable(Generic[T]):
         return self._staying > self.connections_max + self._spare
 
     def first_to_go(self, connection: T) -> T | None:
-        """Return a connection to evict to make room for this one; None if all others are busy."""
+        """Choose a connection to evict in favour of `connection`; None if no other can go."""
         own = self._idle_at.get(self._addresses[connection], {})
         has_most = 2 * len(own) > len(self.idle)
         for waiting in (own if has_most else self.idle, self.idle, self.receiving):

@@ -262,8 +262,8 @@ class HttpConnection(HttpToolsProtocol):
         self.is_spare = False
         """Whether this connection uses one of the last free file descriptors.
 
-        Such a connection may serve other requests than health checks only if another connection can
-        be evicted.
+        Such a connection always serves health checks. It serves other requests only if another
+        connection can be evicted.
         """
 
     def __repr__(self) -> str:
