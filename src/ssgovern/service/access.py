@@ -81,9 +81,8 @@ class Principal:
         self.implied: dict[str, Reach] = {}
         """The rights that follow implicitly from the granted rights (`Capability.implied_rights`).
 
-        They are kept separate from `somewhere`. Otherwise a query that goes beyond the implied
-        services would pass `check_somewhere`, and would return an empty result instead of being
-        denied.
+        They are not merged into `somewhere`, because they must not satisfy `check_somewhere`. If
+        they did, a query for other services would get an empty result instead of being denied.
         """
         self.expires_at_ms = 0
         self.refusal = ""
@@ -363,9 +362,10 @@ class Access:
         """Return the topics that a principal may read, or None for all.
 
         The result covers only the capability that `group` belongs to. If another node forwards the
-        request, `asked` holds the topics that its client may access, as in `reach`. `under` is the
-        request's own filter, a namespace and a name prefix. If an implied right covers that filter,
-        the result is None.
+        request for a client, `asked` holds the topics that this client may access, as in `reach`.
+
+        `under` is the namespace and name prefix that the request asks for. If one of the
+        principal's implied rights covers all such names, the result is None.
         """
         capability, plain = split_group(group)
         action, (namespace, prefix) = TO_READ.get(capability, ADMIN), under

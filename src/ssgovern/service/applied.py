@@ -453,8 +453,9 @@ class AppliedPositions:
         audience = self._audience(key)
         silent = [each for each in audience if each.applied is None]
         laggards = self._lacking(wait, now_s)
-        # Count only rejections of the awaited revision or a later one. If a corrected version is
-        # delivered only to some subscribers, the others may still be rejecting the earlier version.
+        # Count only the subscribers that rejected the awaited revision or a later one. A rejection
+        # of an earlier version may still be on record, because the corrected version may have been
+        # delivered to only some subscribers.
         awaited = max(1, (wait.target or wait.position).revision)
         rejected = [
             each for each in audience if self._usage(each, key).rejected_revision >= awaited

@@ -175,10 +175,11 @@ def registered(
 def condition(registration: native_pb2.Registration, *, by_client: bool) -> native_pb2.Condition:
     """Return a registration's condition in the form written to the log.
 
-    `by_client` means that the owner is a client session, not a lease. Clients send the condition
-    `none` (the instance must not exist) only when they re-register. If the instance has other
-    owners by then, the client must be allowed to become one more owner, which requires the flag
-    `or_joins`. Released SDKs do not set that flag, so it is set here.
+    `by_client` means that the owner is a client session, not a lease. For such an owner, the flag
+    `or_joins` is added to the condition `none` (the instance must not exist).
+
+    Clients send `none` only when they re-register. The instance may have other owners by then, and
+    `or_joins` lets the client become one more owner. Released SDKs do not set the flag themselves.
     """
     requested = registration.condition
     match requested.WhichOneof("there_is"):

@@ -55,8 +55,9 @@ class TargetPolicy:
     def __init__(self, allowed: Iterable[str] = (), *, is_one_machine: bool = True) -> None:
         """`allowed` holds networks, host names, and patterns such as `*.example.com`.
 
-        If the cluster spans machines, a check that was registered from a loopback address may not
-        probe that address, because the primary would reach its own machine instead of the client's.
+        A check may normally probe the address from which it was registered. If the cluster spans
+        several machines, loopback addresses are an exception, because the primary would reach its
+        own machine instead of the client's.
         """
         self._is_one_machine = is_one_machine
         self._networks: list[IPv4Network | IPv6Network] = []

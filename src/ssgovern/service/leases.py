@@ -202,9 +202,9 @@ class Leases:
     def settled(self, lease: ServerSession, proposal: Proposal, outcome: Outcome) -> None:
         """Handle the outcome of a registration under a lease."""
         if isinstance(outcome.error, OutcomeUnknownError):
-            # The next primary may still commit the registration, so leave it counted as in flight.
-            # The lease then stays until the shard moves or the lease expires, and its end is logged
-            # after the registration.
+            # The next primary may still commit the registration, so keep counting it as in flight.
+            # This keeps the lease until the shard moves or the lease expires, and ensures that the
+            # lease's end is logged after the registration.
             return
         lease.in_flight -= 1
         if outcome.error is not None:

@@ -96,8 +96,8 @@ class Followers(Protocol):
 class _Ending:
     """Tracks a proposal to end a session, and passes its outcome on to a waiter.
 
-    The object is listed in the dict `all_` for as long as the outcome is pending. `on_done` is
-    called last, with a flag that says whether the proposal was applied.
+    The object stores itself in the dict `all_`, and removes itself when the outcome arrives.
+    `on_done` is called last, with a flag that says whether the proposal was applied.
     """
 
     __slots__ = ("_all", "_key", "_on_done", "_waiter")
@@ -471,9 +471,11 @@ class RegistryService:
         """Arrange another attempt to end a session, after the log rejected its end record.
 
         Normally the session is put back in the table, to expire again later. If the client has
-        reconnected, the end record is queued instead, to remove the client's old instances. The
-        queued record cannot remove newer instances, because the log also rejected every write that
-        was proposed after the original end record.
+        reconnected meanwhile, a new end record is queued instead, to remove the client's old
+        instances.
+
+        The client has no newer instances in the shard that this record could remove, because the
+        log also rejected every write that was proposed after the first end record.
         """
         session = self.sessions.find(session_id)
         if session is not None and not session.ended:
@@ -613,9 +615,9 @@ class RegistryService:
                 lease_ms = state.lease_ms(session_id)
                 session = table.find(session_id)
                 if session is not None and session.ended:
-                    # The session has ended, but only in the shards that this node already led.
-                    # Queue its end in those shards, and open a new session for the shard that this
-                    # node has just acquired.
+                    # The session ended before this node acquired the current shard. Queue its end
+                    # in the shards that this node already led, and open a new session for the
+                    # current shard.
                     for other in shards_of(session.shards):
                         self._pending_ends.add(session_id, other, log_pb2.SESSION_END_EXPIRED)
                     table.end(session)
