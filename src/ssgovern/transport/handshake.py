@@ -148,7 +148,7 @@ def check_response(
     request: peer_pb2.PeerHelloRequest,
     response: peer_pb2.PeerHelloResponse,
 ) -> tuple[PeerHello, Proven | None]:
-    """Validate a hello response; return the peer's identity and the secret that it has proved.
+    """Validate a hello response; return the peer's identity and the secret it proved to know.
 
     The secret is None if the peer is not yet authenticated. In that case, send `dialler_proof`,
     then call `check_acceptor_proof`. Raises PeerRefusedError if the peer is rejected, and

@@ -109,8 +109,8 @@ class PeerLinks:
     ) -> None:
         """`on_refused` is called whenever a dial ends in "connection refused".
 
-        `check` raises PeerRefusedError to reject a peer's identity. `has_link_from` returns
-        whether a node has an incoming link to this one.
+        `check` raises PeerRefusedError to reject a peer's identity. `has_link_from` returns whether
+        a given peer has an open link to this node.
         """
         self._me = me
         self._has_incoming_link = has_link_from
@@ -182,8 +182,8 @@ class PeerLinks:
     def is_refused(self, node: NodeId) -> bool:
         """Whether the last dial was refused, which means that the node is dead, not slow.
 
-        The result is False if any of the node's addresses timed out. It is also False if the node
-        has an incoming link to this one. The node is then alive, so a firewall or a wrong address
+        The result is False if any of the peer's addresses timed out. It is also False if the peer
+        has an open link to this node. The peer is then alive, so a firewall or a wrong address
         caused the refusal.
         """
         link = self._links.get(node)

@@ -77,8 +77,8 @@ def listening_context(
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_CIPHER_SERVER_PREFERENCE
-    # Disable session tickets. If a client closes its socket without having read the tickets, its
-    # kernel resets the connection, and the client's last writes can be lost.
+    # Disable TLS session tickets. If a client closes its socket while the tickets are still unread,
+    # the client's kernel resets the connection, and the client's last writes can be lost.
     context.num_tickets = 0
     _load_certificate(context, shown)
     if demand is not ssl.CERT_NONE:
