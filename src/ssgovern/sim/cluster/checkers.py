@@ -39,8 +39,8 @@ _OUTBOUND_BYTES_MAX = limits.OUTBOUND_HARD_BYTES + (1 << 20)
 _CLOCK_TOLERANCE_MS = 600.0
 """The tolerance of the check that inherited sessions get a full TTL after a promotion.
 
-For the checker, a promotion happens when the first entry of the new epoch is applied. But the node
-takes over the sessions about one tick later.
+The checker counts the TTL from the moment the first entry of the new epoch is applied. The node
+starts counting about one tick later, when it takes over the sessions.
 """
 
 
@@ -75,10 +75,9 @@ class NodeWatch:
         self.map_version = 0
         """The map version of the running process."""
         self.promoted: dict[int, tuple[float, int]] = {}
-        """For each shard, the time at which this process became primary and its first revision.
+        """For each shard, when this process became its primary, and the new epoch's first revision.
 
-        The revision is the first of the new epoch. The time is on the clock of
-        `SessionsJudge.running_ms`.
+        The time is on the clock of `SessionsJudge.running_ms`.
         """
 
     def __repr__(self) -> str:
@@ -197,8 +196,9 @@ class ClusterChecker(Claims):
             watch.promoted[shard] = watch.judge.running_ms(), revision
 
     def _on_session_ended(self, shard: ShardId, change: log_pb2.SessionEnded) -> None:
-        # Only instances whose registration was acknowledged count here. A client does not claim the
-        # other instances at a new primary, so they are allowed to expire.
+        # Count the end as unexpected only if it removes an instance whose registration was
+        # acknowledged. A client does not claim its unacknowledged instances at a new primary, so
+        # those may expire.
         for key, history in self.ledger.shards[shard].services.items():
             for name, owned in history.now.items():
                 mine = owned.session_id == change.session_id and owned.instance.ephemeral
@@ -217,8 +217,8 @@ class ClusterChecker(Claims):
             )
         newest = self.ledger.shards[shard].position.epoch
         if epoch <= newest and watch.may_lead:
-            # A node without a lease is exempt: it may act on stale metadata, but can neither serve
-            # nor commit.
+            # `may_lead` exempts a node without a lease from this check. Such a node may act on
+            # stale metadata, but can neither serve nor commit.
             self.fail(f"P1: {incarnation} leads shard {shard} in epoch {epoch}, {newest} has begun")
         self.counts["primary began" if newest == 0 else "promotion"] += 1
 
@@ -386,8 +386,9 @@ class ClusterChecker(Claims):
     def _owned_before(self, shard: ShardId, session_id: bytes, revision: int) -> bool:
         """Whether a session owns an instance that was last changed before `revision`.
 
-        A session without such an instance may be a lease whose first registration waited for the
-        epoch to start. That lease's TTL runs from the request, not from the promotion.
+        Only such a session is owed a full TTL from the promotion. Any other session may be a lease
+        whose first registration waited for the epoch to start, and whose TTL therefore runs from
+        that request.
         """
         return any(
             owned.session_id == session_id and owned.instance.revision < revision

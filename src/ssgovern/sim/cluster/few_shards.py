@@ -51,7 +51,8 @@ def _replace(old: Mapping[str, int], new: Mapping[str, int]) -> None:
             if module.__dict__.get(constant) == old[constant]:
                 setattr(module, constant, value)
         if "shard_of" in module.__dict__:
-            # Caches in a module that uses `shard_of` may hold shard numbers for the old count.
+            # Clear the caches of every module that uses `shard_of`, because they may hold shard
+            # numbers that were computed for the old shard count.
             for each in module.__dict__.values():
                 if isinstance(each, type(slots.shard_of)):
                     each.cache_clear()

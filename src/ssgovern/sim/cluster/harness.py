@@ -363,7 +363,11 @@ class ClusterRun:
         return is_clean and self._complete()
 
     def _spare_until(self, holds: Callable[[], bool]) -> bool:
-        """Wait for a condition, but no longer than a run without `ends_early` would idle here."""
+        """Wait for a condition. All calls share one time budget, `_SETTLE_S`.
+
+        A run without `ends_early` always idles for that long. Return False if an invariant is
+        violated meanwhile.
+        """
         while self._spare_s and not holds():
             self._spare_s -= 1
             if not self._run(1.0):

@@ -66,9 +66,9 @@ class ClusterNemesis:
         self._is_member = is_member
         self._has_left = has_left
         self._replace = replace
-        # Create the stand-in processes only if a fault needs them. Creating them changes the
-        # numbers of all later processes, and so would change the trace digest even of seeds that
-        # never use a stand-in.
+        # Create the stand-in processes only if a fault needs them. Each new process shifts the
+        # numbers of all later ones, so creating them always would change the trace digests of seeds
+        # that never use a stand-in.
         needed = {"mute", "wrong_disk"}.intersection(scenario.faults)
         is_needed = bool(needed) or scenario.lasting == MUTE_FOR_EVER or scenario.is_scripted
         self.stand_ins = StandIns(world, self._nodes if is_needed else (), PORT)

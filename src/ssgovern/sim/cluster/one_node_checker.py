@@ -58,7 +58,7 @@ class OneNodeChecker(ClusterChecker):
         super().on_applied(watch, shard, epoch, revision, record)
 
     def on_primary(self, watch: NodeWatch, shard: ShardId, epoch: int) -> None:
-        """P1: an epoch number is reused only if nothing was ever committed in that epoch."""
+        """P1: a primary's epoch is higher than every epoch in which an entry was ever committed."""
         logs = (self.ledger.shards[shard], *self.ledger.branches[shard])
         newest = max(log.position.epoch for log in logs)
         self.expect(epoch > newest, f"P1: shard {shard} is led in epoch {epoch} after {newest}")

@@ -53,10 +53,10 @@ def _primary_cut_off(d: Director) -> Steps:
 
 
 def _back_in_another_session(d: Director) -> Steps:
-    """A replaced primary reconnects to the controller, but not to its successor.
+    """A replaced primary regains contact with the controller, but not with the new primary.
 
-    It gets a new session and lease immediately, but its slow disk delays the metadata that names
-    its successor.
+    The old primary gets a new session and lease immediately. But its slow disk delays the metadata,
+    so it does not know yet that it was replaced.
     """
     yield until(d.is_founded)
     primary, replica, controller = _distinct_roles(d)

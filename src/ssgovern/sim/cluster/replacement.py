@@ -86,7 +86,8 @@ class Replacement:
     def _orphan(self, state: ClusterState) -> Step | None:
         """Return an unclean promotion for a shard whose only eligible node is the lost one.
 
-        Skips a shard until all its other holders are up, so that their logs can be compared.
+        A shard is skipped while any of its other holders is down, because the logs of all holders
+        must be compared.
         """
         for shard, row in enumerate(state.rows):
             if row.primary == NOBODY and row.eligible == (self._lost,):

@@ -70,9 +70,9 @@ ADMIN_FAULTS = (
 FAULTS = NODE_FAULTS + DISK_FAULTS + NETWORK_FAULTS + CLIENT_FAULTS + ADMIN_FAULTS
 
 LATER_FAULTS = ("mute", "wrong_disk", "late", "change_candidates")
-"""Faults drawn from a separate random stream, so that a seed's other draws stay the same."""
+"""Faults that are drawn from a separate random stream, so that they do not affect other draws."""
 LATEST_FAULT = "lost_disk"
-"""A fault drawn from its own random stream, so that a seed's other draws stay the same."""
+"""A fault that is drawn from its own random stream, so that it does not affect other draws."""
 _FIRST_FAULTS = tuple(fault for fault in FAULTS if fault not in (*LATER_FAULTS, LATEST_FAULT))
 
 LASTING_FAULTS = ("dead_node", "isolated_node", "one_way_cut", "no_link", "slow_disk", "full_disk")

@@ -165,8 +165,8 @@ class Agreement:
             return
         self._notice_death()
         if append.term != self.term or not self._has_majority(self.leader):
-            # The leader cannot reach a majority. Retry until it commits the entry, or until an
-            # election keeps or discards the entry.
+            # The leader cannot reach a majority. Retry until the leader can commit the entry, or
+            # until an election decides whether the entry is kept or discarded.
             self.world.after(0.05, self._try, append)
             return
         self._pending.remove(append)

@@ -47,7 +47,8 @@ class _PromiseLostAtRelease(RaftStorage):
     """Deletes segments without rewriting the term and vote stored in them."""
 
     async def _repeat_promise(self) -> None:
-        # Pretend that the term and vote were written. Only segment release reads this counter.
+        # Only increment the counter, as if the term and vote had been written. The counter is read
+        # only when segments are released.
         self._promises += 1
 
 

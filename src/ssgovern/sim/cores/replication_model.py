@@ -287,8 +287,8 @@ class ModelNode:
         if isinstance(core, ReplicaLog):
             me = Member(self.node, self.node_epoch)
             mine = row.primary == self.node and me in row.in_sync
-            # Never lead an epoch twice: a primary that stepped down may have assigned positions
-            # that it no longer remembers.
+            # Never lead an epoch twice. A primary that stepped down may have forgotten some log
+            # positions that it assigned, and would assign them again.
             if mine and row.epoch > self.led and row.epoch >= core.epoch:
                 self._lead(core, row, me)
             else:

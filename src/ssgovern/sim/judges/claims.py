@@ -75,8 +75,9 @@ class Claims:
     def floor(self, key: ServiceKey) -> tuple[int, int]:
         """Return the oldest state that a request starting now may observe.
 
-        The result is a pair: how many times a log has lost entries in a permitted way, and the
-        committed revision. The revision is a lower bound only until the next such loss.
+        The result is a pair: the number of permitted losses so far, and the committed revision. In
+        a permitted loss, a power cut drops acknowledged entries that the `durability` setting left
+        unsynced. The revision is a lower bound only until the next such loss.
         """
         return self.ledger.losses, self.ledger.revision(key)
 

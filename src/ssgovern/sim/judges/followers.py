@@ -36,8 +36,9 @@ class SubscriptionJudge:
         self.changes += 1
         held = self._lists.setdefault(key, {})
         last = self._revisions.get(key, 0)
-        # Revisions may decrease after a log has lost entries in a permitted way, because the
-        # application may still be consuming changes that were sent before the loss.
+        # Skip this check once a log has lost entries that the `durability` setting left unsynced.
+        # The application may still receive changes from before the loss, followed by changes with
+        # lower revisions.
         if change.revision <= last and not checker.ledger.losses:
             checker.fail(f"R1: {self._client} received {key} at {change.revision} after {last}")
         self._revisions[key] = change.revision

@@ -148,7 +148,7 @@ class CrashRun:
         self._snapshot_disk: Disk = SimDisk(self._snapshot_image, pause)
         self._snapshotted: dict[int, LogPosition] = {}
         self._proven_lsn = 0
-        """The log is proven to be durable up to this LSN, by a later durable record or header."""
+        """A later durable record or header proves that the log is durable up to this LSN."""
         self._must_refuse = False
         # A killed process runs no cleanup, so keep its tasks referenced until the run ends.
         # Dropping them would run their `finally` blocks.
@@ -369,7 +369,8 @@ class CrashRun:
     async def _append(self, wal: Wal, batch: _Batch, *, sync: bool) -> None:
         shards = self._truth.shards
         claimed_lsn = wal.last_synced_lsn
-        # A rewrite of old entries may run while this batch is still queued.
+        # Run any requested rewrite of old entries now, to model one that overtakes this queued
+        # batch.
         await self._repeating.write()
         self._trace("append", f"{len(batch.entries)} at {wal.end_lsn} sync={sync}")
         try:

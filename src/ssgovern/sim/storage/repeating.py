@@ -42,7 +42,7 @@ class Repeating:
         self._snapshotted: dict[int, LogPosition] = {}
         self._requested = False
         self._covered: dict[int, LogPosition] = {}
-        """The shards whose entries were rewritten. They need no segment older than `_before`."""
+        """The shards whose entries were rewritten. They need no segment before `_before`."""
         self._before = 0
 
     def begin(self, wal: Wal, snapshotted: dict[int, LogPosition]) -> None:

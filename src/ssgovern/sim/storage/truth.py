@@ -124,9 +124,9 @@ class ShardTruth:
     def branch_epoch(self, keep: int, rng: Random) -> int:
         """Return an epoch for a log that diverges after `keep` entries.
 
-        The result is an epoch that has never been used, because two logs with the same position
-        must be identical up to that position. It may be older than the epoch of the replaced
-        entries, as happens when the new entries come from an earlier primary.
+        The epoch must be one that has never been used, because two logs that share a position must
+        be identical up to that position. It may be older than the epoch of the replaced entries, as
+        happens when the new entries come from an earlier primary.
         """
         older = [epoch for epoch in self._spare if epoch >= self.epoch_of(keep)]
         epoch = rng.choice(older) if older and rng.random() < 0.5 else self.begin_epoch(rng)

@@ -50,7 +50,7 @@ class _File:
 
     def __init__(self) -> None:
         self.reserved = 0
-        """The preallocated size. Only later processes see the part that lies beyond `cache`."""
+        """The preallocated size. Only later processes see the bytes beyond the end of `cache`."""
         self.durable = bytearray()
         self.cache = bytearray()
         self.pending: list[_Write] = []

@@ -80,7 +80,8 @@ class SimLoop(LoopNetwork):
         super().__init__()
         self.process = process
         self._world = process.world
-        # The origin is safe to cache. It changes only at power-on, when all earlier loops are dead.
+        # The machine's clock origin is safe to cache. It changes only when the machine is powered
+        # on, and by then this loop is dead.
         self._clock_origin = process.machine.clock_origin
         self._ready: collections.deque[SimHandle] = collections.deque()
         # Timers that came due while the process was paused.

@@ -19,8 +19,8 @@ from ssgovern.sim.world.system import Address, os_error
 from ssgovern.sim.world.tcp import Endpoint, Listener
 from ssgovern.transport.keepalive import LAST_RECEIVED, TCP_INFO, TCP_KEEPIDLE, TCP_KEEPINTVL
 
-# Socket options that have no effect when they are set: their values are only stored. The stored
-# keepalive times take effect later, when `SO_KEEPALIVE` is set.
+# Socket options that may be set freely, because their values are only stored. The stored keepalive
+# times are used later, when `SO_KEEPALIVE` is set.
 _HARMLESS_OPTIONS: Final = frozenset(
     {
         (socket.IPPROTO_TCP, socket.TCP_NODELAY),

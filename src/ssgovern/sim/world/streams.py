@@ -12,7 +12,8 @@ from typing import Final, TypeAlias
 
 Bytes: TypeAlias = bytes | bytearray | memoryview
 
-# Access these as module attributes instead of importing them: some simulations override them.
+# Read these constants as attributes of this module instead of importing them by name, because some
+# simulations override them.
 SEND_BUFFER_BYTES: Final = 256 * 1024
 RECEIVE_BUFFER_BYTES: Final = 256 * 1024
 SEGMENT_BYTES_MAX: Final = 64 * 1024

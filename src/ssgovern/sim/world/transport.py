@@ -1,9 +1,9 @@
 """The transport of a simulated connection: asyncio's own, over a simulated socket.
 
 Closing, flow control, half close and error reporting are therefore the real code. Where asyncio and
-uvloop differ, the stricter behaviour is simulated. This concerns two cases after `connection_lost`:
-uvloop rejects writes, and asyncio's `abort` fails if the earlier `close` had to flush buffered
-data.
+uvloop differ, the stricter behaviour is simulated. They differ in two ways, both after
+`connection_lost`. First, uvloop rejects writes. Second, asyncio's `abort` fails if an earlier
+`close` had to flush buffered data.
 """
 
 from __future__ import annotations
