@@ -70,8 +70,8 @@ class PushDriver:
     async def _check_waits(self, server: NativeServer) -> None:
         """Check the requests that wait for subscribers, one per loop iteration.
 
-        A check may scan thousands of subscribers. So that pushes are not starved, this task spends
-        up to the same amount of time on pushes after each check.
+        A check may scan thousands of subscribers. To keep pushes from starving, each check is
+        followed by pushing for up to as long as the check took.
         """
         applied, now = self._push.applied, asyncio.get_running_loop().time
         for wait in applied.waiting():
@@ -94,7 +94,8 @@ class PushDriver:
         if len(audience) <= limits.FAN_OUT_SLICE:
             await self._fan_out(change, frames, audience)
         else:
-            # Answering idle clients' heartbeats meanwhile would delay the last push by a sixth.
+            # Postpone idle clients' heartbeats. Answering them during a large fan-out would make
+            # the fan-out take a sixth longer.
             with server.postpone_idle_reads():
                 await self._fan_out(change, frames, audience)
         return True

@@ -33,9 +33,9 @@ _COMMAND_TIMEOUT_S = 30.0
 def begin(config: ServerConfig, access: Access, root: Disk, identity: Identity) -> AccessState:
     """Load and return the users, tokens and roles stored while this node ran as a single node.
 
-    Raises ConfigError if an admin is required and missing. On a node without data, this check is
-    deferred until it founds a cluster, because the node may instead join a cluster that already has
-    an admin.
+    Raises ConfigError if an admin is required and missing. A cluster node without data is checked
+    later, when it founds a cluster, because it may instead join a cluster that already has an
+    admin.
     """
     brought = EMPTY_ACCESS if identity.clustered else load(root)
     access.replace(brought)

@@ -132,9 +132,9 @@ class Candidate:
             settings=SETTINGS,
         )
         if tuple(raft.log.config.all_voters()) == (me.node_id,) and not config.cluster.join:
-            # This node is the only voter, so it need not wait for an election timeout. A node with
-            # `cluster.join` waits anyway. That gives it time to dial the nodes listed there, and to
-            # report if they belong to another cluster.
+            # This node is the only voter, so it need not wait for an election timeout. If
+            # `cluster.join` is set, the node does wait. It then has time to dial the nodes listed
+            # there, and to report an error if they belong to another cluster.
             raft.campaign()
         settings = settings_at_founding(config, len(voters))
         return cls(me, raft, storage, runtime, metadata, links, settings, inherited, on_role)

@@ -40,10 +40,11 @@ class Founder:
         """Prepare to found a cluster with `settings`.
 
         The new cluster places its shards once all candidates have joined. `claims` returns the
-        cluster ids of every connected candidate, including this one. `inherited` returns this
-        node's registration and shard map from its time as a single node, or None if the node has
-        none or has not read them yet. That callback raises ConfigError if the cluster would lack a
-        required admin.
+        cluster ids of every connected candidate, including this one.
+
+        If this node used to run as a single node, `inherited` returns its registration and shard
+        map from that time. It returns None otherwise, and also if the node has not read them yet.
+        `inherited` raises ConfigError if the cluster would lack a required admin.
         """
         check_settings(settings)
         self.trouble = ""

@@ -317,8 +317,9 @@ class RaftDriver:
         future: asyncio.Future[int] = self._loop.create_future()
         replaced = self._waiters.pop(accepted.index, None)
         if replaced is not None:
-            # This node proposed another entry at this index in an earlier term. That entry is no
-            # longer in the log, so it was never committed.
+            # In an earlier term, this node proposed another entry at the same index. The log no
+            # longer contains that entry, so it was never committed, and its caller must get an
+            # error.
             _fail(replaced.future, FencedError("another controller replaced this entry"))
         self._waiters[accepted.index] = _Waiter(accepted.term, future)
         return await future
@@ -528,8 +529,8 @@ class RaftDriver:
         ) or self._compact_wanted.is_set():
             return
         if self._raft.log.applied != self.applied_index:
-            # A snapshot arrived from the leader during the sync. The state is out of date until the
-            # next batch installs that snapshot.
+            # A snapshot arrived from the leader during the last sync. The applied state is out of
+            # date until the next batch installs that snapshot, so do not compact now.
             return
         self._to_compact = self._raft.compact(
             self.applied_index, self._encode_state(), keep=limits.METADATA_LOG_ENTRIES_KEPT

@@ -58,10 +58,9 @@ async def _add(
     record: Callable[[tuple[NodeId, ...]], Awaitable[None]],
 ) -> str:
     if node not in state.nodes:
-        # The node may have registered just now, because a follower can list a node before the
-        # controller has applied its registration. Recording the unchanged candidates is a way to
-        # wait for that registration: the call returns only after the decision in progress has been
-        # applied.
+        # The node may have registered just now: a follower can list a node before the controller
+        # has applied the registration. Wait for that by recording the current candidates again.
+        # This changes nothing, but returns only after the decision in progress has been applied.
         await record((*members.candidates, *members.learners))
     known = _known(state, node)
     if node in members.candidates:
@@ -88,7 +87,7 @@ async def _add(
 
 
 async def _remove(members: Members, state: ClusterState, me: NodeId, node: NodeId) -> str:
-    # The metadata lists learners as candidates too.
+    # A learner is a node that is still being added as a candidate, so it can be removed too.
     if node not in (*members.candidates, *members.learners):
         _known(state, node)
         # Not an error: the previous controller may have removed it and failed before replying.

@@ -52,7 +52,8 @@ _SERVICE_LINK = re.compile(
 _LINKED_PORT = re.compile(r"(tcp|udp|sctp)://")
 """Matches the URL that Kubernetes injects as a Service's `…_PORT` variable.
 
-For a Service named `ss-govern-http`, that variable has the same name as the one for `http.port`.
+For a Service named `ss-govern-http`, that variable is `SS_GOVERN_HTTP_PORT`, which would otherwise
+be mistaken for the setting `http.port`.
 """
 
 

@@ -388,18 +388,19 @@ class ClusterMembership:
         self.metadata.check_directory(hello)
         dialled = self.links.hello(hello.node_id)
         if dialled is not None and dialled.boot_id != hello.boot_id:
-            # This node still has an open link to another process with the caller's node id, so
-            # assume that the other process is running. A link closes as soon as its process dies,
-            # or soon after a power failure.
+            # This node has an open link to another process that has the same node id as the caller.
+            # That process is probably still running, because a link closes as soon as its process
+            # dies, or soon after a power failure.
             raise PeerRefusedError(
                 f"node {hello.node_id} runs already, as another process that answers at its "
                 "address: a copied data directory? Start the copy with another node.id and an "
                 "empty data directory"
             )
         if address and hello.node_id not in self.metadata.state.nodes:
-            # Dial back a caller that the local metadata does not list. The caller may have joined
-            # and become leader while this node was down. It can replicate the newer metadata to
-            # this node only if this node has a link on which to reply.
+            # The local metadata does not list the caller, so dial it at the address that it gave.
+            # The caller may have joined and become leader while this node was down. It can
+            # replicate the newer metadata to this node only if this node has a link on which to
+            # reply.
             self._callers[hello.node_id] = address
             while len(self._callers) > limits.PEER_CANDIDATES_MAX:
                 del self._callers[next(iter(self._callers))]

@@ -35,10 +35,10 @@ class Identity(NamedTuple):
     candidate: bool = False
     """Whether the node has been a voter, in which case its Raft state must exist."""
     peers: tuple[tuple[NodeId, str], ...] = ()
-    """Candidate addresses that are not in the configuration, but may be needed to reach a majority.
+    """Addresses of other candidates that the configuration does not list.
 
-    They are updated only while the node has a session, because the node's metadata may be stale at
-    other times.
+    They may be needed to reach a majority. They are updated only while the node has a session,
+    because the node's metadata may be stale at other times.
     """
     directories: tuple[tuple[NodeId, bytes], ...] = ()
     """The other candidates' directory ids, used to reject a candidate that lost its directory.

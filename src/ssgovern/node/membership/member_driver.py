@@ -187,8 +187,8 @@ class MemberDriver:
         """End the session so that other nodes take over immediately, and pause registration.
 
         Raises OverloadedError if the cluster cannot spare this node, or the request's error. After
-        an error, the node rejoins with a new session, because the request may yet arrive and end
-        the old one.
+        an error, the node registers again. It cannot keep its old session, because the request may
+        still reach the controller and end that session.
         """
         request = peer_pb2.NodeStoppingRequest(
             node_id=self._me, session=self.session, if_spared=True
@@ -246,9 +246,9 @@ class MemberDriver:
     def _maybe_left(self, error: SsGovernError) -> None:
         """Call `on_left` if this node was removed from the cluster.
 
-        If the node's id was already retired at startup, `on_left` is normally not called, so that
-        the node keeps running and can show why it was rejected. Under a supervisor it is called in
-        that case too, because the supervisor must learn that the node is gone.
+        A node whose id was already retired at startup does not call `on_left`. It keeps running, so
+        that it can show why it was rejected. A supervised node is the exception: it always calls
+        `on_left`, because its supervisor must learn that the node is gone.
         """
         if self._reports_leaving and "left" in error.fields and not self._leaving:
             self._reports_leaving = False
@@ -359,8 +359,8 @@ class MemberDriver:
     def _note_index(self, index: int, *, patience: bool) -> None:
         """Record the controller's commit index, and start a fetch if the metadata is behind.
 
-        With `patience`, fetch only if the metadata is behind the index that the controller reported
-        earlier, because newer entries may still be in flight.
+        With `patience`, compare the metadata with the previously reported index instead of `index`,
+        because the newest entries may still be on their way to this node.
         """
         missed = max(self._known_index, 0 if patience else index)
         self._known_index = max(self._known_index, index)
@@ -374,8 +374,8 @@ class MemberDriver:
             await self._behind.wait()
             self._behind.clear()
             if self._leader():
-                # The Raft leader will send the missing entries. A node that was removed as a
-                # candidate knows no leader, so it skips this branch and fetches them.
+                # The Raft leader will send the missing entries, so there is no need to fetch them.
+                # A former candidate no longer knows a Raft leader, so it does fetch them, below.
                 continue
             after = self._metadata.index
             body = encode(peer_pb2.MetadataFetchRequest(after=after))

@@ -223,8 +223,8 @@ class Metadata:
         """Return the shard map's changes after version `since`, or the whole map if it is 0.
 
         The address of node `me` is left empty, so that a client keeps using the address that it
-        connected to. A client whose map is newer than this node's receives only this node's version
-        number, and no rows.
+        connected to. If the client's map is newer than this node's, the update holds only the
+        version of this node's map, and no rows.
         """
         version = self.map_version
         update = native_pb2.ShardMapUpdate(
@@ -295,7 +295,7 @@ class Metadata:
 
 
 def _unused_id(used: Sequence[int]) -> int:
-    """Return an unused node id, such that the ids of the node's extra processes are unused too."""
+    """Return an id for a new node. The ids that its extra processes would get are unused too."""
     return 1 + max((node % limits.PROCESS_ID_STEP for node in used), default=0)
 
 

@@ -143,8 +143,8 @@ async def _begin(root: Disk, wal: Disk, snapshots: Disk, backup_id: bytes) -> No
             "the data directory is not empty: a restore makes a new one and replaces nothing"
         )
     await markers.write_marker(root, markers.RESTORING, {"backup_id": backup_id.hex()})
-    # Remove the leftovers of an interrupted restore, which may have used another backup. They are
-    # the access file, and the data that was written under an identity that has since been
+    # Remove the leftovers of an interrupted restore, which may have used another backup. Remove its
+    # access file, and also its log and snapshots, which belong to a node identity that was
     # discarded.
     of_access = [access_store.FILE, access_store.FILE + TEMPORARY_SUFFIX]
     left = ((root, of_access), (wal, wal.names()), (snapshots, snapshots.names()))

@@ -94,7 +94,8 @@ class Applier:
     def maybe_settle(self, hosted: HostedShard) -> None:
         """Mark the local copy as readable once it has every entry committed before this epoch.
 
-        An in-sync replica has those entries in its log, but may not know that they are committed.
+        Being in sync is not enough. An in-sync replica has those entries in its log, but may not
+        know that they are committed, and so may not have applied them.
         """
         if hosted.settled:
             return

@@ -119,7 +119,7 @@ class ShardHost:
         self.receiving = True
         """Whether peers' messages are accepted. False at shutdown, so that the log can drain."""
         self._rows_revisited = False
-        """Whether all roles have been rechecked since the metadata first listed the new session."""
+        """Whether all roles were rechecked once the metadata listed this node's new session."""
         self.promotions = 0
 
     async def run(self) -> None:
@@ -328,8 +328,8 @@ class ShardHost:
             return
         self._lease_until_ms = max(self._lease_until_ms, until_ms)
         for primary in self.primaries.values():
-            # Skip primaries promoted in an earlier node session: they lost their role when that
-            # session ended, even if the local map does not show it yet.
+            # Do not extend the lease of a primary that was promoted in an earlier node session. It
+            # lost its role when that session ended, even if the local map does not show that yet.
             if Member(self._node, self.shards.session) in primary.in_sync:
                 primary.on_lease(int(until_ms))
 
@@ -366,9 +366,9 @@ class ShardHost:
 
     def _follow_settings(self) -> None:
         # Apply the new settings before the new rows. When an in-sync set shrinks below the new
-        # `min_in_sync`, the controller assumes that the primary has stopped committing. The
-        # controller then concludes that the node which it removed from the set still has every
-        # committed entry.
+        # `min_in_sync`, the controller assumes that the primary has stopped committing, and
+        # therefore that the removed node still has every committed entry. Under its old settings,
+        # the primary might keep committing.
         settings = self._settings()
         if settings != self._in_force:
             self._in_force = settings
@@ -389,8 +389,8 @@ class ShardHost:
         mine = self.shards.metadata_is_current
         self._applier.maybe_settle(hosted)
         if self._node not in row.holders:
-            # Stale metadata may be from before the shard moved to this node. So do not delete the
-            # shard's data until the metadata contains this node's current session.
+            # Stale metadata may date from before the shard moved to this node. So delete a
+            # replica's data only once the metadata contains this node's current session.
             if mine or hosted.primary is not None:
                 self._leave(hosted)
         elif hosted.primary is not None:
@@ -601,12 +601,12 @@ class ShardHost:
         )
 
     def _maybe_resign(self, hosted: HostedShard, row: PlacementRow) -> None:
-        """Notify the controller if the map lists this node as primary but it has stopped leading.
+        """Resign if the shard map lists this node as the primary, but the node no longer leads.
 
         In a hand-over, the primary stops leading once all its proposals have committed, or once
-        they can no longer commit. This node also resigns if it cannot lead in the row's epoch,
-        because it was deposed in that epoch or has promised a later one. The shard then needs a new
-        epoch.
+        they can no longer commit. This node also resigns if it cannot lead in the epoch that the
+        map assigns, because it was deposed in that epoch or has promised a later one. The shard
+        then needs a new epoch.
         """
         primary = hosted.primary
         if row.primary != self._node or not self.shards.session:

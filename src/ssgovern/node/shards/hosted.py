@@ -71,7 +71,7 @@ class HostedShard:
         self.led = 0
         """The highest epoch in which this process was primary. It never leads an epoch twice."""
         self.resigned = 0
-        """The row version at which the primary resigned.
+        """The version of the shard's row in the map at the time when the primary resigned.
 
         After a resignation, the successor may take over immediately. A later row version cancels
         the resignation.
@@ -81,8 +81,9 @@ class HostedShard:
         self.settled = False
         """Whether this copy is recent enough to read.
 
-        This requires that the copy has been in the in-sync set of some epoch since this process
-        started. It must also have applied everything committed before that epoch.
+        That is the case once two conditions hold. The copy has been in the in-sync set at some time
+        since this process started. And it has applied all entries that were committed before the
+        epoch of that in-sync set.
         """
 
     @property
@@ -100,8 +101,8 @@ class HostedShard:
         """Return whether this process may become primary in `epoch`.
 
         The result is False if the epoch was already used on this node, or if this node has promised
-        a later epoch. That can happen because the shard map row that assigns the epoch may arrive
-        after another primary has begun a later epoch.
+        a later epoch. A later promise is possible because the shard map can be delayed: by the time
+        it assigns `epoch` to this node, another primary may have begun a later epoch.
         """
         return epoch > self.led and epoch >= self.promised_now and epoch > self.log.tail.epoch
 

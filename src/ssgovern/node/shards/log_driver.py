@@ -212,9 +212,9 @@ class LogDriver:
         if self._closing:
             raise ShuttingDownError("this node is stopping")
         if self._epoch_starts and self._exclusive and self.writes_refused:
-            # This node runs alone and was started on a full disk, so it cannot begin its epochs. In
-            # a cluster this case does not arise: `ShardPlacement` rejects such a write earlier,
-            # with an error that clients retry.
+            # This is a single node that was started on a full disk, so it cannot write the records
+            # that begin its epochs. A cluster node never gets here: `ShardPlacement` rejects the
+            # write earlier, with an error that clients retry.
             raise DiskFullError(self.writes_refused)
         if (
             self._uncommitted + entries > limits.UNCOMMITTED_ENTRIES_MAX

@@ -74,8 +74,8 @@ class ShardPlacement:
         )
 
     def holds(self, shard: ShardId) -> bool:
-        # A copy that has been in sync at some time since this process started is recent, even if it
-        # lags now. Any other copy may be arbitrarily old.
+        # A copy that has been in sync at some time since this process started is recent enough to
+        # read, even if it lags now. Any other copy may be arbitrarily old.
         return self._shards.hosted[shard].settled
 
     def _not_here(self, shard: ShardId) -> SsGovernError:

@@ -282,7 +282,7 @@ class ReplicaDriver:
         # snapshot.
         while not await self._is_cut(shard, position):
             await asyncio.sleep(limits.SHARD_INSTALL_RETRY_MS / 1000.0)
-        # There must be no other await between this call and `adopt_shard` below.
+        # `settle` must be the last await before the call of `adopt_shard` below.
         await self._snapshots.settle(shard, position)
         hosted.installing = False
         if hosted.replica is not replica:

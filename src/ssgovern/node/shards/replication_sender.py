@@ -162,9 +162,9 @@ class ControllerRequests:
         """Send a request unless an identical one is in flight; call `refused` on an error.
 
         The request replaces a queued one of the same type and shard. If a different request of that
-        type and shard is in flight, the new request is sent after it, because the controller may
-        reject the older one as stale. Callers repeat their requests, so a lost response is
-        harmless.
+        type and shard is in flight, the new request is still sent afterwards, because the
+        controller may reject the one in flight as stale. Callers repeat their requests, so a lost
+        response is harmless.
         """
         key = (type_, shard)
         if self._in_flight.get(key) == body:

@@ -92,9 +92,9 @@ class SnapshotDriver:
             size_bytes, _ = self._log.wal_size
             grown_bytes = size_bytes - self._left_bytes
             state_bytes = sum(self._sizes.values())
-            # Take snapshots once the log has grown by a quarter of the state's size. A quarter is
-            # enough because replaying a byte of the log is several times slower than loading a byte
-            # of a snapshot.
+            # Take snapshots once the log has grown by a quarter of the state's size. The threshold
+            # is that low because replaying a byte of the log is several times slower than loading a
+            # byte of a snapshot.
             usual_bytes = max(self._wal_bytes, state_bytes // 4)
             # Even when disk space is short, wait for this much growth, because a pass rewrites
             # every changed shard.
@@ -156,7 +156,8 @@ class SnapshotDriver:
             found: list[LogEntry] = []
             for shard in sorted(self._log.holding(self._covered())):
                 # Copy entries only for a shard that has not advanced since its snapshot. A shard
-                # that is making progress is covered by the next pass.
+                # that is making progress will get a newer snapshot in the next pass, which frees
+                # its segments.
                 if self._states[shard].position == self._snapshotted.get(shard):
                     behind = uncommitted(shard)
                     if behind is not None:
