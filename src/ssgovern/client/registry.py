@@ -715,8 +715,8 @@ class Registry(ClusterCalls, ConfigCalls, DiscoveryCalls, ActivityCalls):
                 return await self._deregister(
                     key, instance_id, after_grace, any_owner=True, if_revision=revision
                 )
-            # An owner needs no revision check. Its own record of its instances shows whether it has
-            # registered this id again during the drain.
+            # An owner needs no revision check, because its holdings show whether it has registered
+            # this id again during the drain.
             held = self._holdings.held(key, instance_id)
             if held is not None and held.status in (Status.UP, Status.STARTING):
                 return None

@@ -57,8 +57,9 @@ class Credential:
         """Return the token to send in the hello of a new connection.
 
         `expected_node` is the id of the node that was dialled, or 0 if it is unknown. Raises
-        UnavailableError if the challenge names a different node. The peer could be relaying that
-        node's challenge, in order to log in there with our response.
+        UnavailableError if the challenge names a different node. The peer could be an attacker that
+        relays another node's challenge, in order to log in at that node with this client's
+        response.
         """
         if isinstance(self._source, ChallengeResponder):
             return await self._answer(self._source, channel, expected_node, deadline)

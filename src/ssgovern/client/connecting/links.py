@@ -445,9 +445,9 @@ class NodeLinks:
             channel, meant_for or self._owner.node_at(address), deadline
         )
         lost = self._unanswered.get(address)
-        # Track this hello until it is answered. The hello may create a new, empty session. If its
-        # response is lost, the node tells the next hello that the session was resumed, although the
-        # session has none of our registrations.
+        # Track this hello until it is answered, because it may create a new, empty session. If its
+        # response is lost, the node answers the next hello with `resumed`, although the session has
+        # none of this client's registrations.
         if lost is not None and lost[0] != meant_for:
             meant_for = NodeId(0)
         self._unanswered[address] = meant_for, channel
@@ -471,8 +471,9 @@ class NodeLinks:
         node_id = NodeId(hello.node_id)
         if expected is not None and expected.node_id != node_id:
             if expected.open is None and expected.address == address:
-                # The address leads to several nodes, so stop using it for this link. A hello that
-                # reaches the wrong node would replace our existing connection to that node.
+                # Another node answered, so this address may lead to several nodes, like a load
+                # balancer. Stop using it for this link, because a hello that reaches the wrong node
+                # would replace the existing connection to that node.
                 expected.address = None
             raise UnavailableError(
                 f"expected node {expected.node_id} at {address}, but node {node_id} answered"

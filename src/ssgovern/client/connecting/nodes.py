@@ -51,9 +51,9 @@ MAP_TIMEOUT_S = 1.0
 MAP_PAUSE_S = 0.2
 MAP_STUCK_FETCHES = 3
 MAP_STUCK_WITHIN_S = 2.0
-"""The longest pause between two map fetches that still count as being in a row.
+"""After a pause of this length, the count of map fetches that changed nothing is reset.
 
-The map counts as stuck after `MAP_STUCK_FETCHES` fetches in a row change nothing.
+The map counts as stuck once that count reaches `MAP_STUCK_FETCHES`.
 """
 MAP_SOURCES_MAX = 3
 """While the map is stuck, further nodes are dialled until this many are connected."""
@@ -164,8 +164,9 @@ class Nodes:
                 if fruitless >= MAP_STUCK_FETCHES:
                     self._consult_another()
                 if self.home is not None and not self.home.follows and not self.map.is_single:
-                    # The home node pushes map changes only after it has received a request with
-                    # `follow` set. Keep fetching the map until such a request has reached it.
+                    # The home node pushes map changes only after it has received a map request with
+                    # `follow` set. Keep fetching the map until the home node has received such a
+                    # request.
                     self.want_map()
             await asyncio.sleep(MAP_PAUSE_S)
 
@@ -332,8 +333,8 @@ class Nodes:
                 )
             _logger.warning("%s now belongs to another cluster: starting over", address)
             self.map.start_over(hello.cluster_id)
-            # Do not trust that our session was resumed. A node restored from a backup knows the
-            # session, but may lack the registrations made after the backup.
+            # Do not believe any node that reports the session as resumed. A node restored from a
+            # backup knows the session, but may lack the registrations made after the backup.
             for each in self.links.by_node.values():
                 each.unsure = True
         self.map.cluster_id = hello.cluster_id
@@ -428,8 +429,9 @@ class Nodes:
             # register it again.
             removed = decode(native_pb2.DeregisterRequest, body)
             key = key_from_wire(removed.service)
-            # Drop the instance on the next loop iteration: if the response to its registration has
-            # just arrived, the registering task has not added it to the holdings yet.
+            # Drop the instance only in the next loop iteration. The response to its registration
+            # may have just arrived, and the registering task must first add the instance to the
+            # holdings.
             drop = self._holdings_of().drop
             asyncio.get_running_loop().call_soon(drop, key, removed.instance_id)
             _logger.info("%s of %s was deregistered by another client", removed.instance_id, key)

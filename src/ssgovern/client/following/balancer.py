@@ -136,9 +136,9 @@ class Balancer:
         chosen = self._far.weighted_random(failed_s.keys())
         if chosen is not None or not self._far.instances:
             return chosen
-        # All instances have failed. Choose among a group of those that failed earliest, because the
-        # very first one could not carry the load alone. The more time has passed since the latest
-        # failure, the larger the group.
+        # All instances have failed. Choose among several of the instances that failed earliest,
+        # because the very first one could not carry the load alone. The more time has passed since
+        # the latest failure, the more instances are included.
         at_s = [failed_s[instance.id] for instance in self._far.instances]
         until_s = min(at_s) + max(SAME_MOMENT_S, now_s - max(at_s))
         return self._far.weighted_random({i for i, at in failed_s.items() if at >= until_s})

@@ -80,12 +80,15 @@ class Cache:
         self._dirty: dict[ServiceKey, tuple[ServiceView, bytes] | None] = {}
         """Views to write, each with its cluster id. None means that the file is to be deleted."""
         self._holds: Counter[ServiceKey] = Counter()
-        """For each service, how many readers wait for its instances and rules to be consistent."""
+        """For each service, the number of `hold` calls that have not been released yet."""
         self._is_batch_open = False
         self._whole: dict[str, bool] = {}
-        """Markers of completely cached prefixes, by file name. False until they are written."""
+        """Maps the file name of each completeness marker to whether that file has been written.
+
+        A marker records that all topics with a given prefix are cached.
+        """
         self._of_services: dict[str, None] = {}
-        """The names in `_whole` that mark prefixes of services, not of other topics."""
+        """The markers in `_whole` that are for services, rather than for other topics."""
         self._lacks_any = False
         """Whether a list was skipped because the cache is full."""
         self._wakeup = asyncio.Event()
@@ -216,8 +219,8 @@ class Cache:
         keys = list(self._dirty)
         try:
             await self._flush_singly(keys)
-            # Write the completeness markers of rules before the batch, because a cached list is
-            # usable only if its rules are marked as complete.
+            # Write the completeness markers of other topics, such as rules, before the batch. A
+            # cached instance list is usable only if its rules are marked as completely cached.
             await self._flush_markers([each for each in whole if each not in self._of_services])
             await self._flush_batch()
             await self._flush_markers([each for each in whole if each in self._of_services])

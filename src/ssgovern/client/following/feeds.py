@@ -4,8 +4,8 @@ A feed is the part of a watch that one node supplies, and covers some of the wat
 `Watches` chooses the node.
 
 Invariants: a feed is current only after the node has sent each of the feed's services on this
-connection, at a position that is older than neither the client's view nor the client's acknowledged
-writes; a lagging node is polled with backoff until it has caught up.
+connection. Each of those lists must be at least as new as the client's view, and must include the
+client's acknowledged writes. A lagging node is polled with backoff until it has caught up.
 """
 
 from __future__ import annotations
@@ -266,9 +266,9 @@ class Feeder:
         The node pushes services one by one and does not mark the last one. So this method asks the
         node for a list of the services, and the feed then waits for those that have not arrived.
 
-        The node does not push a service that is empty in its copy, unless the subscribe request
-        named that service. If another node has sent us such a service since the request, the
-        service is fetched from this node with a GET.
+        The node pushes an empty service only if the subscribe request named that service. But since
+        the request, the client may have received other services from another node. If this node
+        neither lists nor pushes such a service, the client fetches it with a GET.
         """
         listed = dict.fromkeys(await self._list(channel, pattern, self._mask(feed)))
         while feed.received is not None:

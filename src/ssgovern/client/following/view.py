@@ -11,8 +11,8 @@ because the old epoch's later entries were truncated. A snapshot, delta or `Curr
 view changes nothing and does not make the feed current (`Feed.behind`).
 
 After its first message, each node sends deltas without gaps. So a node's deltas can be applied once
-the view has reached the position of that first message, even if it was another node that brought
-the view up to that position.
+the view has reached the position of that first message. It does not matter which node brought the
+view to that position.
 """
 
 from __future__ import annotations
@@ -128,7 +128,7 @@ class ServiceView:
         return read_documents(self.key, encoded)
 
     def on_companions(self, position: LogPosition, changed_at: Iterable[tuple[str, int]]) -> None:
-        """Record the companion revisions of the push just handled, unless the push was ignored."""
+        """Record the companion revisions that came with the latest push, if it was applied."""
         if position == self.position:
             # A companion may have changed after the list's revision. The list does not depend on
             # such a change, so limit each companion's revision to the list's revision.
@@ -166,7 +166,8 @@ class ServiceView:
             self._gap = True
             return GAP
         if self.loaded and self.position == ORIGIN:
-            # Our list came from another log, so the delta does not apply to it.
+            # Our list has no position, because it came from another log. The delta does not apply
+            # to it.
             self._gap = True
             return GAP
 
@@ -186,8 +187,8 @@ class ServiceView:
     def on_current(self, position: LogPosition) -> Gap | None:
         """Note that the list is still the same at `position`."""
         if not self.loaded or self.known == ORIGIN:
-            # The node reports that the list is unchanged, but we have no list at a known position
-            # that this report could refer to.
+            # The node reports that the list is unchanged. But we have no list, or do not know its
+            # position, so the report cannot confirm anything.
             self._gap = True
             return GAP
         if position > self.position and position.revision < self.position.revision:

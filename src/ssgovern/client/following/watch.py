@@ -187,14 +187,14 @@ class Feed:
         self.watch = watch
         self.feeder = feeder
         self.shards = dict.fromkeys(shards)
-        """The shards for which the watch uses this feed, or is about to."""
+        """The shards that this feed supplies to the watch, or will supply once it has caught up."""
         self.subscription_id: int | None = None
         self.awaited: dict[ServiceKey, None] | None = None
         """Services that the node has yet to send, or None until they are known."""
         self.received: dict[ServiceKey, None] | None = None
         """For a pattern, the services received while `awaited` is still unknown."""
         self.behind: dict[ShardId, tuple[LogPosition, ServiceKey]] = {}
-        """Shards in which the node lags: the position it must reach, and a service to poll."""
+        """For each shard in which the node lags, the position to reach and a service to poll."""
         self.outdated: dict[ServiceKey, None] = {}
         """Services for which the node's list lacks one of this client's acknowledged writes."""
         self.is_current = False
@@ -277,7 +277,7 @@ class Feed:
         self.feeder.lags(self)
 
     def is_overtaken(self, shard: ShardId, at: LogPosition) -> bool:
-        """Whether a node that lagged behind the view now reports a newer epoch.
+        """Whether a node that was behind the view now reports a newer epoch than the view's.
 
         The new epoch's log may lack entries that the view has already applied, and deltas would not
         undo those entries.

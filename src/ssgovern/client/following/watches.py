@@ -162,8 +162,8 @@ class Watches:
     def _outdated(self, watch: Watch) -> Iterator[_Entry]:
         target, acknowledged = watch.target, self._acknowledged
         for key in acknowledged.within(target) if isinstance(target, Pattern) else [target]:
-            # Create the entry if there is none yet. A lagging node would not list the service, so
-            # no push would create it.
+            # Create the entry if it does not exist yet. A lagging node may not know the service,
+            # and would then send no push that creates the entry.
             entry = self._entry(key)
             if entry.view.position < acknowledged.of(key):
                 yield entry
@@ -242,9 +242,9 @@ class Watches:
         if self.cache is None:
             return
         if isinstance(watch.target, ShardPattern):
-            # Check the completeness marker here. Most such patterns match no topic, so the loop
-            # below would never check it. If the marker exists, the empty result can be used without
-            # asking a node.
+            # A `ShardPattern` often matches no topic, and the loop below checks the completeness
+            # marker only if there is a match. So check the marker here. If it exists, the empty
+            # result can be used without asking a node.
             watch.was_whole = self.cache.has_all(watch.target)
         if isinstance(watch.target, Pattern):
             for kept in self.cache.load_matching(watch.target):
@@ -487,8 +487,8 @@ class Watches:
     def known_of(self, feed: Feed) -> tuple[list[native_pb2.KnownService], list[ServiceKey]]:
         """Return the resume positions that fit in one request, and the services left out.
 
-        For a pattern, services without a position are included too. That makes the node send their
-        lists even if they have become empty.
+        For a pattern, the request also names the services that have no position. The node then
+        sends their lists even if those have become empty.
         """
         named: list[native_pb2.KnownService] = []
         left_out: list[ServiceKey] = []

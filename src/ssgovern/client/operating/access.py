@@ -31,7 +31,7 @@ class TokenUses(NamedTuple):
 
     by_token: dict[str, TokenUse]
     minutes: int
-    """For how many past minutes all nodes have records, or 0 if that is unknown.
+    """How many minutes back the records of all nodes reach, or 0 if that is unknown.
 
     Tokens missing from `by_token` were not used in that period.
     """
@@ -50,9 +50,9 @@ def merged_uses(answers: Iterable[native_pb2.AccessResponse], *, is_whole: bool)
             named.update(dict.fromkeys(use.session_ids))
             found[use.token_id] = TokenUse(
                 min(before.minutes_ago, use.minutes_ago),
-                # Count distinct ids, because a session may be connected to several nodes. A node
-                # with many sessions omits the ids, so use each node's own count as a lower bound as
-                # well.
+                # Count distinct session ids, because a session may be connected to several nodes. A
+                # node with many sessions reports only their number and omits the ids, so the result
+                # must also be at least each node's count.
                 max(before.sessions, use.sessions, len(named)),
             )
     return TokenUses(found, min(known, default=0) if is_whole else 0)

@@ -33,7 +33,10 @@ from ssgovern.wire.pb import native_pb2
 _PLACE = re.compile(r"([0-9]{1,10})\.([0-9]{1,19})")
 
 Places = Mapping[int, int]
-"""For each node, a cursor: the node's entries below this number have not been returned yet."""
+"""A cursor for each node: the number below which that node's next page begins.
+
+Pages run from the newest entry to the oldest, so the cursor decreases from page to page.
+"""
 
 
 @dataclass(frozen=True, slots=True)

@@ -186,8 +186,8 @@ def _delivery(
         and all(each.applied for each in responses.values()),
         subscribers=sum(each.subscribers_total for each in responses.values()),
         lacking=merged(lacking),
-        # Two nodes may count the same subscriber, so subtract the duplicates that appear in the
-        # nodes' lists of named subscribers.
+        # Two nodes may count the same subscriber. Subtract the duplicates that can be seen in the
+        # subscribers that the nodes list by name.
         lacking_total=sum(each.lacking_total for each in responses.values())
         - (len(lacking) - len(named)),
         silent=merged(silent),

@@ -157,7 +157,7 @@ class SessionStatus:
 
     @property
     def subscriptions(self) -> int:
-        """The number of subscriptions, each counted at every node that serves a part of it."""
+        """The number of subscriptions, summed over nodes. One subscription may count on several."""
         return sum(each.subscriptions for each in self.nodes)
 
     @property

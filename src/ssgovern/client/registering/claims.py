@@ -80,8 +80,8 @@ class ShardClaims:
         self._due: dict[ShardId, object] = {}
         """Shards that need a claim.
 
-        The value is a marker object, which is replaced each time the shard needs a claim. A claim
-        in progress can thus detect that another claim is needed after it.
+        The value is a marker object, which is replaced each time the shard needs a claim. If the
+        marker changes while a claim is in progress, the shard needs a further claim.
         """
         self._conflicts: dict[ShardId, float] = {}
         """Shards in which another session owns one of our instances, and when to stop claiming."""
@@ -279,8 +279,9 @@ class ShardClaims:
         self, channel: Channel, batch: list[native_pb2.Registration]
     ) -> list[Held]:
         for item in batch if self._restored_in == self._map.cluster_id else ():
-            # Register conditionally: the process that replaces this one may already have registered
-            # the same id. Persistent instances outlive their session, so they get no condition.
+            # Register only if the id is free or may be shared, because a process that replaces this
+            # one may already have registered the same id. Persistent instances outlive their
+            # session, so they get no condition.
             if not item.instance.persistent:
                 item.condition.none = item.condition.or_joins = True
         request = native_pb2.RegisterRequest(registrations=batch)

@@ -35,7 +35,7 @@ class DrainSteps(NamedTuple):
     wait: Callable[[LogPosition], Awaitable[Delivery]]
     """Waits until subscribers have applied a position, or time is up."""
     remove: Callable[[int], Awaitable[native_pb2.DeregisterResponse | None]]
-    """Removes the instance if it still has this revision. Returns None if it must be kept."""
+    """Removes the instance if it still has the given revision; returns None if it is kept."""
     read: Callable[[], Awaitable[Instance | None]]
     """Reads the instance from its primary."""
 

@@ -69,7 +69,7 @@ class Holdings:
     ) -> Iterator[native_pb2.Registration]:
         """Lazily yield a registration for each instance that is still held.
 
-        The value that each registration was built from is stored in `made`.
+        For each registration, the `Instance` that it was built from is stored in `made`.
         """
         for each in held:
             if (instance := self._held.get(each)) is not None:

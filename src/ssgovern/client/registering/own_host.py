@@ -119,7 +119,8 @@ class OwnHost:
             # Meanwhile the instance was removed or registered anew, by this client or another.
             self.forget(key, name)
             return
-        # Register even if the host is unchanged: an earlier attempt may have moved the instance.
+        # Register even if the host is unchanged, because an earlier, unacknowledged attempt may
+        # have registered the instance at another host.
         host = self._moves.get(held.host, held.host)
         is_named = name != instance_id(held.host, held.port)
         moved = replace(held, host=host, id=name if is_named else instance_id(host, held.port))
@@ -140,7 +141,8 @@ class OwnHost:
     def _leave_tried(self, key: ServiceKey, name: str, id_: str) -> None:
         """Schedule the removal of the instance that an unacknowledged move may have registered.
 
-        The instance is kept if its id is `name` or `id_`.
+        That instance is not removed if its id is still in use, as the old id `name` or the new id
+        `id_`.
         """
         tried = self._tried.pop((key, name), name)
         if tried not in (name, id_):

@@ -100,7 +100,7 @@ class InstanceRef(NamedTuple):
     revision: int = 0
     """The revision that the instance must have, or 0 to accept any revision."""
     must_exist: bool = False
-    """Whether a missing instance fails the condition. If so, the request is not retried."""
+    """Whether the request fails if the instance is missing. Such a request is not retried."""
 
 
 class Registrar:

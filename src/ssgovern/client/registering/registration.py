@@ -290,7 +290,7 @@ class Pending:
         self.error: SsGovernError | None = None
         """The reason for a permanent failure."""
         self.may_exist = False
-        """Whether a request was sent and not refused, so that the instance may be registered."""
+        """Whether the instance may be registered, because a request was sent and not rejected."""
         self._ended = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
 
