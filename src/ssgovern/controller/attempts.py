@@ -55,7 +55,7 @@ class MoveAttempts:
         """The number of consecutive failed copies to each node."""
         self._copies_paused: dict[NodeId, float] = {}
         self._resigned: dict[ShardId, NodeId] = {}
-        """The primaries, by shard, that resigned on their own since the last `end_pauses` call."""
+        """For each shard, a primary that has resigned unasked since the last `end_pauses` call."""
 
     # --- copies ----------------------------------------------------------------------------
 

@@ -73,8 +73,9 @@ def decide_founding(
     summary = f"founded cluster {cluster_id.hex()}"
     draft = Draft(state)
     if inherited is not None:
-        # A standalone node already writes the newest format and uses all of its capabilities, so
-        # the cluster that inherits its data must enable them from the start.
+        # A standalone node's data is already in the newest format, and may use any of the node's
+        # capabilities. So the cluster that inherits the data must enable that format and those
+        # capabilities from the start.
         settings = replace(
             settings, format_version=FORMAT_VERSION_MAX, capabilities=inherited[0].capabilities
         )
@@ -206,9 +207,9 @@ class Controller:
         to log. Cheap when nothing changed.
         """
         draft = Draft(self.state)
-        # Mark nodes as lost before fencing any, because the timer for marking a node as lost
-        # restarts only when the node's fencing record is replayed. If fencing came first, a node
-        # fenced in this pass could be marked as lost immediately.
+        # Mark nodes as lost before fencing any. A node's timer for becoming lost restarts only when
+        # its fencing record is replayed. If fencing came first, the old timer would still apply,
+        # and a node fenced in this pass could be marked as lost immediately.
         mark_lost_nodes(draft, self.soft, now_ms)
         fence_silent_nodes(draft, self.soft, self.rules, now_ms)
         remove_exited_replicas(draft, self.soft, self.rules)

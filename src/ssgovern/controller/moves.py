@@ -84,8 +84,8 @@ def _next_step(
     now_ms: float,
 ) -> tuple[str, PlacementRow | None]:
     if row.primary == NOBODY:
-        # The move cannot progress, so stop counting it against `moves_max`. Keep the target as a
-        # holder: it may have the only remaining copy of some entries.
+        # The move cannot progress, so end it, which frees one of the `moves_max` slots. Keep the
+        # move's target as a holder, because it may have the only remaining copy of some entries.
         return "aborted the move (there is no primary) of", rows.move_ended(row)
     if row.successor != NOBODY:
         if not state.nodes[row.successor].accepts_shards:
@@ -154,8 +154,9 @@ def add_moves(draft: Draft, soft: SoftState, rules: Rules, now_ms: float) -> Non
 def _replace_isolated_primaries(draft: Draft, soft: SoftState, rules: Rules, now_ms: float) -> None:
     """Replace a primary whose in-sync set stays too small although eligible replicas are live.
 
-    Those replicas have every committed entry and could rejoin the set at once. Since they do not,
-    the primary evidently cannot reach them, because a link is down or drops large packets.
+    Eligible replicas have every committed entry, so they could rejoin the set at once. If they do
+    not rejoin, the primary probably cannot reach them: a link may be down, or may drop large
+    packets.
     """
     state, attempts = draft.state, soft.attempts
     room = rules.room(state)

@@ -87,9 +87,9 @@ def decide_in_sync(state: ClusterState, rules: Rules, request: InSyncRequest) ->
             )
     draft = Draft(state)
     if nodes == row.in_sync:
-        # A primary requests the current set, unchanged, after one of its proposals was rejected.
-        # Raising the row version invalidates its earlier proposals, so that the primary no longer
-        # has to wait for the nodes named in them before it commits.
+        # The requested set equals the current one. A primary sends such a request after one of its
+        # proposed sets was rejected. Raising the row version invalidates all its earlier proposals,
+        # so its commits no longer have to wait for the nodes in those proposals.
         kept = f"kept the in-sync set of shard {request.shard}, says its primary {request.node}"
         draft.change_rows(kept, [(request.shard, replace(row, version=row.version + 1))])
         return draft.decision()

@@ -30,9 +30,9 @@ def first_epoch(wall_ms: int) -> int:
     """Return the initial epoch of an empty log, derived from the wall clock.
 
     Subscribers may resume with positions from an earlier, wiped registry at the same address, so
-    two logs must not share an epoch. The result increases twice a second. That is faster than a log
-    uses up epochs, since a log needs only one per start or new primary. It fits the 32-bit field on
-    disk until 2059.
+    two logs must not share an epoch. The result therefore increases twice a second. A log uses up
+    epochs more slowly than that: it needs only one for each start or new primary. The result fits
+    the 32-bit field on disk until 2059.
 
     Logs created in the same half second still get the same epoch. If the clock was set back, the
     new log's positions compare as older than the old log's. Callers must therefore look a position
@@ -132,7 +132,8 @@ def with_in_sync(row: PlacementRow, in_sync: Iterable[NodeId], min_in_sync: int)
     now = _sorted(in_sync)
     eligible: tuple[NodeId, ...] = ()
     if len(now) < min_in_sync:
-        # Nodes that dropped out earlier, while writes continued, are behind and not eligible.
+        # Only nodes that were in sync or eligible until now qualify. A node that left the set
+        # earlier, while writes continued, lacks those writes.
         eligible = _sorted(node for node in (*row.eligible, *row.in_sync) if node not in now)
     return replace(
         row,

@@ -19,9 +19,10 @@ def decide_shard_map(
     promised epoch. `first_epoch` is the initial epoch of the data directory.
 
     The map version is the number of epochs granted since `first_epoch`. It grows with every start
-    of the node, because each start logs its new epochs. The version must stay small: if this node
-    later founds a cluster, that cluster counts versions from 1, and clients reject a map with a
-    lower version than the one they have.
+    of the node, because each start logs its new epochs.
+
+    The version must stay small in case this node later founds a cluster. That cluster counts map
+    versions from 1, and clients reject a map whose version is lower than the one they have.
     """
     shards = tuple(
         ShardAssignment(
