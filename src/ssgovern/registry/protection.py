@@ -2,31 +2,33 @@
 
 Pure. When more than a set share of a shard's sessions are due to expire together, a fault of this
 node or its network is likelier than the death of all those clients, and expiring them would empty
-working services. So their expiry is delayed, and the delay is reported to operators. The delay is
-capped, unlike Eureka's self-preservation, which has no cap and keeps dead instances for ever.
+working services. So their expiry is delayed, and the delay is reported to operators. The delay has
+a time limit. (Eureka's self-preservation has none, and keeps dead instances for ever.)
 
 Clients cut off at the same moment fall due one after another, because their heartbeats were spread
 over an interval. So "together" means within a time window: sessions that have already expired in
 that window still count as due. The renewals of leases can be up to a TTL apart, so the window for a
 lease is its TTL.
 
-Sessions and leases arrive over separate ports, which can fail independently. So the share is
-computed for each kind, regardless of how many of the other kind are alive.
+Sessions and leases arrive over separate ports, which can fail independently. So the share is also
+computed separately for sessions and for leases.
 
 **A closed connection** is stronger evidence than silence: when a process exits, the OS closes its
 connections. But a restarting switch or load balancer also closes connections, and the affected
-clients then reconnect. The difference is that other clients stay connected in the first case. So
-after a mass disconnect, a session expires once it has had a full TTL to reconnect, provided that
-enough other clients were connected throughout that TTL. Otherwise its expiry is delayed like that
-of a silent session.
+clients then reconnect. The two cases can be told apart: when processes exit, other clients stay
+connected. So after a mass disconnect, a session expires once it has had a full TTL to reconnect,
+provided that enough other clients were connected throughout that TTL. Otherwise its expiry is
+delayed like that of a silent session.
 
 *Enough* means an eighth of the clients that own instances on this node. The node's own clients and
 read-only clients do not count. A fixed number would not work, because the few clients that bypass
 the load balancer could be enough to reach it. A larger share would delay removing the dead
-instances of a service that was scaled down to a fifth of its size. The other clients must be
-connected *throughout*, because the node is known to be reachable only once they have connected. The
-remaining clients get a full TTL from that moment. A client that is connected but silent times out
-within that TTL, and then no longer counts as connected.
+instances of a service that was scaled down to a fifth of its size.
+
+The other clients must be connected *throughout*, because only their connections show that the node
+is reachable. The disconnected clients get a full TTL from the moment at which enough others are
+connected. A client that is connected but silent times out within that TTL, and then no longer
+counts as connected.
 """
 
 from __future__ import annotations
@@ -151,7 +153,7 @@ class Protection:
         return ending, holding
 
     def _is_held(self, session: ServerSession, now_ms: float) -> bool:
-        """Whether a session's expiry is delayed: it is protected now, or was within the last TTL.
+        """Whether a session's expiry is delayed, because it was protected within the last TTL.
 
         A shard's protection ends once enough of its clients (by default half) have reconnected. The
         extra TTL gives the remaining clients time to reconnect too.
@@ -227,7 +229,8 @@ class Protection:
             too_many_leases = self._too_many(leases, leases_total)
             too_many_sessions = self._too_many(count - leases, total - leases_total)
             if not too_many_leases and not too_many_sessions and self._too_many(count, total):
-                # Neither sessions nor leases reach the threshold alone, but together they do.
+                # Neither the sessions nor the leases reach the threshold on their own, but their
+                # sum does. Protect both kinds.
                 too_many_leases = too_many_sessions = True
             of_sessions |= too_many_sessions << shard
             of_leases |= too_many_leases << shard

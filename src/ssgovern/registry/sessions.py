@@ -32,10 +32,10 @@ from ssgovern.errors import SsGovernError
 from ssgovern.model import SHARDS, SessionId, ShardId
 
 _HELD_PER_TICK = 20_000
-"""The number of held sessions (those whose expiry is delayed) that causes one skipped tick.
+"""For every this many held sessions (those whose expiry is delayed), one tick is skipped.
 
-Each tick rescans all held sessions. To limit the CPU time spent on that, a tick that expires
-nothing is followed by skipped ticks, in proportion to the number of held sessions.
+Each tick rescans all held sessions. To limit the CPU time spent on that, ticks are skipped after a
+tick that expires nothing.
 """
 
 
@@ -169,9 +169,9 @@ class SessionCounts:
     def add(self, session: ServerSession, shards: int, by: int = 1) -> None:
         """Add a session to the counts of the shards in the mask `shards`.
 
-        If the mask covers all of the session's shards, the node-wide owner counts change too.
-        Passing `by=-1` subtracts the session instead, which must be done before the session is
-        modified.
+        If the mask covers all of the session's shards, the node-wide owner counts change too. With
+        `by=-1`, the session is subtracted instead. Subtract a session before modifying it, so that
+        the same counts are changed as when it was added.
         """
         if not shards:
             return
@@ -239,7 +239,7 @@ class SessionTable:
         self._last_tick_ms: float | None = None
         self._stalled_ms = 0.0
         self._latest_ms = math.inf
-        """The highest time that `_running_ms` may return before the next tick.
+        """An upper limit on the result of `_running_ms`, which applies until the next tick.
 
         If more time passes without a tick, the event loop has stalled, and the excess is ignored.
         """

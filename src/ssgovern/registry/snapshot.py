@@ -110,8 +110,8 @@ def _add_decisions(service: log_pb2.SnapshotService, decisions: dict[str, Operat
     """Add operator decisions to a chunk; return their approximate size in bytes."""
     for instance_id, decision in decisions.items():
         # Decisions are evicted oldest first, so their order must survive a restore. A restore reads
-        # the compact `out_of_service` list before `service.decisions`. To keep the order, stop
-        # using the compact list once `service.decisions` has an entry.
+        # the compact `out_of_service` list first and `service.decisions` second. So once a decision
+        # has gone into `service.decisions`, all later ones must go there too.
         if decision == OUT_OF_SERVICE and not service.decisions:
             service.out_of_service.append(instance_id)
         else:

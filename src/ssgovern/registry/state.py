@@ -237,8 +237,8 @@ class ShardState(Topics[Service]):
         mine = owned_by(entry.session_id, before)
         condition = registered.condition
         comes_back = condition is not None and condition.or_joins
-        # A conditional write increases the revision even if nothing else changes, so that a second
-        # write with the same revision as its condition fails.
+        # A conditional write increases the instance's revision even if nothing else changes. A
+        # second write that expects the same old revision then fails.
         always = condition is not None and not comes_back
         if mine is not None and not always and repeats(entry, mine):
             # Ignore an unchanged renewal. Otherwise each renewal would make its owner the newest,
@@ -311,9 +311,9 @@ class ShardState(Topics[Service]):
             operators.out_of_service = wanted.out_of_service
         has_owner = any(each.session_id for each in owners) or has_lost_owner(own_document(entry))
         if mine is None and change.any_owner and self._rules and has_owner:
-            # Store an operator's change as a decision, so that it survives re-registration. An
-            # operator is recognized by `any_owner`. Testing `mine is None` is not enough, because
-            # that also holds for an owner whose session has just ended.
+            # Store an operator's change as a decision, so that it survives re-registration. Only a
+            # request with `any_owner` comes from an operator. `mine is None` alone does not show
+            # that, because it is also true for an owner whose session has just ended.
             own, operators = native_pb2.InstanceChange(), wanted
             if wanted.HasField("status"):
                 own.status = wanted.status
@@ -334,8 +334,8 @@ class ShardState(Topics[Service]):
         if error is not None:
             return Outcome(error=error)
         owners = tuple(changed.get(each, each) for each in owners)
-        # A conditional write always increases the revision, so that a second write with the same
-        # revision as its condition fails.
+        # A conditional write always increases the instance's revision. A second write that expects
+        # the same old revision then fails.
         always = mine is None or change.if_revision > 0 or visible_owner(owners) is changed[mine]
         shown = self._recompute(service, entry, owners, revision, time_ms, always=always)
         if self.events is not None and shown.encoded is not entry.encoded:
@@ -575,8 +575,8 @@ class ShardState(Topics[Service]):
     def lease_ms(self, session_id: SessionId) -> int:
         """Return the TTL of a lease that owns instances here, or 0 for a client session."""
         owned = self.owned[session_id]
-        # All instances of a lease have `lease_ms` set, so it is enough to look at the first one to
-        # recognise a client session.
+        # All instances of a lease have `lease_ms` set. If the first instance lacks it, the owner is
+        # a client session, and the other instances need not be read.
         if not next(iter(owned)).lease_ms:
             return 0
         return max(entry.lease_ms for entry in owned)

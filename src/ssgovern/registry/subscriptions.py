@@ -62,7 +62,8 @@ class SubscriptionTable(Generic[S]):
     """All subscriptions of a node, indexed by target."""
 
     def __init__(self) -> None:
-        # The inner numbers count a subscriber's subscriptions to the same target.
+        # For each service and subscriber, the number of subscriptions that the subscriber has to
+        # it.
         self._exact: dict[ServiceKey, dict[S, int]] = {}
         self._exact_of_shard: list[dict[ServiceKey, ServiceKey]] = [{} for _ in range(SHARDS)]
         self._patterns: _Patterns[S, int] = {}
