@@ -96,7 +96,7 @@ class AppendEntries:
 class InstallSnapshot:
     """The shard's whole state at a committed position, reassembled by the driver.
 
-    `replaces` is normally None. If the replica has committed entries that conflict with the
+    `replaces` is normally None. If some of the replica's committed entries conflict with the
     primary's log, `replaces` is the replica's commit position. Such a conflict is impossible with
     `ACKS_ALL`.
     """

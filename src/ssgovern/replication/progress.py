@@ -51,8 +51,10 @@ class ReplicaProgress:
         shard that the replica has since deleted.
         """
         self.goal = tail
-        """The primary's last revision as of the time `goal_ms`. Until the replica reaches this
-        revision, its lag is the time elapsed since `goal_ms`."""
+        """The revision that the replica must reach: the primary's last one at time `goal_ms`.
+
+        Until the replica reaches this revision, its lag is the time elapsed since `goal_ms`.
+        """
         self.goal_ms = now_ms
         self.in_flight: deque[int] = deque()
         """The last revision of each append in flight."""
@@ -86,8 +88,8 @@ class ReplicaProgress:
         self.commit_repeat_ticks = 0
         """Ticks until `commit_sent` is sent again, or 0 if it need not be.
 
-        A run (a short append) that has no entries is not acknowledged, so its loss would go
-        unnoticed. The commit position that such a run carried is therefore sent again.
+        A commit position may be sent in a run (a short append) without entries. Such a run is not
+        acknowledged, so its loss would go unnoticed. The position is therefore sent again.
         """
         self.quiet_ticks = 0
         self.answered = False

@@ -201,9 +201,9 @@ class ReplicaLog:
                 return effects
         self._story.append(f"snapshot at {position} replaces {self.log!r}")
         if self._pending:
-            # The promise to reject older epochs may be in a pending write that can still fail.
-            # Installing the snapshot clears `_pending`, after which that failure could not be
-            # rolled back. So write the promise again.
+            # Write the promise to reject older epochs again. It may be part of a pending write that
+            # can still fail. Installing the snapshot clears `_pending`, so such a failure could no
+            # longer be rolled back.
             self._promised = self._pending[0].promised
             effects = self._adopt(self.epoch)
         self.log.reset(position)
@@ -238,7 +238,10 @@ class ReplicaLog:
         self._story.append(f"disk write failed and the tail was rolled back to {self.log.tail}")
 
     def release(self, retain: int) -> None:
-        """Compact the log to `retain` entries, keeping any needed for a commit or rollback."""
+        """Compact the log to its last `retain` entries.
+
+        Entries that are uncommitted, or that a rollback would make uncommitted again, are kept too.
+        """
         safe = self._pending[0].committed if self._pending else self.committed
         self.log.release(min(safe, self.log.tail_revision - retain))
 

@@ -528,9 +528,9 @@ class ReplicatedPrimary:
             node_epoch = node_epochs.get(node, 0)
             if progress is None:
                 # An in-sync member has kept its copy since it joined, so all its responses count.
-                # Any other replica may have outdated metadata, and may still delete its copy when
-                # it applies an older row. So the responses of such a replica count only once it has
-                # seen this row version.
+                # Any other replica may be behind in the metadata, and may yet apply an older row
+                # that makes it delete its copy. So its responses count only once it has seen this
+                # row version.
                 since = 0 if node in node_epochs else row.version
                 progress = ReplicaProgress(node, node_epoch, self.tail, now_ms, since)
             elif node_epoch > progress.node_epoch:
@@ -672,7 +672,7 @@ class ReplicatedPrimary:
         return [member for member in dict.fromkeys(members) if member.node != self.node]
 
     def _current_progress(self, member: Member) -> ReplicaProgress | None:
-        """Return a member's progress, or None if it has restarted.
+        """Return a member's progress, or None if the member has restarted since it was listed.
 
         Acknowledgements from the member's new session must not count. The controller removes a
         restarted node from the in-sync set, and may have promoted another primary since.
