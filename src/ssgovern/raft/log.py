@@ -81,9 +81,9 @@ class RaftLog:
     def may_campaign(self, node: NodeId) -> bool:
         """Whether a node is a voter in the last committed config or any later one.
 
-        A node may campaign until its removal commits, because it may be the only electable node. A
-        peer that lacks the removal entry may need this node's vote to win. But this node will not
-        vote for that peer, because the peer's log is behind this node's log (thesis 4.2.2).
+        A node may campaign until its removal commits, because it may be the only electable node.
+        That happens if the other nodes lack the removal entry: they still need this node's vote to
+        win, but this node refuses it because their logs are behind its own (thesis 4.2.2).
         """
         for at, config in reversed(self._configs):
             if config.is_voter(node):
