@@ -171,11 +171,13 @@ class SegmentReader:
     def _find_proof(self) -> WalRecord | None:
         """Search past the damage for a record that proves that the damaged bytes were durable.
 
-        The synced LSN stored in such a record is above the LSN of the damage, and at most the
-        record's own LSN. A regular expression quickly finds bytes that could encode a number in
-        that range. Crafted bodies could cause many false matches, so the search checksums only a
-        limited number of bytes. If it reaches that limit, it raises CorruptionError, because it is
-        then unknown whether the damaged bytes were durable.
+        Each record stores the LSN up to which the log was synced when the record was written. In a
+        proof, that LSN lies after the damage, but not after the record itself. A regular expression
+        quickly finds bytes that could encode a number in that range.
+
+        Crafted bodies could cause many false matches, so the search checksums only a limited number
+        of bytes. If it reaches that limit, it raises CorruptionError, because it is then unknown
+        whether the damaged bytes were durable.
         """
         first, end = self.offset + 1, self._end_offset
         damage_lsn = self.lsn

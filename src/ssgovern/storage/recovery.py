@@ -93,9 +93,9 @@ class WalSegment:
     def on_recovered(self, kind: int, shard: int, position: LogPosition) -> None:
         """Update `last` for a recovered entry or cut.
 
-        Only a cut moves `last` backwards. An entry at a lower position does not, because it may be
-        a copy made by `Wal.write_again`. If a crash interrupted that call, the later entries are
-        still valid.
+        Only a cut moves `last` backwards. An entry at a lower position leaves `last` unchanged,
+        because the entry may be a copy made by `Wal.write_again`. If a crash interrupted the
+        copying, the original entries after that position are still valid.
         """
         if kind == CUT or position > self.last.get(shard, ORIGIN):
             self.last[shard] = position

@@ -84,8 +84,9 @@ class ShardReplay:
                 return
             self._truncate(revision - 1)
         elif revision != end + 1:
-            # A gap has two possible causes: entries were lost, or a crash interrupted
-            # `Wal.write_again` and a complete copy follows. `_has_snapshot` tells them apart later.
+            # This gap has two possible causes. Either entries were lost, or a crash interrupted
+            # `Wal.write_again`, in which case a complete copy of the entries follows.
+            # `_has_snapshot` tells the two apart later.
             self._restart(revision - 1, None)
         if epoch < self.tail.epoch:
             raise self._corruption(f"entry {record.position!r} follows {self.tail!r}")
