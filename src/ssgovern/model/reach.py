@@ -50,7 +50,7 @@ def _regex_of_part(pattern: str) -> str:
     first, *others = map(re.escape, pattern.split("*"))
     if not others:
         return first
-    # If the pattern matches at all, it also matches with each literal placed at its first
-    # occurrence. So atomic groups can safely disable backtracking.
+    # If a name matches the pattern at all, it also matches when each literal piece is taken at its
+    # first occurrence in the name. So atomic groups can safely disable backtracking.
     pieces = "".join(f"(?>[^{_JOINT}]*?{piece})" for piece in others[:-1] if piece)
     return f"{first}{pieces}[^{_JOINT}]*{others[-1]}"
