@@ -20,7 +20,8 @@ RULES = 2
 RULES_WITH_CHECKS = 2
 """The first version of the rules that supports health checks.
 
-Checks in older entries are ignored: they were unknown fields then, which no node validated.
+Checks in entries of an older version are ignored, because no node validated them: to those nodes
+they were unknown protobuf fields.
 """
 CHECKS_TAG_BYTE = 0x9A
 """The first byte of the protobuf tag of `Instance.checks`.
