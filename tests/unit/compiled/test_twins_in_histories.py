@@ -78,6 +78,8 @@ def test_twins_leak_no_objects(caplog: pytest.LogCaptureFixture) -> None:
         for seed in range(3):
             play(seed)
         gc.collect()
+        # Python's attribute cache keeps names alive, and takes many histories to fill.
+        getattr(sys, "_clear_internal_caches", sys._clear_type_cache)()
         return sys.getallocatedblocks()
 
     blocks_after_playing()
