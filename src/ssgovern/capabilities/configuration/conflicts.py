@@ -27,8 +27,8 @@ def is_unchanged(new: pb.ConfigVersion, present: pb.ConfigVersion) -> bool:
 def counterpart_conflict(name: str, version: int) -> RevisionConflictError:
     """Return the conflict error for a publish whose validation is out of date.
 
-    The item's schema changed after the validation. If the published item is itself a schema, the
-    item that it describes changed instead.
+    A validation compares an item with its schema. It is out of date if one of the two is being
+    published and the other has changed in the meantime.
     """
     other = "the item that it describes" if name.endswith(SCHEMA) else "its schema"
     return RevisionConflictError(

@@ -216,7 +216,7 @@ class Item(Topic[PushedVersion]):
             pack_superseded(versions)
 
     def forget_superseded(self, document_id: str) -> None:
-        """Drop the content from a document's last history entry, before a new change is added.
+        """Drop the content from a document's last history entry. Call before adding a change.
 
         That content is no longer needed: a lagging follower receives only the newest change.
         """

@@ -144,8 +144,8 @@ class Items(Part):
             self.note(item, revision, document_id, pushed.encoded)
             documents[document_id] = pushed
         if pushed is None or (document_id == PRESENT and len(documents) > 1):
-            # A non-trial version removes the trial document and the prepared marker. A deletion
-            # removes the present version's document too.
+            # A version that is not a trial removes the trial document and the prepared marker. A
+            # deletion also removes the document of the present version.
             for ended in [each for each in documents if each != PRESENT or pushed is None]:
                 item.forget_superseded(ended)
                 self.note(item, revision, ended, None)
@@ -259,8 +259,8 @@ class Items(Part):
             return early
         item = self._item(key)
         previous = b"" if item is None else item.encoded(item.number_of(PRESENT))
-        # Require that the item is still at this version on approval, so that the approval covers
-        # exactly the reviewed diff.
+        # Record the item's newest version. The approval fails if the item has changed by then, so
+        # that an approval covers exactly the diff that was reviewed.
         entry.if_version = 0 if item is None else item.newest
         for each in list(self.proposals.of(key)):
             existing = each.published

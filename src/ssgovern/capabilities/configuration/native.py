@@ -112,8 +112,8 @@ def _validated(
         then(call, draft)
         return
     if validation.secret and not is_publish:
-        # In a dry run, do not check a new schema against the secret item that it describes.
-        # Otherwise a caller could probe the secret with crafted schemas and leave no audit entry.
+        # In a dry run, do not check the content of a secret item against a new schema. Otherwise a
+        # caller could probe the secret with crafted schemas and leave no audit entry.
         validation = validation._replace(present=None)
 
     def on_valid(compiled: bytes) -> None:
@@ -248,10 +248,10 @@ def _list(call: NativeRequest[pb.ListConfigRequest]) -> None:
 
 
 def _claimed_prefix(request: pb.ListConfigRequest) -> model_pb2.ServiceKey | None:
-    """Return the prefix of a listing if it selects items of another capability, such as rules.
+    """Return a listing's prefix if the listed items belong to another capability, else None.
 
-    The caller's rights to a service may imply the right to list such items
-    (`Capability.implied_rights`). Returns None for any other listing.
+    Traffic rules are such items. A caller's rights to a service may imply the right to list them
+    (see `Capability.implied_rights`).
     """
     if claim_on(request.prefix) is None:
         return None

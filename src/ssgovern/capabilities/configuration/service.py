@@ -109,7 +109,7 @@ class ConfigService:
         """Whether publishing an item requires a second person's approval."""
         self.versions_kept = 100
         self.kept_after_ms: Callable[[], int] = lambda: 0
-        """Versions published after this time are kept even beyond `versions_kept`."""
+        """Returns a wall time. Versions newer than that are kept even beyond `versions_kept`."""
         self.publishes = 0
         """Number of versions proposed to the log."""
         self.reads = 0
@@ -120,10 +120,10 @@ class ConfigService:
         return len(self._registry.directories.like(_ANY_GROUP))
 
     def plain_draft(self, text: PlainText, author: str) -> PlainDraft | None:
-        """A faster `draft` for non-secret text, which needs no validation.
+        """Build a draft of non-secret text, which needs no validation. This is faster than `draft`.
 
-        Returns None if the item is secret or protected, is or has a schema, or belongs to another
-        capability.
+        Returns None if the general path is needed: if the item is secret, needs approval, is a
+        schema, has a schema, or belongs to another capability.
         """
         namespace, group, item_name, content = text
         key, counterpart, name = locate(namespace, group, item_name)
@@ -165,8 +165,8 @@ class ConfigService:
         entry = pb.ConfigEntry()
         published = entry.published
         published.item.CopyFrom(name)
-        # Drop unknown fields: no size limit covers them, and every copy of the shard caches the
-        # encoded name.
+        # Drop unknown protobuf fields from the name. No size limit covers them, and every node that
+        # holds the shard would cache them with the encoded name.
         published.item.DiscardUnknownFields()
         version = published.version
         copy_checked(sent, version)
@@ -275,7 +275,8 @@ class ConfigService:
         if not version.restores:
             return text_of(key, version)
         if item is None or version.restores == item.number_of(PRESENT):
-            # Restoring the present version is always allowed, even if its schema has changed.
+            # Restoring the present version is always allowed, even if the item's schema has changed
+            # since.
             return None
         return self._decrypted_text(key, item.decoded(version.restores))
 
@@ -390,7 +391,10 @@ class ConfigService:
         return response
 
     def groups(self, namespace: str, reach: Reach | None) -> list[str]:
-        """Return a namespace's groups with items on this node that the caller may see (`reach`)."""
+        """Return the groups of a namespace that have a visible item on this node.
+
+        An item is visible if the caller's rights (`reach`) cover it.
+        """
         check_name("namespace", namespace)
         directory = self._registry.directories.like(_ANY_GROUP).part(reach)
         return [split_group(group)[1] for group in directory.groups(namespace)]

@@ -54,17 +54,17 @@ class PlannedChange(NamedTuple):
     wanted: DesiredItem | None
     present: ConfigVersion | None
     force: bool = False
-    """Whether to publish a schema without validating the item that it describes.
+    """Whether to publish a schema without checking the item that it describes against it.
 
-    Set when that item is about to be replaced too.
+    Set when the described item is about to be replaced too.
     """
 
     @property
     def verb(self) -> str:
         """The label to print for this change.
 
-        The label of a secret item is "compare secret". Its checksum is hidden, so the only way to
-        find out whether it differs is to publish it.
+        The label of a secret item is "compare secret". Nodes hide the checksum of a secret, so the
+        only way to find out whether the content differs is to publish it.
         """
         if self.wanted is None:
             return "delete"
@@ -90,7 +90,7 @@ def changes(
     ]
     gone = sorted(present.keys() - wanted.keys()) if prune else []
     if not any(map(claim_on, wanted)):
-        # If no desired item is a traffic rule, do not prune the existing rules. Rules are usually
+        # Prune traffic rules only if at least one desired item is a traffic rule. Rules are usually
         # kept in a separate folder and applied with a separate command.
         gone = [name for name in gone if claim_on(name) is None]
     for name in sorted((*changed, *gone), key=lambda each: not each.endswith(SCHEMA)):

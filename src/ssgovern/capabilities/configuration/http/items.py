@@ -120,8 +120,9 @@ def _item_body(item: pb.ConfigItem) -> bodies.ConfigItem:
 async def item(context: ApiContext, request: ApiRequest) -> Answer:
     """Return a version of an item with its content.
 
-    The ETag, for use in If-Match, is the number of the returned version. During a trial it is the
-    number of the trial version, unless a specific version was requested.
+    The ETag, for use in If-Match, is the number of the returned version. But if the request names
+    no version and a trial is running, the ETag is the number of the trial version, because the next
+    publish must match that number.
     """
     query = request.query
     assert isinstance(query, parameters.ConfigQuery), "parsed as the operation declares"
@@ -448,7 +449,7 @@ async def seal_if_secret(
 
 
 async def _is_secret(gateway: Gateway, key: ServiceKey) -> bool:
-    """Whether an item's newest version is secret, which makes the next one secret by default."""
+    """Whether an item's newest version is secret. If so, the next one is secret by default."""
     try:
         found = await versions_of(gateway, key, size=1)
     except NotFoundError:

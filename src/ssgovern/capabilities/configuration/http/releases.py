@@ -30,7 +30,7 @@ async def release(context: ApiContext, request: ApiRequest) -> Answer:
 
 
 async def publish(context: ApiContext, request: ApiRequest) -> Answer:
-    """Publish items atomically, or roll back another release."""
+    """Publish items atomically, or roll back an earlier release."""
     body = request.body
     assert isinstance(body, parameters.ConfigReleaseAsk), "parsed as the operation declares"
     if bool(body.items) == bool(body.roll_back):

@@ -1,8 +1,12 @@
 """The participant side of a release's two-phase commit: the prepared items of one shard.
 
-Pure. A version is prepared if it passes the checks of a publish. The item and its counterpart (its
-schema, or the item that a schema describes) then accept no other version until the item is settled.
-Followers receive a marker while it is prepared. Preparing and settling are idempotent.
+Pure. Each item of a release goes through two steps, both idempotent. *Preparing* checks the new
+version as a publish would, and holds it back. *Settling* publishes that version if the release has
+committed, and discards it otherwise.
+
+Between the two steps, the item's followers see a marker, and neither the item nor its counterpart
+accepts another version. The counterpart of an item is its schema; the counterpart of a schema is
+the item that it describes.
 """
 
 from __future__ import annotations

@@ -96,7 +96,7 @@ def _shard_of(key: ServiceKey) -> ShardId:
 def _check(attempt: pb.ConfigAttempt, members: Collection[pb.ConfigMember]) -> None:
     """Check the number of items in a release, its name, and the names of its items.
 
-    These are limited because every version in the release carries them to its followers.
+    The limits matter because every version in a release carries all these names to its followers.
     """
     limit = limits.CONFIG_RELEASE_ITEMS_MAX
     if len(members) > limit:

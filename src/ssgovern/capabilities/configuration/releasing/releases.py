@@ -5,9 +5,9 @@ log entry, in the shard that the release's name hashes to. Each item is prepared
 and settled (committed or rolled back) after it; see `preparing`.
 
 Invariants: a release name has at most one attempt, identified by the log position where the attempt
-began. A new attempt replaces an undecided attempt, but a published attempt is kept forever. A
-reader can therefore tell that an attempt is abandoned for good: the log has reached the attempt's
-position, but the attempt is not stored here.
+began. A new attempt replaces an undecided attempt, but a published attempt is kept forever. So if
+the log has reached an attempt's position and the attempt is not stored here, a reader knows that it
+is abandoned for good.
 """
 
 from __future__ import annotations

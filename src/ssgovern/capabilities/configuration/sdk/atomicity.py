@@ -53,7 +53,7 @@ def missing_members(
     candidates: Mapping[str, ItemState],
     is_followed: Callable[[str], bool],
 ) -> Iterator[ConfigMember]:
-    """Yield the members of a state's release that have not arrived yet."""
+    """Yield the followed items of `state`'s release whose versions have not arrived yet."""
     release = None if state.version is None else state.version.release
     if release is None:
         return

@@ -363,7 +363,7 @@ class Configuration(Approving, ReleaseCalls):
         )
 
     async def _find(self, key: ServiceKey, timeout: float | None) -> ItemState | None:
-        """Ask the primary whether an item is deleted or this client is forbidden to read it.
+        """Ask the primary whether an item is deleted, or unreadable for this client.
 
         Returns an `ItemState` without a version in those two cases, and None otherwise.
         """

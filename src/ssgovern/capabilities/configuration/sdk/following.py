@@ -92,9 +92,10 @@ class ItemFollower:
         self._is_open = False
         self._used: dict[str, ItemState] = {}
         self._absent: dict[str, None] = {}
-        """Names in `_used` whose item does not exist, oldest first.
+        """The names in `_used` whose items do not exist, oldest first.
 
-        Up to `_ABSENT_MAX` are remembered, because a release may list a deleted item as a member.
+        The follower remembers up to `_ABSENT_MAX` of them. A release may delete an item, and the
+        follower must know that this deletion has arrived.
         """
         self._pending: dict[str, ItemState] = {}
         """Item updates that are held back until the other items of their release arrive."""
@@ -184,8 +185,8 @@ class ItemFollower:
             return Usage(usage.version)
         reason = usage.rejection
         if received.secret or not reason:
-            # Send a generic reason: the error may quote secret content, and users can see these
-            # reports without the right `config-read-secret`.
+            # Send a generic reason: the error may quote secret content, and even users who lack the
+            # right `config-read-secret` can see these reports.
             reason = f"version {received.version}: see the program's log"
         return Usage(usage.version, reason, received.revision)
 

@@ -123,9 +123,8 @@ class ReleasePublisher:
             else:
                 members.append(found)
         if failed:
-            # Raise a conflict with another release only if there is no other error. `publish`
-            # retries after such a conflict, and a retry is pointless if another item has failed
-            # permanently.
+            # Prefer any other error to a conflict with another release. `publish` retries after
+            # such a conflict, which is pointless if another item has failed permanently.
             raise min(failed, key=lambda error: "release" in error.fields)
         return members
 

@@ -82,7 +82,8 @@ class ConfigVersion:
     compiled: bytes = field(default=b"", repr=False)
     """For a rule document, the form that clients read."""
     service_revision: int = field(default=0, repr=False)
-    """For a rule document, the revision of the service's instance list at the time of publishing.
+    """For a rule document, the revision that the service's instance list had when this version was
+    published.
     """
 
     @property
@@ -118,8 +119,8 @@ class ConfigProposal:
 class ConfigItem:
     """An entry of an item list: the name, and the present version without its content.
 
-    `trial` is the version on trial, or 0. After a search, `found` is the first matching line and
-    `line` its number.
+    `trial` is the number of the version on trial, or 0. After a search, `found` is the text of the
+    first matching line, and `line` is that line's number.
     """
 
     name: str
