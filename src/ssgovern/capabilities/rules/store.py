@@ -1,8 +1,8 @@
 """The operations on stored rules that the command line, the HTTP API and the console share.
 
 They are built from the configuration centre's own calls, so rights, approval and audit apply as to
-any item. A node's gateway has all rights: a handler that uses it checks the caller's right to
-read the service, and passes the caller's right to publish.
+any item. A node's gateway has all rights, however. A handler that uses the gateway must therefore
+check that its caller may read the service, and tell `RuleStore` which items the caller may publish.
 """
 
 from __future__ import annotations
@@ -364,8 +364,8 @@ class RuleStore:
     async def unable(self, document: RuleDocument) -> list[UnableClient]:
         """List the live clients that would ignore some rules of a document.
 
-        Clients that follow no rules at all are found only for a service's own documents, and only
-        with the right to read that service.
+        This includes clients that follow no rules at all, but only if the document is for a single
+        service and the user may read that service.
         """
         needed, name = features_of(document), DocumentName.of(document)
         if not needed:

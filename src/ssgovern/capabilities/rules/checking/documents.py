@@ -85,8 +85,8 @@ def check_data(data: Any) -> None:
 def check_beside(checked: CheckedDocument, others: Iterable[RuleDocument]) -> None:
     """Raise if an earlier rule keeps a later rule from ever matching.
 
-    One of the two rules is in `checked`. The other is there too, or in a document in `others` that
-    has the same service and kind.
+    The rules of `checked` are compared with each other, and with the rules of those documents in
+    `others` that have the same service and kind.
     """
     own = checked.document
     parts = [

@@ -84,7 +84,11 @@ def _check_spelling(expression: str) -> None:
 
 
 class _Piece(NamedTuple):
-    """A part of an expression, with the number of ways to start it, end it and match it empty."""
+    """A part of an expression.
+
+    `first` and `last` count, for each place, the ways in which a match of the part can start or end
+    there. `empty` counts the ways in which the part can match the empty text.
+    """
 
     first: Counter[int]
     last: Counter[int]

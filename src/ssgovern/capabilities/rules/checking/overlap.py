@@ -28,11 +28,11 @@ from ssgovern.capabilities.rules.language.model import (
 
 
 def hidden_rules(documents: Iterable[RuleDocument]) -> Iterator[tuple[Rule, Rule]]:
-    """Yield each rule that an earlier one always pre-empts, with that earlier rule.
+    """Yield `(rule, earlier)` if an earlier rule matches every request that `rule` matches.
 
-    The documents must be for the same service. Rules that are off or have an end time are not
-    counted as hiding others. Neither are switches, because turning one on in an emergency must
-    never be refused.
+    The documents must be for the same service. An earlier rule does not count if it is off or has
+    an end time. Switches are not checked, because turning one on in an emergency must never be
+    refused.
     """
     earlier: dict[tuple[type, str], list[Rule]] = {}
     for rule in in_order(documents):

@@ -58,8 +58,8 @@ def flow(value: Any) -> str:
         return "[" + ", ".join(map(flow, value)) + "]"
     if not isinstance(value, str):
         return json.dumps(value)
-    # Leave a string unquoted only if it is read back as a string even inside a `json` field, where
-    # more spellings count as numbers and booleans than elsewhere.
+    # Leave a string unquoted only if it would be read back as the same string. Test that as if
+    # inside a `json` field, where the most spellings count as numbers or booleans.
     plain = SourceNode(_NOWHERE, _NOWHERE, value, is_plain=True)
     if _PLAIN.fullmatch(value) and plain.data(is_json=True) == value:
         return value
@@ -105,8 +105,8 @@ def _edits(text: str, node: SourceNode, wanted: Any, is_json: bool = False) -> I
                 lines = list(_block({name: wanted[name]}, is_document=True))[1:]
                 yield _appended(text, key, "", lines, key.start.column)
             for edit in _edits(text, value, wanted[name], is_json or name == "json"):
-                # The new value must follow ": ", but an old value that is a block or empty does not
-                # start there. So replace everything from the end of the key.
+                # The new value must come right after ": ". If the old value is a block or is empty,
+                # it does not start there, so replace everything from the end of the key.
                 is_apart = value.is_plain and not value.scalar
                 if is_apart and not _is_alike(value, wanted[name]):
                     yield _TextEdit(key.end.offset, edit.end, f": {edit.text}")
@@ -172,7 +172,8 @@ def _removed(text: str, node: SourceNode, name: str) -> _TextEdit:
         return _TextEdit(start, len(text) - len(after.lstrip()), "")
     if before.rstrip(" ").endswith("\n"):
         return _TextEdit(len(before.rstrip(" ").removesuffix("\n").removesuffix("\r")), end, "")
-    # The field is on the line of a list item's dash, so move the next field up into its place.
+    # The field shares its line with the dash of a list item, so move the next field up into its
+    # place.
     return _TextEdit(start, len(text) - len(after.lstrip()), "")
 
 

@@ -20,7 +20,8 @@ def with_switch(text: str, position: int, on: bool) -> CheckedDocument:
     if rules == document.rules:
         return checked
     for edit in _edits(checked, rule, str(on).lower()):
-        # An edit fails, or changes other rules too, if the value is shared through an anchor.
+        # If the value is shared through a YAML anchor, the edit gives an invalid document or
+        # changes other rules too. Reject such an edit.
         with suppress(InvalidArgumentError):
             if (edited := check_text(edit)).document.rules == rules:
                 return edited

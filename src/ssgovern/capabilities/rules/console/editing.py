@@ -96,7 +96,7 @@ async def editor(site: Site, call: ConsoleCall) -> Response:
 
 
 async def review(site: Site, call: ConsoleCall) -> Response:
-    """Show the diff that a form or a text causes, with an error or the publish button."""
+    """Show the diff for a submitted form or YAML text, with an error or the publish button."""
     queries = RuleQueries(site, call, rules_key(**call.names))
     opened, texts = _name_in(queries, call.query), await _form(call)
     began, position = (_number(call.query.get(each, "")) for each in ("version", "rule"))

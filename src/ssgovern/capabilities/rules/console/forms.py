@@ -183,9 +183,9 @@ def is_canary(rule: Rule) -> bool:
 
 
 def sides_of(rule: RouteRule | None, running: Mapping[str, int]) -> list[CanarySide]:
-    """Return a canary's sliders. Without a rule, the sliders match the current traffic.
+    """Return a canary's sliders. Without a rule, each version's weight is its share of instances.
 
-    `running` has the available instances by version. The weights add up to 100 or more.
+    `running` counts the available instances of each version. The weights add up to 100 or more.
     """
     portions = [] if rule is None else [(e.to, e.weight) for e in rule.split] or [(rule.to, 1)]
     named = [_version_of(to) for to, _ in portions]

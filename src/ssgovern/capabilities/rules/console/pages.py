@@ -122,7 +122,7 @@ def of_service(site: Site, call: ConsoleCall) -> dict[str, object]:
     """Return the extra template values of a service's page."""
     key = rules_key(**call.names)
     queries = RuleQueries(site, call, key)
-    # A lane does not belong to one service.
+    # Offer no lanes here, because a lane does not belong to one service.
     kinds = [k for k in KINDS if k != "lane" and queries.may_edit(DocumentName(key.service, k))]
     place = urlencode({"ns": key.namespace, "group": key.group})
     return {"key": key, "kinds": kinds, "place": place}

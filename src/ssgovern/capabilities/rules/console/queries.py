@@ -77,7 +77,7 @@ class RuleQueries:
         return self._allows("config-read", self.item_of(name))
 
     def may_see_service(self) -> bool:
-        """Whether this is one service, and the user may see its instances and clients."""
+        """Whether the user may see the service's instances and clients; always False for `*`."""
         return self.key.service != EVERY_SERVICE and self._allows("read", self.key)
 
     def _allows(self, action: str, key: ServiceKey) -> bool:
@@ -131,7 +131,7 @@ class RuleQueries:
         ]
 
     async def versions(self) -> Counter[str] | SsGovernError:
-        """Count the service's available instances by version, without those of lanes."""
+        """Count the service's available instances by version, except instances in a lane."""
 
         async def ask() -> Counter[str]:
             registry = await self._site.backend.gateway.registry(self.key.namespace)

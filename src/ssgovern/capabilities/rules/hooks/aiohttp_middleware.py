@@ -39,7 +39,7 @@ from ssgovern.capabilities.rules.sdk.call import AttemptError, GovernedCall
 from ssgovern.errors import DeadlineExceededError, SsGovernError
 
 _REPEATED = (aiohttp.ClientOSError, aiohttp.ServerDisconnectedError)
-"""The session would repeat a request after these errors, outside the retry budget."""
+"""The errors after which aiohttp would repeat a request by itself, outside the retry budget."""
 _URLS_MAX = 128
 _NEEDS_WRITER = "stream_writer" in inspect.signature(ClientResponse.__init__).parameters
 
@@ -129,8 +129,8 @@ class _AiohttpExchange(AsyncExchange[ClientResponse]):
         merged.update(headers)
         merged.popall("transfer-encoding", None)
         body = request.body
-        # Send the copy as a separate request, because the handler of the original request would
-        # apply the caller's time-out.
+        # Send the mirror's copy as a new request of the session. Sending it through the original
+        # request's handler would apply the caller's time-out to the copy.
         async with request.session.request(
             request.method,
             _url_at(url.scheme, upstream.address, url.raw_path, url.raw_query_string),

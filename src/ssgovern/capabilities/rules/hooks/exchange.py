@@ -46,7 +46,7 @@ class Exchange(LazyFacts, Generic[Response]):
     may_stream = True
     """False if the last response is known to be complete, so that `hand_over` is not needed."""
     target: CallTarget
-    """Set before the first attempt."""
+    """The service or external host that is called. Set before the first attempt."""
 
     def failure(self, error: Exception) -> AttemptError | None:
         """Classify an error of `send`; None if the callee is not to blame."""
@@ -69,7 +69,7 @@ class Exchange(LazyFacts, Generic[Response]):
         raise NotImplementedError
 
     def hand_over(self, response: Response, call: GovernedCall) -> bool:
-        """If the body is still arriving, make its end also end the call, and return True."""
+        """If the body is still arriving, make `call` end with the body, and return True."""
         raise NotImplementedError
 
 

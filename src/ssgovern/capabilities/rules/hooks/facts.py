@@ -8,7 +8,7 @@ from urllib.parse import unquote_plus
 
 
 class LazyFacts:
-    """A request whose subclass supplies `header`, and `query_string` if it has one.
+    """Base class of a hook's request. Subclasses implement `header`, and may add `query_string`.
 
     The class attributes are defaults, so that a request pays only for the fields it sets. The
     governor assigns `caller`, `caller_labels` and `lane`.

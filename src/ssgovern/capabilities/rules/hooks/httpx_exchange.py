@@ -78,7 +78,8 @@ family_of = functools.cache(HttpxFamily)
 class HttpxSetup:
     """The shared state of one client's requests. `plain` handles hosts that are not services.
 
-    `unset` holds httpx's default time-outs if the user set none. A rule may lengthen them.
+    If the user set no time-outs, `unset` holds httpx's defaults. A rule may lengthen these
+    defaults.
     """
 
     def __init__(
@@ -133,8 +134,8 @@ class _HttpxExchange(Exchange[Any]):
             self.idempotent = extensions.get(IDEMPOTENT)
         self._is_unset = timeouts == setup.unset
         if self.replayable and not self._is_unset:
-            # Use the read time-out as the call's limit, except for a streamed upload: that may take
-            # longer, and the read time-out starts only after it.
+            # Use the read time-out as the limit for the whole call. A streamed upload is exempt: it
+            # may take longer, and the read time-out starts only when the upload has ended.
             self.timeout_s = timeouts.get("read")
 
     def header(self, name: str, /) -> str | None:

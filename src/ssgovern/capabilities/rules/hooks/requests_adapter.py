@@ -102,8 +102,8 @@ class _RequestsExchange(BlockingExchange[requests.Response]):
         self.replayable = request.body is None or isinstance(request.body, (bytes, str))
         self._connect_s, self._read_s = _phases(options.get("timeout"))
         if self.replayable:
-            # Use the read time-out as the call's limit, except for a streamed upload: that may take
-            # longer, and the read time-out starts only after it.
+            # Use the read time-out as the limit for the whole call. A streamed upload is exempt: it
+            # may take longer, and the read time-out starts only when the upload has ended.
             self.timeout_s = self._read_s
 
     def header(self, name: str, /) -> str | None:

@@ -34,8 +34,8 @@ def asgi_route(scope: Mapping[str, Any], root_path: str) -> str:
     mounted = scope.get("root_path", "")
     if mounted == root_path or hasattr(route, "routes"):
         return template
-    # The scope has a mount's prefix only with the parameter values filled in, so replace each value
-    # by its `{name}`.
+    # The route is under a mount. The scope holds the mount's path with the parameter values filled
+    # in, so turn each value back into its `{name}`.
     names = {str(value): f"{{{name}}}" for name, value in scope.get("path_params", {}).items()}
     segments = mounted.removeprefix(root_path).split("/")
     return "/".join([names.get(each, each) for each in segments]) + template

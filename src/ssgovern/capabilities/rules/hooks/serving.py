@@ -25,8 +25,9 @@ class Connecting(TypedDict, total=False):
     tls: TlsOption
     token: TokenSource | None
     cache_dir: str
-    """Applies only to the connection that follows services and rules, not to the connection that
-    registers.
+    """Used only by the connection that follows services and rules.
+
+    The connection that registers the instance has no disk cache.
     """
 
 

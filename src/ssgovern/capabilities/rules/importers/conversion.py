@@ -192,8 +192,8 @@ class Conversion:
         key = service, kind
         earlier, size = self._checked.get(key) or ([], len(_yaml_of(head | {"rules": []}).encode()))
         with self._checking(kind):
-            # Write and parse only the new rule as YAML. Doing so with the whole document for every
-            # rule would take minutes.
+            # Convert only the new rule to YAML and back. Converting the whole document again for
+            # every added rule would take minutes.
             alone = check_text(_yaml_of(head | {"rules": [rule]}))
             data = alone.source.data()
             data["rules"] = [*earlier, *data["rules"]]

@@ -174,8 +174,8 @@ def _virtual_service(
     if "mesh" not in gateways:
         raise NotCarriedError("it is for a gateway, not for calls between services")
     routes = as_list(spec.take("http"))
-    # Routes up to the last one with a time-out or retries all need a call rule. Otherwise their
-    # requests could match the call rule of a later route.
+    # Find the routes that set a time-out or retries. Every route up to the last of them needs its
+    # own call rule. Otherwise its requests could match the call rule of a later route.
     tuned = [n for n, r in enumerate(routes) if ForeignFields(r).has("timeout", "retries")]
     services: dict[str, None] = {}
     for host in as_list(spec.take("hosts")):
@@ -195,9 +195,9 @@ def _virtual_service(
                     target = _target(fields, service, destination, conversion)
                     conversion.add(service, "route", head | target)
                 except NotCarriedError as error:
-                    # Still convert the time-out and retries below. For example, the canary tool
-                    # Flagger writes routes that lead to other services, but their retries apply all
-                    # the same.
+                    # The destination cannot be converted, but the time-out and retries still are,
+                    # below. For example, the canary tool Flagger writes routes that lead to other
+                    # services, and the retries of those routes must be kept.
                     conversion.note(f"left out its route: {error}")
                     fields.ignore_all("route", "redirect", "delegate")
                 call = _call(fields, conversion)

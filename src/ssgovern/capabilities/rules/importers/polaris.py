@@ -82,8 +82,8 @@ def _patterns(condition: ForeignFields) -> str | list[str]:
         if value == ".+":
             return "~.+"
         # In Polaris an expression may match anywhere in the value, whereas ours must match the
-        # whole value, so add `.*` at both ends. Drop a final `+` first: it makes no difference to
-        # such a search, and followed by `.*` it would make the expression too slow.
+        # whole value, so add `.*` at both ends. First drop a final `+`. It does not change which
+        # values match, and `+.*` would make the expression too slow.
         value = value if "|" in value else re.sub(r"(?<=[\w\].])\+$", "", value)
         start = "" if value[0] == "^" and "|" not in value else ".*"
         end = "" if re.search(r"(?<!\\)(\$|\.\*)$", value) and "|" not in value else ".*"
@@ -233,7 +233,8 @@ def _route(
         portion = {"to": _labels(each, labels), "weight": int(each.number("weight"))}
         priority = each.number("priority")
         if each.flag("isolate"):
-            # Without this, calls would go to the isolated instances when the others are gone.
+            # Fail instead of falling back to any instance. Otherwise calls would go to the isolated
+            # instances when the others are gone.
             rule = rule | {"otherwise": "fail"}
         else:
             by_priority.setdefault(priority, []).append(portion)

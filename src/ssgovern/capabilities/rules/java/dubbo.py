@@ -44,7 +44,10 @@ _VALUE = re.compile(rf"\*{_WORD}*|{_WORD}+\*?")
 _NAME = re.compile(r"[A-Za-z][A-Za-z0-9_.-]*")
 _RPC = re.compile(r"([\w.]+)/(\*|\w+\*?)", re.ASCII)
 _MISREAD = re.compile(r"consumer\.|provider\.|attachments|arguments")
-"""Words that Dubbo misreads in a name: it drops the first two, and treats the rest as syntax."""
+"""Words that Dubbo misreads inside a name.
+
+It drops `consumer.` and `provider.`, and treats `attachments` and `arguments` as syntax.
+"""
 _OWN_PARAMETERS = re.compile(
     "address|application|group|host|interface|methods?|path|port|protocol|side|timeout|weight"
 )
@@ -233,8 +236,8 @@ def _route_conflict(earlier: Expression[RouteRule, _Condition], rule: RouteRule,
     if earlier.translation is None:
         return "which is left out"
     # Dubbo applies both rules: the later rule filters the providers that the earlier rule chose.
-    # That is harmless if the filter keeps all of them, or if it keeps none and Dubbo ignores the
-    # empty result.
+    # That is harmless in two cases: the filter keeps all these providers; or it keeps none, and the
+    # rule lets Dubbo ignore an empty result.
     harmless = all(
         {*later} <= {*chosen} or (rule.otherwise == "any" and are_disjoint(chosen, later))
         for chosen in _targets(earlier.rule)

@@ -49,9 +49,9 @@ def express_in_order(
 ) -> Iterator[Expression[R, T]]:
     """Translate an ordered list of rules in which the first match wins.
 
-    The libraries, unlike us, apply every rule that matches. So `conflict` is called for each
-    earlier rule that may match the same call. It returns "" if both rules can be applied together,
-    or else the reason for leaving the later rule out.
+    We apply only the first matching rule, but the libraries apply every rule that matches. So
+    `conflict` is called for each earlier rule that may match the same call. It returns "" if both
+    rules can be applied together, or else the reason for leaving the later rule out.
     """
     earlier: list[Expression[R, T]] = []
     for rule in rules:

@@ -1,9 +1,10 @@
 """Translates limits, breakers and switches into the JSON that Sentinel's data sources read.
 
-A Sentinel application reads one list of each type. Its lists therefore hold the limits of its own
-service, and the rules that it must obey as a caller of every other service.
+A Sentinel application reads only one list of each rule type. The lists must therefore hold both the
+limits of the application's own service and the rules for its calls to every other service.
 
-Resources are named after the route or RPC method at the callee, and after the service at a caller.
+At the callee, a Sentinel resource is named after the route or RPC method. At a caller, it is named
+after the called service.
 """
 
 from __future__ import annotations
@@ -201,9 +202,9 @@ def _per_key(rule: LimitRule, resource: str) -> SentinelRule:
 
 def _breakers(service: str, rules: RuleSet) -> Iterator[Expression[BreakerRule, SentinelRule]]:
     def conflict(earlier: Expression[BreakerRule, SentinelRule], *_: object) -> str:
-        # An earlier breaker does not conflict if its level is not `service`. It also does not
-        # conflict if it matches only by caller, because `Callee.rules_for` gives each caller only
-        # the first such breaker.
+        # An earlier breaker does not conflict if its level is not `service`. Nor does it conflict
+        # if the caller's name is its only condition, because `Callee.rules_for` gives each caller
+        # only the first such breaker.
         if earlier.rule.level != "service" or depends_only_on_caller(earlier.rule.match):
             return ""
         return "which comes first"

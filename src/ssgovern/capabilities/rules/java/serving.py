@@ -27,7 +27,10 @@ _logger = logging.getLogger("ssgovern.rules")
 _CONFIG = "config"
 _RETRY_S = 1.0
 _CLOCK_CHECK_S = 60.0
-"""The longest wait for the end of a rule, because the wall clock may be set meanwhile."""
+"""The longest timer for a rule's end time.
+
+The timer is kept short because the wall clock may be adjusted while it runs.
+"""
 
 
 class _SourceView(ServiceView):

@@ -41,7 +41,7 @@ class StoredItems:
         self._book: RuleBook | None = None
         self._book_changes = 0
         self._documents: dict[tuple[str, int], RuleDocument | None] = {}
-        """By item name and revision."""
+        """The parsed documents, by item name and revision."""
         self._building = asyncio.Lock()
 
     @property

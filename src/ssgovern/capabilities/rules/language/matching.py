@@ -88,7 +88,8 @@ def sticky_point(value: str, salt: str = "") -> float:
     """Map the value of a sticky key to a point in [0, 1) that is the same in every process.
 
     Splits use no salt, so a user who is in the last 10 % of one service is in the last 10 % of
-    every service. Lanes use their name, so that each lane's share is independent of the others'.
+    every service. Each lane uses its name as the salt, so that different lanes select their users
+    independently.
     """
     digest = blake2b(f"{salt}\0{value}".encode(errors="replace"), digest_size=4).digest()
     return int.from_bytes(digest) / 2**32

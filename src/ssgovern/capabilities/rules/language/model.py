@@ -229,7 +229,10 @@ class OpenWhen:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProbePolicy:
-    """How an open breaker learns that the callee has recovered: by calls, or by GETs of a path."""
+    """How an open breaker tests whether the callee has recovered.
+
+    It either lets some real calls through, or sends GET requests to the path `http`.
+    """
 
     calls: int = 1
     http: str = ""
@@ -271,7 +274,10 @@ class SwitchRule(Rule):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AlarmCondition:
-    """A threshold on a metric, in seconds, as a share or as a count. One bound is set."""
+    """A threshold on a metric. Exactly one of `above` and `below` is set.
+
+    Depending on the metric, the threshold is in seconds, a share or a count.
+    """
 
     metric: str
     above: float | None = None
@@ -294,7 +300,7 @@ class AlarmRule(Rule):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LaneEntrance:
-    """The services at which a request without a lane enters the lane, and the conditions for it."""
+    """Where, and under which conditions, a request that has no lane is put into this lane."""
 
     at: Patterns
     """The names of the calling services that assign the lane, or `gateway`."""
@@ -351,8 +357,8 @@ _R = TypeVar("_R", bound=Rule)
 class RuleSet:
     """The rules in force for one service, by kind, each kind sorted by `in_order`.
 
-    Rules that are off or have ended are left out, so users of a set check neither. Alarms are left
-    out too: collectors read them from the documents.
+    Rules that are off or have ended are left out, so code that uses the set need not check for
+    them. Alarms are left out too: collectors read them from the documents.
     """
 
     lanes: tuple[LaneRule, ...] = ()

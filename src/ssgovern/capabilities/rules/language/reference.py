@@ -94,7 +94,7 @@ class Way:
     instances: tuple[Instance, ...]
     """Empty if these calls fail."""
     is_widened: bool = False
-    """True if no instance in scope has the labels in `to`, so all instances in scope are used."""
+    """True if no instance in scope matches `to`, so that the route falls back to all of them."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -113,7 +113,8 @@ class RuleDecision:
     scope: str
     """`lane`, `baseline` or `all`: the instances among which the route chooses."""
     in_scope: tuple[Instance, ...]
-    """The available instances; or, if the service has none, the unhealthy instances."""
+    """The available instances in `scope`, or the unhealthy ones if the service has none available.
+    """
     route: RouteRule | None
     ways: tuple[Way, ...]
     """The possible destinations; several if a split is decided at random."""

@@ -8,9 +8,12 @@ from typing import Protocol
 
 
 class RequestFacts(Protocol):
-    """A view of one request. An empty attribute is absent, and so fits only negated patterns.
+    """A view of one request.
 
-    Implementations may use plain attributes or parse lazily: a match reads only its own fields.
+    An empty attribute counts as absent, and an absent value fits only negated patterns.
+
+    Implementations may parse lazily instead of using plain attributes, because a `Match` reads only
+    the properties that its conditions name.
     """
 
     @property

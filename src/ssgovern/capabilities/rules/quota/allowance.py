@@ -1,10 +1,13 @@
 """A client's part of a divided limit: admits calls from its share, and measures the demand.
 
-Pure, and not thread-safe. No call waits for the primary. A client that has no share yet assumes
-that the limit is split equally among the clients that it last knew of. If the limit turns out to be
-contended (demand exceeds it), those calls are deducted from the client's first share. During the
-first second in which a limit is used, a client has no burst: it admits only as many calls as its
-shares allow in one second.
+Pure, and not thread-safe. No call waits for the primary.
+
+Until a client receives its first share, it assumes that the limit is split equally among the
+clients that it last knew of. If demand turns out to exceed the limit (the limit is *contended*),
+the calls admitted on that assumption are deducted from the first share.
+
+During the first second in which a limit is used (a *cold start*), a client has no burst: it admits
+only as many calls as its shares allow in one second.
 """
 
 from __future__ import annotations
@@ -42,8 +45,8 @@ _RECENT_S, _USUAL_S = 0.3, 2.0
 _JUMP_DEVIATIONS = 4.0
 """The change of rate, in standard deviations, that counts as a jump in demand.
 
-It is high because a jump resizes this process's share. If noise is taken for a jump and the primary
-then fails, nothing corrects the share until the failover.
+The threshold is high because a jump resizes this process's share. If noise is mistaken for a jump
+and the primary then fails, the share stays wrong until the failover.
 """
 
 
@@ -82,8 +85,8 @@ class _DemandMeter:
 
     def add(self, calls: int, seconds: float) -> None:
         self._recent_per_s += (calls / seconds - self._recent_per_s) * _weight(seconds, _RECENT_S)
-        # Be quicker to correct the estimate just after a jump. The period in which the jump was
-        # seen usually includes calls from before the jump, so its rate is inexact.
+        # Correct the estimate more readily just after a jump. The rate that was measured at the
+        # jump is inexact, because its period usually included calls from before the jump.
         is_fresh = self._age_s < 1.5 * limits.QUOTA_REPORT_MS / 1000.0
         if not self._age_s or self._differs(calls / seconds, seconds * (4 if is_fresh else 1)):
             self.per_s = self._recent_per_s = calls / seconds
@@ -118,8 +121,9 @@ class Allowance:
         """Room in the bucket for the extra calls that the primary has granted lately."""
         self._due = 0.0
         self._advance_until_s = 0.0
-        """After a jump in demand, the client may use its fair share before the primary grants it.
-        This is the time at which that permission ends.
+        """The time until which the client may use its fair share without a grant from the primary.
+
+        The client takes this advance after a jump in its demand.
         """
         self._tokens = 0.0
         self._borrowed = 0
@@ -130,8 +134,8 @@ class Allowance:
         self._meter = _DemandMeter()
         self._is_cut_off = self._is_contended = False
         self._cold_until_s = self._cold_calls = 0.0
-        """`_cold_calls` is the number of calls that the shares have allowed so far in a cold start,
-        minus the number of calls admitted.
+        """`_cold_calls` is the budget left in a cold start: the calls that this client's shares
+        have allowed so far, minus the calls that it has admitted.
         """
         self.configure(rule)
 
@@ -153,7 +157,7 @@ class Allowance:
 
     @property
     def is_cold(self) -> bool:
-        """Whether the limit came into use less than a second before the last report."""
+        """Whether the limit was still in its cold start at the last report."""
         return self._reported_s < self._cold_until_s
 
     @property

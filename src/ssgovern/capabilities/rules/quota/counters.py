@@ -69,7 +69,7 @@ class Reading(NamedTuple):
 
 
 class CounterClaim(NamedTuple):
-    """A client's estimate of a counter, and the part of the rate that it admitted locally."""
+    """A client's estimate of a counter, and the client's own share of the rate."""
 
     session: bytes = b""
     reading: Reading = Reading()

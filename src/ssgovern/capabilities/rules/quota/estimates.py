@@ -34,7 +34,7 @@ class Estimate:
 
     at_s: float
     used: float = 0.0
-    """A lower bound of the primary's value, because other clients only add to it."""
+    """A lower bound on the counter's value at the primary: other clients may have added to it."""
     used_alone: float = 0.0
     """`used` plus the calls admitted locally since the primary's last answer.
 

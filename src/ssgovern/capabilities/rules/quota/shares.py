@@ -179,8 +179,8 @@ class ShareTable:
         due = division.due(demand, capacity)
         others = division.granted - holding.share
         share = min(due, capacity - others)
-        # A client that missed the last answer may miss this answer too and go on using its old
-        # share, so keep that share reserved.
+        # If the client does not hold the share that was last sent to it, it missed that answer. It
+        # may miss this answer too and go on using its old share, so keep the old share reserved.
         kept = 0 if held == holding.sent else min(held, capacity - others)
         holding.share, holding.sent = max(share, kept), share
         holding.reported_s, holding.demand = now_s, demand
@@ -251,7 +251,7 @@ class ShareTable:
 
 def _recovery_end(held: int, now_s: float, took_over_s: float | None) -> float:
     """Return the time until which clients may still use shares unknown to this node."""
-    # If the client holds a share unknown to this node, the node has lost state, perhaps only by
-    # being paused or cut off. Recovery then starts now.
+    # If the client holds a share that this node does not know of, the node has lost state. That can
+    # happen without a takeover, if the node was paused or cut off. So start recovery now.
     since_s = now_s if held else took_over_s
     return now_s if since_s is None else since_s + limits.QUOTA_RECOVERY_MS / 1000.0

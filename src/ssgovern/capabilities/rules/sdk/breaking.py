@@ -24,11 +24,13 @@ NO_PERMIT = 0
 
 
 class SlidingCount:
-    """Counts calls, and the marked ones among them, over the last `within_s` seconds.
+    """Counts the calls of the last `within_s` seconds, and how many of them were marked.
+
+    A breaker marks failed calls, and the retry budget marks retries.
 
     To count a call, first call `advance` if `slice_ends_s` has passed, then increment `calls` and
-    perhaps `marked`. Users inline these steps for speed, because every governed call performs them
-    several times.
+    perhaps `marked`. Callers inline these steps for speed, because every governed call performs
+    them several times.
     """
 
     __slots__ = ("_past", "_slice_starts_s", "calls", "marked", "slice_ends_s", "within_s")
@@ -212,7 +214,7 @@ class BreakerGroup:
         self.rule = rule
         self.matches = compile_match(rule.match)
         self.statuses = statuses_of(rule.failure.status)
-        # A rule that counts `connect` errors also counts refused streams.
+        # If a rule counts `connect` errors as failures, count refused streams too.
         errors = rule.failure.errors
         self.errors = frozenset((*errors, "refused") if "connect" in errors else errors)
         self.slow_s = inf if rule.failure.slower_than_s is None else rule.failure.slower_than_s

@@ -62,7 +62,9 @@ it. After `reset` and `timeout`, the request may have been processed.
 RETRIES_MIN = 3
 """The minimum number of retries per window that any non-zero budget allows."""
 FAIR_ATTEMPT_S = 0.25
-"""A time-out is not blamed on the instance if an inherited deadline left less time than this."""
+"""A time-out does not count against the instance if it came sooner than this and was caused by an
+inherited deadline.
+"""
 _TIMER_SLACK_S = 0.01
 """Libraries round time-outs, so one may fire this much before the deadline."""
 _OPENTELEMETRY = "opentelemetry.trace"
@@ -158,7 +160,7 @@ class GovernedCall(Passage):
     the call has an outcome.
     """
     _stalled: RoutePlan | None
-    """The route that has injected a delay, while the call waits for that delay."""
+    """While the call waits out an injected delay, the route that injected it; otherwise None."""
     _tried: tuple[str, ...]
     """The instances of earlier attempts."""
     _parent: TraceParent | None
@@ -234,7 +236,7 @@ class GovernedCall(Passage):
 
     @property
     def has_rule_timeout(self) -> bool:
-        """Whether a rule limits the attempt's time, which then replaces a library's default."""
+        """Whether a rule sets a time-out. If so, that time-out replaces the library's default."""
         return self._plan.timeout_s < inf or self._plan.attempt_timeout_s < inf
 
     # --- before an attempt -----------------------------------------------------------------
@@ -248,7 +250,8 @@ class GovernedCall(Passage):
             return
         route = self._stalled
         if route is None:
-            # The limits are those from the start of the call, even if the rules have changed since.
+            # Apply the limits that were in force when the call started, even if the rules have
+            # changed since.
             if self._limits is not None and not self._pass_limits(self._limits, now_s):
                 return
             if target.breaker_levels and not self._pass_breakers(now_s):
@@ -372,8 +375,8 @@ class GovernedCall(Passage):
         if circuit is None:
             circuit = self._ejection.add(upstream.id)
         self._permit = probe_permit or circuit.permit
-        # An attempt on an ejected instance, used as a last resort, has no permit, so the breaker
-        # ignores its outcome.
+        # An ejected instance is used only as a last resort. Such an attempt has no permit, so the
+        # breaker ignores its outcome.
         self._circuit = circuit if self._permit else None
         left_s = self._deadline_s - now_s
         if self._plan.attempt_timeout_s < left_s:
@@ -422,7 +425,7 @@ class GovernedCall(Passage):
             headers.append(("service-lane", lane))
         if self._tried or context.attempt > 1:
             # Services further down the chain see this header and limit their own retries, so that
-            # retries add up instead of multiplying.
+            # the retries of a chain add up instead of multiplying.
             headers.append(("ssg-attempt", str(max(self.attempt, context.attempt))))
         names = self._target.sent_labels
         if names and (labels := contexts.write_labels(self._identity.labels, names)):
@@ -657,10 +660,10 @@ class GovernedCall(Passage):
     def _retry_candidates(
         self, now_s: float, tried: tuple[str, ...] = ()
     ) -> Sequence[Upstream] | CallRefusal:
-        """Prefer the route's other instances.
+        """Return the instances for a retry, preferring those of the route that were not tried yet.
 
-        Leave the route only if all of its instances have been tried and the last attempt got no
-        response.
+        Instances outside the route are used only if all of the route's instances have been tried
+        and the last attempt got no response.
         """
         target, lane, group = self._target, self._facts.lane, self._ejection
         tried = tried or self._tried

@@ -119,14 +119,14 @@ class CallContext:
         self.calls: list[EndedCall] = []
         """The request's first calls, kept in case the request turns out slow or fails.
 
-        If the span of any call has already been sent to the sink, the first entry is one of the
-        calls that were sent. Copies of the context share the list.
+        The first entry doubles as a flag: once the span of any call has been sent to the sink, a
+        call that was sent is at the front. Copies of the context share the list.
         """
         self.deadline: list[float] | None = None
-        """A list with at most one monotonic time.
+        """The request's deadline in monotonic time, wrapped in a list.
 
-        Copies of the context share the list, which is emptied when the response has been sent, so
-        that background work is not bound by the deadline of a caller that has left.
+        Copies of the context share the list. It is emptied when the response has been sent, so that
+        background work is not bound by the deadline of a caller that has left.
         """
         if "traceparent" in carried:
             self.is_sampled = carried["traceparent"][_SAMPLED_AT] in _ODD_DIGITS

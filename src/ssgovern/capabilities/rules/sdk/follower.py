@@ -38,12 +38,12 @@ FIRST_LIST_S = 5.0
 FIRST_LIST_DOTTED_S = 1.0
 """Replaces `FIRST_LIST_S` for a name with a dot, which is most likely a host on the internet."""
 SILENCE_S = 10.0
-"""After a lookup has timed out, calls to names with a dot do not wait for a node for this long.
+"""For this long after a lookup has timed out, calls to dotted names skip the wait for a node.
 
 The period ends early if that lookup is answered.
 """
 FIRST_RULES_S = 1.0
-"""How much longer the first call waits if the list needs rules that have not arrived."""
+"""The extra time that the first call waits if the instance list has arrived before its rules."""
 RESUBSCRIBE_S = 30.0
 _POLL_S = 0.05
 
@@ -162,8 +162,8 @@ class ServiceFollower:
         await feed.start()
         self._step()
         if self._pairing is not None and watch.views[self.key].instances:
-            # While the list waits for its rules, calls must fail rather than go to an external host
-            # with the service's name.
+            # Mark the name as a service now. Otherwise, while the list waits for its rules, calls
+            # would go to an external host of the same name instead of failing.
             target.is_external = False
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(FIRST_RULES_S):
@@ -237,7 +237,7 @@ class ServiceFollower:
             self._pairing.step()
 
     def on_change(self, _change: Change) -> None:
-        """Pass the new list on, or hold it and its acknowledgement until its rules arrive."""
+        """Pass the new list to the target, or hold it unacknowledged until its rules arrive."""
         self._step()
         self._changed.set()
 

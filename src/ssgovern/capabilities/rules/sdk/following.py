@@ -34,7 +34,10 @@ _OPEN_S = 60.0
 _START_S = 2.0
 """How long `start` waits by default. It exceeds the time after which the disk cache is used."""
 _CLOCK_CHECK_S = 60.0
-"""The longest timer for the end of a rule, because the wall clock may be set meanwhile."""
+"""The longest timer for a rule's end time.
+
+The timer is kept short because the wall clock may be adjusted while it runs.
+"""
 _UNCHECKED = ReadDocument(None, ("a node without rules accepted it: edit and publish it again",))
 
 
@@ -166,12 +169,15 @@ class RuleFeed:
             self.on_received()
 
     def needed_revision(self) -> int:
-        """Return the revision of the last instance change that precedes the received rules."""
+        """Return the revision that the instance list must have reached for the received rules.
+
+        This is the revision of the last change of instances that precedes those rules.
+        """
         follower = self._followers.get(self.service.service)
         if follower is None:
             return 0
-        # Use both sources of revisions: an older node sends no companions, and a deleted document
-        # has no version.
+        # Read the revisions from both the versions and the companions. Neither is enough alone: an
+        # older node sends no companions, and a deleted document has no version.
         needed = [each.service_revision for each in follower.versions.values()]
         for view in follower.views:
             needed += () if view.companions is None else view.companions.needed.values()
@@ -184,8 +190,9 @@ class RuleFeed:
             return []
         if follower is None:
             return list(companions.needed)
-        # An item missing from the companions was either deleted before the instance list's
-        # revision, or created after that revision.
+        # If this client has an item that the companions do not list, the item was either deleted
+        # before the instance list's revision or created after it. So require that the item is up to
+        # date at that revision.
         needed = {
             name: companions.revision for name in follower.versions if not name.endswith(SCHEMA)
         }

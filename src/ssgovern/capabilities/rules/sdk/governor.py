@@ -132,7 +132,7 @@ class Governor:
         return self.targets.get(host)
 
     async def find(self, host: str) -> CallTarget:
-        """Look a host up. It is external until a node or the disk cache knows it as a service."""
+        """Look a host up. It counts as external unless a node or the disk cache lists it."""
         target, follower = self._follow(host)
         if follower is not None:
             await _ready(follower)
@@ -275,7 +275,8 @@ class Governor:
         # Otherwise all workers would make the same choices, and the same trace ids.
         self._surroundings.rng.seed()
         self._surroundings.loop_lag_s = LoopLag().read
-        # Keep the parent's tasks referenced: collecting them would run their clean-up here.
+        # Keep a reference to the parent's tasks. If they were garbage-collected, their clean-up
+        # code would run in this child.
         _inherited.append(self._link)
         self._start_afresh()
         self._link.note_fork()

@@ -108,7 +108,11 @@ class Admission(Passage):
         self._started_s = now_s = surroundings.clock()
         self._is_ended = False
         self.has_other_span = False
-        """Set if middleware saw an OpenTelemetry span that ends before the request does."""
+        """Set if the middleware found an OpenTelemetry span for this request.
+
+        The request then creates no span of its own. The flag is needed because the other span ends
+        before the request does.
+        """
         self._taken = []
         self.ticket = self.refusal = None
 
@@ -178,8 +182,8 @@ class Admission(Passage):
     def _yield_once(self, now_s: float) -> None:
         """Let the loop admit its other ready requests before this one's handler runs.
 
-        Handlers that never await would otherwise run one at a time, and reach no limit however
-        many requests queue up in the loop.
+        Otherwise handlers that never await would run one at a time. They would then never reach a
+        concurrency limit, however many requests were queued in the loop.
         """
         ticket = Ticket(0.0, granted=True)
         ticket.settle(granted=True)

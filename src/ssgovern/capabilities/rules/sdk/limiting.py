@@ -19,7 +19,9 @@ from ssgovern.capabilities.rules.language.model import AdaptivePolicy, LimitRule
 ADAPTIVE_START = 20
 ADAPTIVE_WINDOW_S = 0.1
 ADAPTIVE_WINDOW_CALLS = 10
-"""The limit is adjusted once a window has both this duration and this many calls."""
+"""An adaptive limit is adjusted once a window has lasted `ADAPTIVE_WINDOW_S` and has this many
+calls.
+"""
 ADAPTIVE_DECREASE = 0.9
 ADAPTIVE_INCREASE = 0.02
 _ROUNDING_CALLS = 1e-3
@@ -29,8 +31,8 @@ _ROUNDING_CALLS = 1e-3
 class Ticket:
     """A call's wait for a limit.
 
-    The wait ends when `settle` is called. Otherwise it ends after `wait_s`, and the present value
-    of `granted` is the verdict.
+    The wait ends when `settle` is called, or else after `wait_s`. In both cases, `granted` then
+    says whether the call may go on.
     """
 
     __slots__ = ("granted", "is_settled", "wait_s", "wake")

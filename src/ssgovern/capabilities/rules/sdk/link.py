@@ -38,7 +38,9 @@ class RegistryLink:
         self._opening: asyncio.Task[None] | None = None
         self._is_inherited = self._is_left = False
         self.unanswered: tuple[asyncio.Event, float] | None = None
-        """The last lookup that timed out: an event set by its answer, and when it timed out."""
+        """For the last lookup that timed out: an event that is set if the answer still arrives, and
+        the time of the time-out.
+        """
 
     def note_fork(self) -> None:
         """Record that this process has just been forked."""

@@ -39,7 +39,7 @@ class RulePairing:
         feed: RuleFeed,
         on_list: Callable[[tuple[Instance, ...]], object],
     ) -> None:
-        """The feed's `on_rules` must set the rules and call `pass_list` while holding one lock."""
+        """`feed.on_rules` must both set the rules and call `pass_list` under the same lock."""
         self.has_passed = asyncio.Event()
         """Set once a whole list has taken effect."""
         self._watches = watches

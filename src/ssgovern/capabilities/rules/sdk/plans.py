@@ -34,7 +34,7 @@ DEFAULT_CALL = model.CallRule(document="default", name="call")
 DEFAULT_EJECTION = model.BreakerRule(
     document="default", name="ejection", open_when=model.OpenWhen(ratio=0.5, in_a_row=5)
 )
-"""Applies to the calls that no breaker of level `instance` matches."""
+"""The default breaker, for calls that match no breaker rule of level `instance`."""
 
 SharedLimiters = Callable[[model.LimitRule], Limiter]
 KeyReader = Callable[[RequestFacts], str | None]
@@ -111,9 +111,15 @@ class Destination:
     ) -> None:
         self.accepts = compile_labels(labels)
         self.crosses_lanes = crosses_lanes
-        """True for a mirror, because its instances are often in a lane of their own."""
+        """Whether instances of any lane qualify.
+
+        True for a mirror, whose instances often have a lane of their own.
+        """
         self.refusal = refusal
-        """Set if the call fails when none of these instances is available."""
+        """The refusal to give a call if none of these instances is available.
+
+        If None, the call falls back to the other instances instead.
+        """
 
 
 ANYWHERE = Destination(())
@@ -229,7 +235,10 @@ def plan_limits(
     surroundings: Surroundings,
     shared: SharedLimiters,
 ) -> tuple[LimitPlan, ...]:
-    """Compile limits in their order: concurrency, adaptive, rate. Keep the counters of `before`."""
+    """Compile limits in the order in which they apply: concurrency, adaptive, rate.
+
+    A limit that is also in `before` keeps its counters.
+    """
     kept = {_counter_identity(plan.rule): plan for plan in before}
     plans = []
     for rule in sorted(rules, key=lambda each: (each.rate is not None, each.adaptive is not None)):

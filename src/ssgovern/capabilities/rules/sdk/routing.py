@@ -24,7 +24,8 @@ class Selection:
 
     pool: ZonedPool | CallRefusal
     ejected: Sequence[Upstream]
-    """Ejected instances that would otherwise be selected. This selection's calls may probe them."""
+    """Ejected instances that would otherwise be in the pool. Calls may be sent to them as probes.
+    """
     owner_of: Callable[[RequestFacts], Upstream] | None
     """For balancing by hash: returns the instance that a call would get if none were ejected."""
     fresh_until_s: float

@@ -46,7 +46,7 @@ _logger = logging.getLogger("ssgovern.rules")
 M = TypeVar("M", bound=Message)
 
 DIVIDED_PER_S = 100.0
-"""Below this rate, there are too few calls between two reports to divide them."""
+"""The lowest rate of a divided limit. Below it, too few calls fall between two reports."""
 ASKED_PER_S_MAX = 1000.0
 """Above this rate, a request for each call would cost the primary too much."""
 _ASK_S = limits.QUOTA_ASK_MS / 1000.0

@@ -160,8 +160,8 @@ class CallTarget:
             for instance in instances:
                 upstream = self.upstreams.get(instance.id)
                 if upstream is None or upstream.address != instance.address:
-                    # In the first list, an instance's age comes from its registration time. An
-                    # instance that appears later counts as new.
+                    # For warm-up, an instance in the first list is as old as its registration. An
+                    # instance that appears in a later list counts as new.
                     age_s = 0.0 if self._has_list else wall_s - instance.registered_at_ms / 1000.0
                     upstream = Upstream(instance, now_s - max(0.0, age_s))
                 elif upstream.instance is not instance:

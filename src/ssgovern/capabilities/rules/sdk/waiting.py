@@ -35,8 +35,8 @@ async def _settled(ticket: Ticket) -> None:
     settled = asyncio.Event()
 
     def wake() -> None:
-        # The waiter's loop may have been closed. That error must not reach the other call, which is
-        # waking this one after freeing a place.
+        # The waiter's loop may have been closed. Suppress that error: this function is run by an
+        # unrelated call that has just freed a place, and that call must not fail.
         with contextlib.suppress(RuntimeError):
             loop.call_soon_threadsafe(settled.set)
 

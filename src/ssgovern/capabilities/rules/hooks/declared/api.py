@@ -138,7 +138,8 @@ class Api:
             return self._given
         if is_async not in self._owned:
             make = httpx_clients.async_client if is_async else httpx_clients.blocking_client
-            # If two threads race, the first client is kept. The other has no connection to close.
+            # If two threads race, the first client is kept. The second can simply be dropped,
+            # because it has not opened a connection yet.
             self._owned.setdefault(is_async, make(self._library, self._registry, None, {}))
         return self._owned[is_async]
 

@@ -55,7 +55,8 @@ class Declaration:
 class DeclaredOperation:
     """A declaration that was checked against its function's signature.
 
-    `names` are the local names at the class statement, which annotations may refer to.
+    `names` holds the local variables of the scope that defines the class, because annotations may
+    refer to them.
     """
 
     def __init__(

@@ -191,6 +191,9 @@ def _abort_with(admission: Admission) -> tuple[grpc.StatusCode, str]:
 
 
 def _status_set(context: Any) -> int | None:
-    """Return the status that the handler set; None if it set none or `context` has no `code`."""
+    """Return the status that the handler has set on `context`.
+
+    Return None if the handler has set none, or if this kind of context has no `code` method.
+    """
     code = context.code() if hasattr(context, "code") else None
     return status_of(code) if isinstance(code, grpc.StatusCode) else None

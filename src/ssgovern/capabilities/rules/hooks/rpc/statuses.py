@@ -23,7 +23,10 @@ _STATUSES = {
     StatusCode.UNAVAILABLE: 503,
     StatusCode.DEADLINE_EXCEEDED: 504,
 }
-"""As in `google.rpc.Code`. If several codes share a status, that status maps back to the first."""
+"""The HTTP status of each gRPC code, as in `google.rpc.Code`.
+
+If several codes share a status, that status maps back to the first of them.
+"""
 _CODES = {502: StatusCode.UNAVAILABLE} | {
     status: code for code, status in reversed(_STATUSES.items())
 }
