@@ -47,7 +47,8 @@ def is_installed() -> bool:
 def is_wanted(config: ServerConfig) -> bool:
     """Whether a node should run a collector.
 
-    `auto` means yes for a node without seeds, which includes the first of several `processes`.
+    With `start = "auto"`, only a node without seeds runs one. If a machine runs several node
+    `processes`, the first of them can be such a node.
     """
     start: str = config.section("telemetry").start
     return start == "always" or (start == "auto" and not config.seeds)
@@ -92,8 +93,8 @@ async def _run_once(node: Node, config: ServerConfig) -> str:
     nodes = node.access.nodes
     assert nodes is not None, "`open_access` gives them to every node"
     keys = nodes.keys()
-    # Use Popen, because the event loop's way of starting a process would copy the node's memory.
-    # The new session keeps Ctrl-C from reaching the child; the node stops the child instead.
+    # Use Popen, because starting a process through the event loop would copy the node's memory. The
+    # child gets its own session, so that Ctrl-C reaches only the node, which then stops the child.
     child = subprocess.Popen(
         [sys.executable, "-P", "-c", _PROGRAM, *sys.path],
         stdin=subprocess.PIPE,

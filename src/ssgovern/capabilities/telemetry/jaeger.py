@@ -46,7 +46,7 @@ The value is in the year 2286 as milliseconds, and in 1970 as microseconds.
 """
 _TRACES_MAX = 100
 _SPANS_MAX = 10_000
-"""Once a search has read this many spans, further traces have only their matching span."""
+"""The most spans that one search reads. Further traces are returned with only the matching span."""
 
 Duration = Annotated[
     str, Field(max_length=40, pattern=f"^(?:{_PART})*$", description="such as 1.5s or 100ms")

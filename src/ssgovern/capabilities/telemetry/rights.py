@@ -1,4 +1,4 @@
-"""Implied rights: to read the reporter's settings, and to evaluate alarms."""
+"""The rights implied by telemetry's rights: reading report settings, and evaluating alarms."""
 
 from __future__ import annotations
 

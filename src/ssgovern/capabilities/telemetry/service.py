@@ -2,8 +2,9 @@
 
 That collector asks the others and merges their answers, so the node only copies bytes.
 
-Invariant: while access control is on, a registered collector counts only if its registration holds
-a proof from a node, so the right to register is not enough to receive tokens or queries.
+Invariant: while access control is on, a collector is used only if its registration holds a proof
+that a node has admitted it. The right to register is therefore not enough to receive tokens or
+queries.
 """
 
 from __future__ import annotations
@@ -54,7 +55,7 @@ def child_id(node_id: int) -> str:
 
 @contextmanager
 def as_final() -> Iterator[None]:
-    """Mark an UnavailableError as final.
+    """Mark an UnavailableError that the block raises as not retryable.
 
     Otherwise a native client would blame the node for the error and reconnect.
     """
@@ -124,8 +125,8 @@ class TelemetryService:
 
     def _sign(self, text: str) -> list[str]:
         assert self.access.nodes is not None, "`open_access` gives them to every node"
-        # Without access control any client can obtain a signature. So sign with a different purpose
-        # string in that case, to make the signatures invalid when access control is turned on.
+        # Without access control, any client can obtain a signature. Such signatures use a different
+        # purpose string, so that they become invalid when access control is turned on.
         purpose = "telemetry" if self.access.enforced else "open telemetry"
         return self.access.nodes.sign(f"ss-govern {purpose} {text}".encode())
 

@@ -1,8 +1,9 @@
 """Finds which services subscribe to which. These edges are known before the first call.
 
-A client named after a service belongs to that service; governed servers name their clients this
-way. Any other client belongs to the services that it registers. Its subscriptions and its instances
-may be on different nodes.
+Subscriptions are made by clients, so each client must be attributed to a service. A client named
+after a service belongs to that service; governed servers name their clients this way. Any other
+client belongs to the services that it registers. A client's subscriptions and instances may be on
+different nodes.
 """
 
 from __future__ import annotations

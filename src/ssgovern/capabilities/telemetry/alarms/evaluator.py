@@ -103,7 +103,10 @@ class AlarmEvaluator:
         self._is_contiguous = False
         """Whether this collector has evaluated an interval since it took over the ledger."""
         self._results: tuple[str, dict[str, SendResult]] = "", {}
-        """The `writer` id of the last write that claimed messages, and each receiver's result."""
+        """The results of the last attempt to send messages.
+
+        Holds the `writer` id of the ledger write that claimed them, and the result by receiver.
+        """
         self._known = ReceiverList({}, [])
         self._data_problems: Sequence[str] = ()
         self._refresh_problems: Sequence[str] = ()
@@ -175,8 +178,10 @@ class AlarmEvaluator:
             return
         rules = await self._cluster.rules()
         if is_far or not self._is_contiguous:
-            # Skip the earlier intervals. The previous evaluator collected some of their data, and
-            # that data is missing now that it has died.
+            # Evaluate only the latest interval. After a takeover, the earlier ones may be
+            # incomplete: the previous evaluator collected some of their data, which is missing now
+            # that it has died. The same shortcut applies if the ledger's time is far from the
+            # clock.
             since_ms = until_ms - _STEP_MS
         starts_ms = range(since_ms, until_ms, _STEP_MS)
         found = await self._cluster.measure(rules, starts_ms)
@@ -196,8 +201,9 @@ class AlarmEvaluator:
     # --- acting ----------------------------------------------------------------------------
 
     async def _claim(self, ledger: AlarmLedger, batches: Collection[str]) -> None:
-        # Record the messages as unsent first. The write may fail here and still take effect; the
-        # next round then retries them instead of treating their outcome as unknown.
+        # Before writing, record the result "not sent" for these messages. The write may raise and
+        # still take effect. The next round then retries the messages instead of treating their
+        # outcome as unknown.
         unsent = SendResult("retry", "the nodes did not confirm the attempt")
         if batches:
             self._results = self._next_writer(), dict.fromkeys(batches, unsent)
@@ -294,7 +300,7 @@ def _urgent_part(ledger: AlarmLedger) -> object:
 
 
 def _lasting_part(ledger: AlarmLedger) -> bytes:
-    """Return the part of the ledger whose changes need a checkpoint.
+    """Return the part of the ledger that is worth writing again when it changes.
 
     While all alarms are `ok`, this part changes only if alarms or rules come or go.
     """

@@ -1,9 +1,11 @@
 """Decides when switches are turned on and off. Pure.
 
-A switch is turned on only when its alarm starts to fire, so an operator can turn it off again. The
-switch is turned off once the alarm has been resolved or without data for `off-after`. Missing data
-counts because a switch that stops all calls also stops the readings, and would otherwise stay on
-for ever.
+A switch is turned on only at the moment when its alarm starts to fire. If an operator then turns it
+off, it stays off.
+
+The switch is turned off once the alarm has been resolved, or has had no data, for the time
+`off-after`. Missing data must count, because a switch that stops all calls also stops the readings,
+and would otherwise stay on for ever.
 """
 
 from __future__ import annotations

@@ -128,7 +128,10 @@ class AlarmLedger(AlarmRecord):
 
     evaluator: str = ""
     writer: str = ""
-    """An id that differs in each write: nodes skip the version check if the content is equal."""
+    """An id that differs in each write.
+
+    It makes the content differ, because nodes skip the version check for unchanged content.
+    """
     through_ms: int = 0
     """The end of the last interval that was evaluated."""
     last_id: int = 0

@@ -38,10 +38,10 @@ def _messages(ledger: AlarmLedger) -> Iterator[tuple[AlarmEvent, AlarmMessage]]:
 
 
 def apply_silences(ledger: AlarmLedger, silences: Sequence[AlarmSilence], now_ms: int) -> None:
-    """Hold back silenced messages, and release them for alarms that outlast their silence.
+    """Hold back silenced messages; release them if their alarm is still open when the silence ends.
 
-    A receiver gets the message that ends an episode only if the episode's `firing` message to that
-    receiver was not held back.
+    If a receiver never got an episode's `firing` message because of a silence, it does not get the
+    message that ends the episode either.
     """
     open_episodes = {each.episode for each in ledger.alarms}
     held: set[tuple[int, str]] = set()

@@ -32,7 +32,7 @@ OF_RULES: Mapping[str, Sequence[str]] = {
     "open-breakers": ("process.breakers.open", "process.instances.ejected"),
 }
 ADDS_UP = ("cpu", "load")
-"""The metrics whose value per instance would fall if the service had more instances."""
+"""The metrics of a load that instances share: with more instances, each has a lower value."""
 
 Subject = tuple[str, str]
 """A service or `*`, and its instance or machine, if any."""
@@ -101,7 +101,10 @@ def is_zero_if_absent(when: AlarmCondition, interval: IntervalData) -> bool:
 
 
 def read(when: AlarmCondition, interval: IntervalData) -> dict[Subject, AlarmReading]:
-    """Return the readings of all services. A machine is listed for `*` and for its services."""
+    """Return the readings of all services for one interval.
+
+    A machine's reading appears once under `*`, and once under each service that runs on it.
+    """
     if when.metric == "instances":
         return {
             (name, ""): AlarmReading(count) for name, count in (interval.instances or {}).items()

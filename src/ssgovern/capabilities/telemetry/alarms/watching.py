@@ -27,8 +27,9 @@ from ssgovern.capabilities.telemetry.alarms.readings import AlarmReading, Interv
 from ssgovern.capabilities.telemetry.alarms.wording import amount_text
 
 _LOAD_WANTED, _OF_THRESHOLD = 0.6, 0.8
-"""Scale-out advice aims at a load of `_LOAD_WANTED`, or at `_OF_THRESHOLD` times the alarm's
-threshold if that is lower.
+"""The load that scale-out advice aims at.
+
+The advice uses `_LOAD_WANTED`, or `_OF_THRESHOLD` times the alarm's threshold if that is lower.
 """
 _HINT_CHARS_MAX = 500
 
@@ -56,7 +57,7 @@ class AlarmRules(NamedTuple):
         return (each for each in self.alarms.items() if each[1].in_force(now_ms / 1000))
 
     def key_of(self, alarm: AlarmKey) -> RuleKey:
-        """Return the key of the rule that an alarm would belong to."""
+        """Return the key of an alarm's rule: the service's own rule, or else the rule for `*`."""
         return alarm[:3] if alarm[:3] in self.alarms else (alarm[0], EVERY, alarm[2])
 
 

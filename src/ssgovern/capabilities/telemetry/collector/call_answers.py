@@ -90,9 +90,11 @@ def _named_elsewhere(
 ) -> dict[Pair, list[CallTally]]:
     """Find the calls that appear twice: once from an unknown caller, and once from a named one.
 
-    Returns the named caller's tallies, keyed by the edge from the unknown caller. Such duplicates
-    arise because a callee's spans never name the caller, and a caller that uses only OpenTelemetry
-    does not send its name to the callee's SDK. The caller's own measurements name both ends.
+    A caller's own measurements name both ends of a call, but the callee's may lack the caller: a
+    callee's spans never name it, and a caller that uses only OpenTelemetry does not send its name
+    to the callee's SDK.
+
+    Returns the named caller's tallies, keyed by the edge from the unknown caller.
     """
     named: dict[Pair, list[CallTally]] = {}
     for pair, tallies in pairs.items():
@@ -147,7 +149,7 @@ def _edge(
 
 
 def _groups(calls: MergedCalls, query: queries.EdgeQuery[Any]) -> list[tuple[str, list[CallTally]]]:
-    """Group the tallies, busiest group first, using one view per callee and step."""
+    """Group the tallies, busiest group first. See `_chosen_by_step` for which tallies count."""
     order = CALLERS_FIRST if query.caller else CALLEES_FIRST
     steps = grouped(calls.tallies, lambda each: (each.callee, each.time_s // calls.step_s))
     chosen = _chosen_by_step(steps, calls.tallies, order)
@@ -160,11 +162,13 @@ def _chosen_by_step(
     tallies: Sequence[CallTally],
     order: Sequence[CallView],
 ) -> list[CallTally]:
-    """Use one view for a callee's whole range, and fall back to another only for missing steps.
+    """Choose one `CallView` of each callee for the whole range, and return its tallies.
 
     Choosing a view for each step separately could count a call twice, because two views may put a
-    call near the end of a step into different steps. The fallback covers the steps in which the
-    callee was down and reported nothing; it uses only tallies with errors.
+    call near the end of a step into different steps.
+
+    If the chosen view has no data for a step, the callee may have been down. For such a step, the
+    tallies with errors are taken from another view.
     """
     whole = {
         callee: one_view(some, order)[0].view

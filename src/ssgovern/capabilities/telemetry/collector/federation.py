@@ -42,7 +42,7 @@ Ts = TypeVarTuple("Ts")
 
 
 class Federation:
-    """Used from the collector's loop only. Reading and merging run in `threads`."""
+    """Answers queries. Use it only from the collector's loop; it reads and merges in `threads`."""
 
     def __init__(
         self,

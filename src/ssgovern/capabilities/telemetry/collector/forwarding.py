@@ -64,7 +64,10 @@ class ForwardedRequest(NamedTuple):
 
 
 class OtlpForwarder:
-    """Forwards requests. `pauses_s` are the retry delays; after the last, a request is dropped."""
+    """Forwards requests to one receiver.
+
+    `pauses_s` holds the delay before each retry. If the last retry fails, the request is dropped.
+    """
 
     def __init__(
         self,

@@ -1,8 +1,8 @@
 """The bounded queue between a collector's ports and its writer thread.
 
-A full queue refuses requests with a retryable error. OTLP is refused first, so that there is still
-room for the SDK's exact counts. Under load, requests are gathered into large commits, which leave
-more of the disk to a node on the same machine.
+A full queue refuses requests with a retryable error. As the queue fills, OTLP requests are refused
+first, so that there is still room for the SDK's exact counts. Under load, the intake *gathers*
+requests into large commits. These need fewer disk writes, which helps a node on the same machine.
 """
 
 from __future__ import annotations
@@ -116,7 +116,10 @@ class Intake:
                         await self._arrived.wait()
 
     async def _gather(self, requests: float, due_s: float) -> None:
-        """Wait for that many requests or for a commit's bytes, until a silence or `due_s`."""
+        """Wait until the queue holds `requests` requests, or enough bytes for a commit.
+
+        Stop early at `due_s`, or if no request arrives for `_SILENCE_S`.
+        """
         loop, bytes_max = asyncio.get_running_loop(), limits.TELEMETRY_BODY_BYTES_MAX
         try:
             while len(self._queue) < requests and self.queued_bytes < bytes_max:

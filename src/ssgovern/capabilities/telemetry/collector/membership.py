@@ -58,8 +58,8 @@ class CollectorMembership:
     async def admit(self, own: pb.CollectorAddress, needs_access_control: str = "") -> bool:
         """Ask a node to admit this collector; return whether access is controlled.
 
-        `needs_access_control` is the collector's address if other machines can reach it. Raises
-        ConfigError if that address is given and access control is off.
+        If other machines can reach the collector, pass its address as `needs_access_control`. This
+        method then raises ConfigError if access control is off.
         """
         self.own = own
         request = pb.AdmitCollectorRequest(id=own.id, host=own.host, port=own.port)
@@ -154,8 +154,8 @@ class CollectorMembership:
         is_usable = now_s - rights.confirmed_s < limits.TELEMETRY_STALE_RIGHTS_MS / 1000.0
         if not is_usable or now_s - rights.asked_s >= limits.TELEMETRY_RIGHTS_MS / 1000.0:
             if is_usable:
-                # Mark the entry as asked now, so that other requests with this token use the cached
-                # rights while this request refreshes them.
+                # Update `asked_s` before asking a node, so that other requests with this token keep
+                # using the cached rights instead of asking too.
                 self._rights.put(digest, rights._replace(asked_s=now_s))
             try:
                 rights = await self._ask_rights(token, now_s)

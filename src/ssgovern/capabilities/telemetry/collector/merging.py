@@ -28,8 +28,8 @@ def merged(
     missing = [*missing, *dict.fromkeys(part.gap for part in parts if part.gap)]
     if isinstance(query, queries.CallsQuery):
         tallies = [each for part in parts for each in part.calls]
-        # Start the range at the first stored call. Earlier time is unknown rather than idle, and
-        # must not lower the rates.
+        # Start the range no earlier than the first stored call. Nothing is known about the time
+        # before that, so it must not count as idle time and lower the rates.
         first_s = min((p.first_call_s for p in parts if p.first_call_s is not None), default=0)
         range_s = max(since_ms / 1000, first_s), min(until_ms, now_ms) / 1000
         fields = _of_calls(query, call_answers.MergedCalls(tallies, *range_s, step_s, query.cells))

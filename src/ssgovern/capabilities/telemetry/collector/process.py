@@ -99,8 +99,8 @@ class Collector:
             async with AsyncExitStack() as stores:
                 directory = await self._open_stores(stores)
                 async with TaskGroup() as tasks, AsyncExitStack() as ports:
-                    # Keep the writer outside the task group, so that it survives cancellation until
-                    # the ports have finished their requests.
+                    # Keep the writer outside the task group, so that it is not cancelled with the
+                    # group. It must run until the ports have finished their requests.
                     writing = asyncio.get_running_loop().create_task(self.intake.run())
                     ports.callback(writing.cancel)
                     tasks.create_task(_failure_of(writing), name="writer")

@@ -86,9 +86,9 @@ class RunningTotals:
 
     def _begin(self, key: _SeriesName) -> _Series:
         if (count := len(self._series)) >= (most := limits.TELEMETRY_TOTALS_MAX):
-            # Over the limit, count new series under one `(other)` series per namespace. Senders can
-            # invent any number of namespaces, so at twice the limit the namespace becomes `(other)`
-            # too.
+            # Over the limit, count new series under one `(other)` series per namespace. But senders
+            # can invent any number of namespaces. So once there are twice as many series as the
+            # limit, replace the namespace by `(other)` too.
             key = key[0] if count < 2 * most else OTHER, OTHER, "", "", "", key[-1]
         return self._series.setdefault(key, _Series())
 

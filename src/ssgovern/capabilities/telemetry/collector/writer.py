@@ -134,8 +134,8 @@ class TelemetryWriter:
             new.append(batch)
         if not new:
             return new
-        # Counts are small and matter most, so they may use half of the disk space that is otherwise
-        # kept free.
+        # Counts are small and are the most important data. So require only half of the usual free
+        # disk space for them.
         self._check_space(self._settings.free_bytes // 2)
         self._write_records(new, now_s)
         self._write_counts(new, now_s)

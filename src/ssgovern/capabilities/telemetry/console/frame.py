@@ -60,7 +60,10 @@ class PageVisit:
         self.shown: TimeWindow | None = None
         """The time range that `window` returned last."""
         self.covered: TimeWindow | None = None
-        """The range that the first answer covers: `shown`, or wider if only coarse data is kept."""
+        """The time range that the first answer really covers.
+
+        It equals `shown`, or is wider if only coarse data is kept for that time.
+        """
 
     def window(self, range_: str = "", *, settled: bool = False) -> TimeWindow:
         """Return the chosen range.
@@ -115,7 +118,11 @@ class PageVisit:
 
 
 class TelemetryPage(NamedTuple):
-    """A live page. `fill` renders the `sections`, which its template places as `tm-SECTION`."""
+    """A live page of telemetry.
+
+    `fill` renders the parts of the page that are named in `sections`. Each part becomes an HTML
+    element with the id `tm-NAME`, which the page's `template` includes.
+    """
 
     template: str
     tab: str
@@ -124,7 +131,7 @@ class TelemetryPage(NamedTuple):
     ranges: Sequence[str] = LONG_RANGES
     action: str = "read"
     values: Callable[[ConsoleCall], dict[str, object]] = lambda _: {}
-    """Returns further values for its template."""
+    """Returns further values for the page's template."""
 
     def at(self, site: Site) -> Page:
         """Return the page for a console."""

@@ -18,8 +18,8 @@ SLOW_MS = 250
 _EXPLAINING_SHARE = 0.5
 """A callee explains its caller's latency if its p99 is at least this share of the caller's."""
 _KEPT_RANK = 1.3
-"""An edge that is already shown stays visible until its rank exceeds this multiple of the limit.
-This keeps the picture stable.
+"""Keeps the picture stable: an edge that is already shown stays until its rank is beyond this
+factor times the number of edges to show.
 """
 
 
@@ -57,7 +57,7 @@ def judged(graph: CallGraph) -> dict[str, JudgedService]:
     waits: dict[str, str] = {}
     for edge in sorted(graph.edges, key=lambda each: each.p99_ms):
         own = received.get(edge.caller)
-        # Ignore a callee that is called in fewer than one in a hundred of the caller's requests: it
+        # Ignore a callee that gets fewer than one call per hundred requests of the caller. It
         # cannot affect the caller's p99.
         if own is None or edge.callee == edge.caller or not 0 < own.calls <= 100 * edge.calls:
             continue
@@ -101,15 +101,15 @@ def near(pairs: Collection[Pair], start: str, depth: int) -> dict[Pair, int]:
 def chosen(
     hops: Mapping[Pair, int], edges: Mapping[Pair, CallEdge], top: int, shown: Collection[Pair]
 ) -> list[Pair]:
-    """Return `top` pairs, preferring the nearest and busiest.
+    """Choose the `top` (caller, callee) pairs to show, preferring the nearest and busiest.
 
     Up to a third of the pairs are chosen for their errors or slowness instead.
 
     `shown` are the pairs of the previous picture.
     """
     busiest = sorted(hops, key=lambda p: (hops[p], -edges[p].calls if p in edges else 0, p))
-    # Do not rank the arrow from unknown callers into a service that itself calls other services.
-    # That arrow is added below whenever the service is shown.
+    # An arrow from unknown callers does not compete for a place if its service calls other
+    # services. Such an arrow is added below whenever that service is shown.
     callers = {caller for caller, _ in hops}
     busiest = [pair for pair in busiest if pair[0] or pair[1] not in callers]
     troubled = [p for p in busiest if p in edges and condition_of(edges[p]) != "ok"][: top // 3]

@@ -128,7 +128,7 @@ async def _charts(
 def _lines(
     series: Sequence[SampleSeries], source: MeasureSource, ranks: Mapping[str, int]
 ) -> dict[str, Points]:
-    """Return one line for each instance, or else the lines of a machine.
+    """Return a chart's lines: one for each instance, or the measure's own lines for a machine.
 
     Instances have the same order in all charts.
     """

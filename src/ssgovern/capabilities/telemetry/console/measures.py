@@ -171,7 +171,7 @@ CONTAINER_LIMITS = {
     "processor": Measure("cores", formats.COUNTS, _sums("container.cpu.limit")),
     "memory": Measure("bytes", formats.SIZES, _sums("container.memory.limit")),
 }
-"""For each machine measure that is a fraction of a container's limit, the measure of that limit."""
+"""The measures of a container's limits, by the key of the machine measure that they bound."""
 
 OF_RUNTIMES = (
     Measure(

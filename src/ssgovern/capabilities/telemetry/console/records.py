@@ -17,9 +17,10 @@ from ssgovern.errors import InvalidArgumentError
 LEVELS = ("", "info", "warning", "error")
 _SPANS_PER_PAGE = 200
 _SKIPPED_MAX = 900
-"""The most lines that a page can skip, because the query's limit must also cover them.
+"""The most log lines that a page can skip.
 
-Paging skips the lines of one millisecond that earlier pages have shown.
+A page skips the lines of its first millisecond that earlier pages have shown. The query must still
+fetch those lines, so they count against its limit.
 """
 _TRACE_ID = re.compile(r"(?:00-)?([0-9a-f]{32}|[0-9a-f]{16})(?:-[0-9a-f]{16}-[0-9a-f]{2})?")
 _DURATION = re.compile(r"([0-9]{1,7}(?:[.,][0-9]{0,6})?) ?(ms|s|)")
@@ -54,10 +55,10 @@ async def fill_traces(visit: PageVisit) -> None:
 
 
 def _traces_end_ms(rows: Sequence[SpanSummary], until_ms: int) -> int:
-    """Return the end of the next page's time range. It may repeat a trace, to avoid a miss.
+    """Return the time at which the next page's search range ends.
 
-    The search finds a trace by its newest span, and that span may start as late as the end of the
-    span that is listed.
+    The search finds a trace by its newest span, which may start as late as the end of the listed
+    span. The range allows for that: the next page may repeat a trace, but does not miss one.
     """
     end_ms = min(each.start_us + each.duration_us for each in rows) // 1000 + 1
     return end_ms if end_ms < until_ms else rows[-1].start_us // 1000
@@ -132,8 +133,9 @@ def _page_of_lines(at: PageAddress, found: LogLineList) -> tuple[Sequence[LogLin
     lines = found.logs[skipped:end]
     if not lines or not (found.more or end < len(found.logs)):
         return lines, ""
-    # A query's range ends on a whole millisecond. The next page therefore includes this page's last
-    # millisecond, and must skip the lines of it that were already shown.
+    # A query's range ends on a whole millisecond. So the next page's range includes this page's
+    # last millisecond, and the next page must skip that millisecond's lines that were already
+    # shown.
     last_ms = lines[-1].time_us // 1000
     skip = sum(each.time_us // 1000 == last_ms for each in found.logs[:end])
     if skip > _SKIPPED_MAX:

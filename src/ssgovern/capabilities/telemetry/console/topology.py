@@ -72,17 +72,17 @@ class TopologyPage:
             (name for name in sorted(known) if name.casefold() == at.text("q").casefold()), ""
         )
         depth = int(at.choice("depth", _DEPTHS))
-        # To focus on one service, filter the graph here if it is complete. If it was truncated,
-        # query again around that service. The extra hop shows which of the outermost services are
-        # slow only because of a callee.
+        # To focus on one service, filter the graph if it is complete. If it was truncated, query
+        # again around that service, one hop further than will be shown. The extra hop reveals which
+        # of the outermost services are slow only because of a callee.
         focus = (around, depth + 1) if around and whole.more else ("", 1)
         if focus[0]:
             whole = await _graph(visit, window, focus)
         lane, version = at.text("lane"), at.text("version")
         layer = await _graph(visit, window, focus, lane, version) if lane or version else whole
         services, measured = graph.judged(layer), _by_pair(whole)
-        # Show no subscriptions if the graph was truncated: a subscription that seems to have no
-        # calls might be one of the omitted edges.
+        # If the graph was truncated, show no subscriptions. A subscription would seem to have no
+        # calls if its edge was among those omitted.
         subscribed, is_certain = (set(), False) if whole.more else await _subscribed(visit, known)
         dotted = subscribed - measured.keys()
         pairs = [*measured, *dotted]

@@ -1,8 +1,8 @@
 """Arranges the spans of a trace as a tree on one time axis. Pure.
 
 Invariants: every span gets exactly one row, whatever its parent's id; a span is moved in time only
-if its time contradicts its parent's, or is so far off that the other spans would be too small to
-see; the row of a moved span says how far it was moved.
+if its time contradicts its parent's, or if it is so far from the other spans that they would be too
+small to see; the row of a moved span says how far it was moved.
 """
 
 from __future__ import annotations

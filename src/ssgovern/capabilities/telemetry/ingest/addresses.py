@@ -1,8 +1,11 @@
 """Learns which service is behind an address.
 
-OpenTelemetry's client spans usually name only an address. The server span of the same call names
-the service, and has the client span as its parent. Either may arrive first. Envoy's spans name an
-upstream cluster instead; that name is treated as an address that is valid for one caller only.
+OpenTelemetry's client spans usually name only the address that was called. The server span of the
+same call names the service, and has the client span as its parent, so joining the two gives the
+answer. Either span may arrive first.
+
+Envoy's spans name an upstream cluster instead of an address. That name is treated as an address
+that is valid for one caller only.
 """
 
 from __future__ import annotations
@@ -17,7 +20,10 @@ AddressPlace = tuple[str, str, str]
 """A namespace, an address, and the caller that uses it, or "" for all callers."""
 
 _FRESH_MS = 60_000
-"""The time until a learned address is checked again, in case another service has taken it over."""
+"""How long a learned address is trusted before it is checked again.
+
+Another service may have taken the address over in the meantime.
+"""
 
 
 class RecentTable(Generic[K, V]):
@@ -53,8 +59,8 @@ class AddressBook:
         self.learned: dict[AddressPlace, str] = {}
         """Newly learned services, by address.
 
-        An entry stays until the store has replaced the address with the service's name in earlier
-        calls.
+        Earlier calls were stored under the bare address. An entry stays until the store has
+        replaced that address with the service's name.
         """
 
     def on_client_span(self, span: int, place: AddressPlace, now_ms: int) -> str:

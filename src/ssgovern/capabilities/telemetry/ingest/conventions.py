@@ -50,7 +50,10 @@ _RPC_CLIENT_FAULTS = (
     *("10", "ABORTED", "11", "OUT_OF_RANGE", "16", "UNAUTHENTICATED"),
 )
 _NESTED = ("array_value", "kvlist_value")
-"""Nested attribute values. No convention names a call with them, and they are slow to read."""
+"""The kinds of nested attribute values, which are skipped.
+
+They are slow to read, and no convention uses them to describe a call.
+"""
 _CACHED_BYTES_MAX = 1024
 
 

@@ -36,11 +36,11 @@ from ssgovern.wire.codec import decode
 from ssgovern.wire.pb.otlp_views_pb2 import EncodedSpansView
 
 _ALL_JOINED_MAX, _UNJOINED_BITS = 100, 0b111
-"""Limits the spans that the address book examines in a request of more than 100 spans.
+"""In a request of more than 100 spans, the address book examines only a sample.
 
-In such a request, the address book examines only the first span of each kind of call, and one in
-eight of the other spans. The client span's id decides which, so the same calls are chosen from the
-caller's request and from the callee's.
+The sample is the first span of each kind of call, and one in eight of the other spans. It is chosen
+by the client span's id, so the same calls are chosen from the caller's request and from the
+callee's.
 """
 _SPAWNING_MS = 60_000
 _CALLER, _CALLEE = int(CallView.CALLER_SPANS), int(CallView.CALLEE_SPANS)
@@ -180,7 +180,9 @@ class _EmitterSpans:
     def _count_proxied(self) -> None:
         """Count the calls that Envoy forwarded, from its server spans.
 
-        By default Envoy sends no client spans. Clusters for which it recently sent one are skipped.
+        This is needed because Envoy sends no client spans by default. If it has recently sent a
+        client span for an upstream cluster, that cluster is skipped, to avoid counting its calls
+        twice.
         """
         (namespace, proxy), book, now_ms = self._own, self._book, self._batch.now_ms
         for span_ids, cluster, (_, _, _, route, method, status, lane, _, _), calls in self._proxied:

@@ -25,11 +25,18 @@ from ssgovern.wire.handmade import varint
 from ssgovern.wire.pb.otlp_views_pb2 import EncodedSpansView, SpanFieldsView
 
 CallTraits = tuple[int, bool, bytes]
-"""A span's kind, whether it failed, and an encoded span with only the attributes that name its
-call."""
+"""The properties that the spans of a group share.
+
+They are the kind, whether the span failed, and an encoded span that has only the attributes that
+name the call.
+"""
 SpanGroup = tuple[bytearray, list[str], list[bytes], CallHistogram, list[int]]
-"""Each span's `SPAN_NUMBERS`, name and encoding; the histogram of the spans' durations; and the
-ids of some client spans, which are the parents of server spans and the own ids of other spans."""
+"""The spans of one group.
+
+The first three fields hold each span's `SPAN_NUMBERS`, name and encoding. The fourth is the
+histogram of their durations. The last holds client span ids for the address book: for a server span
+the id of its parent, and for any other span its own id.
+"""
 
 _ERROR = b"\x18\x02"
 """The last bytes of an encoded `Status` with the code ERROR."""
@@ -47,8 +54,10 @@ def group_spans(
     """Return the groups, the number of spans with invalid ids, and the number with wrong times.
 
     Spans with invalid ids are left out. A span that begins before `earliest_us`, or at `latest_us`
-    or later, is moved to end at `now_us`. A group lists its first client span's id, and every
-    further one that has none of the bits `unjoined`.
+    or later, is moved to end at `now_us`.
+
+    A group always lists its first client span id. It lists a further id only if `id & unjoined` is
+    0.
     """
     # Parse all spans as one message, which is faster than parsing them one by one.
     scope = EncodedSpansView.Scope(spans=encodings).SerializeToString()

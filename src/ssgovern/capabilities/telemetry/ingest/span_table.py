@@ -13,8 +13,10 @@ SpanRow = tuple[int, int, int, int, int, int, str, int, int, bool, str, str, str
 """start_us, trace_hi, trace_lo, span, parent, emitter, name, kind, duration_us, failed, peer,
 route, lane, and the encoded OTLP `Span`. Rows are plain tuples, because named ones cost more."""
 SpanRun = tuple[int, int, bool, str, str, str, bytes | bytearray, list[str], list[bytes]]
-"""The emitter, kind, failed, peer, route and lane that some spans share; then each span's
-`SPAN_NUMBERS`, name and encoding."""
+"""Spans that have the same emitter, kind, failed, peer, route and lane.
+
+These six values come first. The last three hold each span's `SPAN_NUMBERS`, name and encoding.
+"""
 
 START, TRACE_HI, TRACE_LO, SPAN, PARENT, DURATION = range(_NUMBERS := 6)
 SPAN_NUMBERS = struct.Struct(f"{_NUMBERS}q")

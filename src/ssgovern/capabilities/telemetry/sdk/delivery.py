@@ -45,8 +45,9 @@ class Courier:
     ) -> bool:
         """Send the outbox's items; return whether none is left to retry.
 
-        `sender` holds the report fields that identify the sender. The last delivery ignores pauses,
-        and tries collectors that were down, because it cannot wait for the next refresh.
+        `sender` holds the report fields that identify the sender. The last delivery (`is_last`)
+        cannot wait, so it ignores the pauses after failures. If no collector is listed as
+        available, it also tries those that were down.
         """
         now_s, endpoints = time.monotonic(), self._finder.endpoints
         if is_last and not endpoints:
@@ -61,8 +62,8 @@ class Courier:
                 if each.id not in outbox.in_doubt or self._send(outbox, sender, each)
             ]
             if ready:
-                # Abandon old unacknowledged reports only while some collector works. While no
-                # collector works, dropping the reports gains nothing.
+                # Abandon old unacknowledged reports, but only if some collector works. While all
+                # collectors are down, dropping the reports gains nothing.
                 outbox.abandon_older(now_s - (0 if is_last else limits.REPORT_DOUBT_S))
             while ready and outbox.has_unsent:
                 if not self._send(outbox, sender, ready[0]):

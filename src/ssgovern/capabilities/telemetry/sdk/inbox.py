@@ -18,8 +18,8 @@ class BoundedInbox(Generic[T]):
     def __init__(self, items_max: int) -> None:
         self._items: deque[T] = deque()
         self._items_max = items_max
-        # Count drops by calling `next` on this counter, which is atomic, unlike `+=`. `take` can
-        # read the counter only by calling `next` too, and uses `_drawn` to correct for those calls.
+        # Count drops by calling `next` on this counter, which is atomic, unlike `+=`. Reading the
+        # counter also takes a call of `next`, so `take` uses `_drawn` to subtract its own calls.
         self._drops = count()
         self._drawn = 0
 

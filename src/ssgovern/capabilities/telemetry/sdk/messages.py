@@ -61,9 +61,9 @@ def kind_of(series: CallSeries) -> CallKind:
     """Return the kind under which a series is reported."""
     is_incoming, status_class = series.side == CALLEE_SIDE, series.status_class
     if status_class == REFUSED:
-        # Report a refusal by the callee as a 4xx, because the callee answers 429. Report a refusal
-        # by the caller itself as unanswered, so that an edge behind an open breaker does not look
-        # healthy.
+        # If the callee refused the call, report a 4xx, because the callee answers 429. If the
+        # caller itself refused it, report it as unanswered, so that an edge behind an open breaker
+        # does not look healthy.
         status_class = _TURNED_AWAY if is_incoming else NO_ANSWER
     elif status_class == SWITCHED:
         # Do not count a switch's answer as an error. Otherwise an error alarm that turned the

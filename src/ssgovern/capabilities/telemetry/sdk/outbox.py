@@ -1,9 +1,9 @@
 """The items that one service of a process has yet to report. Pure.
 
 Invariants: every item is acknowledged, still here, or counted as lost; a report that may have
-arrived is repeated only to the same collector, which recognises it; memory is bounded. When the
-outbox is full, the oldest spans and logs are dropped. Call counts are merged into longer intervals
-instead, and dropped only if there are too many kinds of calls.
+arrived is resent only to the same collector, which recognises the duplicate; memory is bounded.
+When the outbox is full, the oldest spans and logs are dropped. Call counts are merged into longer
+intervals instead, and are dropped only if there are too many kinds of calls.
 """
 
 from __future__ import annotations

@@ -20,7 +20,10 @@ _LOOPS_MAX = 16
 
 
 class ProcessSampler:
-    """Used by the reporter's thread, except for `watch`. Values cover the time since `read`."""
+    """Samples this process. Each `read` covers the time since the previous one.
+
+    All methods except `watch` are called from the reporter's thread.
+    """
 
     def __init__(self) -> None:
         self._loops: dict[asyncio.AbstractEventLoop, float | None] = {}

@@ -35,7 +35,7 @@ _logger = logging.getLogger("ssgovern.reporter")
 FLUSH_S = 2.0
 _TICK_S = 0.2
 _FIRST_S = 1.0
-"""The delay before the first report, and between a service's first call and its report."""
+"""The delay before the process's first report, and before the report of its first call."""
 _SPREAD = 0.1
 """Each process delays its report by up to this fraction of an interval.
 
@@ -117,8 +117,8 @@ class ProcessReporter:
             _logger.warning("this process does not report: %s", error)
             return
         self._thread = thread
-        # Register again: `atexit` runs the latest handler first, and the flush must run before the
-        # client is closed.
+        # Register the handler again, so that the flush runs before the client is closed. `atexit`
+        # runs its handlers in reverse order of registration.
         atexit.unregister(flush_reports)
         atexit.register(flush_reports)
         children = sys.modules.get("multiprocessing.util")

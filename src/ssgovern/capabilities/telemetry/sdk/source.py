@@ -169,10 +169,10 @@ class ReportSource:
             self._outbox(self.service).lose(what, count)
 
     def collect(self, now_s: float, wall_s: float, process: Iterable[Measurement] | None) -> None:
-        """End an interval. Samples are taken only if the `process` samples are given."""
+        """End an interval. If `process` is None, no samples of any kind are reported for it."""
         period_s, self._collected_s = max(now_s - self._collected_s, 1e-3), now_s
-        # Use the interval's midpoint as its time, because its end already lies in the collector's
-        # next step.
+        # Date the interval by its midpoint. Its end would already fall into the collector's next
+        # step.
         time_ms = round((wall_s - min(period_s, self.settings.interval) / 2.0) * 1000.0)
         drained = self.governor.counts.drain()
         self.has_had_calls |= bool(drained)
@@ -202,7 +202,7 @@ class ReportSource:
 
     def _read_machine(self, now_s: float) -> list[Measurement]:
         # Include a collector's id in the claim, to identify the cluster. Processes of different
-        # clusters may share a machine, and each cluster needs its own report of it.
+        # clusters may share a machine, and each cluster needs its own samples of that machine.
         cluster = min((each.id for each in self.finder.endpoints), default="")
         is_able = self.settings.samples and self._courier.is_accepted and cluster
         if is_able and self.claim.acquire(f"{cluster} {self.namespace} {self._machine_name}"):

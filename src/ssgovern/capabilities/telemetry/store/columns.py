@@ -145,7 +145,7 @@ class ColumnBatch:
         return self.__arrow_c_schema__(), _capsule(addressof(array), b"arrow_array", None)
 
     def release_unread(self) -> None:
-        """Release the exports left by a failed statement. DuckDB releases the ones it has taken."""
+        """Release the exported arrays that DuckDB never took, because a statement failed."""
         for array in self._exports:
             if array.release:
                 _release_array(ctypes.pointer(array))

@@ -127,7 +127,8 @@ def read_samples(
 ) -> tuple[ReadPlan, list[SampleTally]]:
     """Return the series that answer a query, or only their latest points.
 
-    For machines, it also returns the services on them, as series without a name.
+    For a query of machines, the result also lists the services on each machine, as series that have
+    no name.
     """
     points = query.points if isinstance(query, queries.SampleSeriesQuery) else 0
     with database.reading() as reader:

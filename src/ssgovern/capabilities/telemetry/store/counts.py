@@ -34,7 +34,7 @@ FILE = "counts.duckdb"
 FIRST_CALL = "first call"
 """The mark that holds the time of the earliest call."""
 NAME_USED_S = 2 * DAY_S + HOUR_S
-"""The most that a row's time can differ from the `since_s` of its name.
+"""The largest gap between a row's time and the `since_s` of the name that the row refers to.
 
 A name keeps its numeric id for a day, and a row may arrive a day late.
 """
@@ -163,7 +163,8 @@ class CountStore:
 
         `renames` maps an address to the service that was found behind it.
         """
-        # Totals are remembered only after the commit, or a retry would skip its samples as old.
+        # Collect the new running totals here, and remember them only after the commit. Otherwise,
+        # after a failed commit, a retry would skip its samples as already seen.
         totals: dict[SampleName, _Total] = {}
         with self.database.writing() as connection:
             if abs(now_s - self._names.since_s) >= DAY_S:
@@ -207,7 +208,8 @@ class CountStore:
                     merged[id_] = histogram
                 else:
                     if id_ not in copied:
-                        # The batch's own histogram is still needed for the running totals.
+                        # Copy before adding, because the batch's own histogram is still needed for
+                        # the running totals.
                         earlier = merged[id_] = earlier.copy()
                         copied.add(id_)
                     for slot, count in histogram.items():

@@ -18,7 +18,10 @@ class Resolution(NamedTuple):
     kept_s: int
     """How long it is kept at most."""
     range_s: int
-    """The longest range read at this resolution, unless a series needs its finer step."""
+    """The longest time range that is read at this resolution.
+
+    A longer range is read at a coarser resolution, unless its series need this finer step.
+    """
 
 
 RAW = Resolution("10s", INTERVAL_S, 2 * DAY_S, HOUR_S + 60)
@@ -29,7 +32,10 @@ ROLLED = (
 RESOLUTIONS = (RAW, *ROLLED)
 
 _STEPS_S = (10, 30, 60, 300, 900, HOUR_S, 3 * HOUR_S, 6 * HOUR_S, DAY_S, 7 * DAY_S)
-"""Each step divides the next larger one, so series with different steps can be merged."""
+"""The possible steps of a series.
+
+Each is a divisor of the next, so that series with different steps can be merged.
+"""
 _DETAILED_RANGE_S = 6 * HOUR_S + 60
 
 

@@ -46,9 +46,9 @@ Entry = dict[str, str]
 _INSERT = "/insert/jsonline?_stream_fields=ssg,namespace,service"
 _WRITE_S = 5.0
 _PAUSE_MS_MIN, _PAUSE_MS_MAX, _PAUSE_FACTOR = 1_000, 30_000, 5
-"""After a failed write, stop writing for a multiple of the time that the write took.
+"""The pause in writing after a failed write: `_PAUSE_FACTOR` times as long as that write took.
 
-Call counts are written by the same thread, and would otherwise be delayed.
+Without the pause, slow failures would delay the call counts, which the same thread writes.
 """
 _EMITTER_REPEAT_S = 600
 _EMITTERS_MAX = 100_000
@@ -150,8 +150,8 @@ class VictoriaRecords:
         spans = self._select(scope, filters, f"sort by (_time) limit {limit}", _span_of)
         if not spans:
             return spans
-        # Widen the range to find the emitters. An emitter's entry is stamped with its time of
-        # arrival, which may be long after or shortly before the times of its spans.
+        # Widen the range to find the spans' emitters. An emitter's entry carries the time at which
+        # it arrived, which may be long after the times of its spans, or shortly before them.
         early_s = _EMITTER_REPEAT_S + limits.TELEMETRY_FUTURE_S
         scope = scope._replace(
             since_ms=spans[0].row[0] // 1000 - (early_s + 1) * 1000,
