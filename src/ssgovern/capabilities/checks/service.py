@@ -111,7 +111,7 @@ class CheckService:
         self._has_checks.set()
 
     def _take_over(self, now_ms: float) -> None:
-        """Move arriving shards into the timetable, a bounded number of instances per tick."""
+        """Add the checks of newly led shards to the timetable, up to a limit per tick."""
         taken = 0
         for shard in list(self._arriving):
             if taken < limits.CHECKS_PER_TICK_MAX and self._is_primary(shard):

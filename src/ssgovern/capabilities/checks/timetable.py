@@ -84,7 +84,10 @@ class TimedCheck:
         return f"<TimedCheck {self.place[0]} {self.place[1]} {self.check.id} due={self.due_ms}>"
 
     def change(self, result: CheckResult) -> CheckChange:
-        """Return a change with this result. It has no effect if the check is redefined first."""
+        """Return a change that records this result.
+
+        The change has no effect if the check is redefined before the change is applied.
+        """
         return CheckChange(*self.place, self.check.id, self.check.revision, result)
 
 
@@ -170,7 +173,8 @@ class Timetable:
         if check.kind == model_pb2.CHECK_KIND_TTL:
             grace_ms = limits.CHECK_TAKEOVER_MS if inherited else 0
             return max(interval_ms, grace_ms) + limits.CHECK_TTL_SLACK_MS
-        # Every probe sets an output, so a critical check without one was never probed.
+        # Every probe sets an output, so a check that is critical and has no output was never
+        # probed.
         is_new = not inherited or (check.state == _CRITICAL and not check.output)
         return self._random() * (_FIRST_PROBE_MS if is_new else interval_ms)
 
@@ -207,7 +211,7 @@ class Timetable:
             else:
                 output = f"TTL expired: no report within {check.interval_ms / 1000:g} s"
                 expired.append(timed.change(CheckResult(_CRITICAL, output)))
-                # The log may reject the change, so repeat it until it is committed.
+                # The log may reject the change, so produce the change again until it is committed.
                 self._set_due(timed, now_ms + _EXPIRY_RETRY_MS)
         return expired
 

@@ -128,7 +128,7 @@ class AgentRoutes:
         return await self._keeper.deregister(call.caller, name)
 
     async def _own(self, call: ConsulCall, service_id: str, node: str = "") -> ConsulEntry:
-        """Return a service of the caller's agent, or of `node`. Raises NotFoundError."""
+        """Return a service of the caller's agent, or of `node` if given. Raises NotFoundError."""
         self._context.access.check_somewhere(call.caller.principal, "register")
         find = partial(self._directory.registered, node or self._node(call), service_id)
         found = await self._directory.awaited(find)

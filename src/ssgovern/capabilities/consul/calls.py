@@ -125,9 +125,11 @@ class BlockingQuery:
     __slots__ = ("_check", "_loop", "_request", "_until_s", "index", "is_over")
 
     def __init__(self, call: ConsulCall, check: Callable[[], None], jitter: float) -> None:
-        """`check` raises if the caller may not read. It runs now and whenever rights change.
+        """Read the query's index and wait time, and check the caller's right.
 
-        `jitter`, from 0 to 1, extends the wait by up to a sixteenth, to spread clients out.
+        `check` must raise if the caller may not read. It is called now and whenever rights change.
+        `jitter`, from 0 to 1, extends the wait by up to a sixteenth, so that clients do not all
+        time out together.
         """
         query = call.request.query
         self.index = (call.number("index") or 0) if query.get("index") else 0
@@ -203,8 +205,8 @@ class SpanningIndex:
     """The Consul index of a list that spans shards, and so has no single revision.
 
     The index combines a `ChangeClock` number with a digest of the response. The clock number alone
-    is not enough, because a lagging node may return an old list with a recent number. The digest
-    lets the next node see that the client's list is out of date.
+    is not enough, because a lagging node may return an old list with a recent number. When the
+    client sends that index to another node, the digest shows that its list is out of date.
     """
 
     __slots__ = ("_clock", "digest", "since")

@@ -202,7 +202,7 @@ class Definition(NamedTuple):
             self.extras.private_checks.remove(check_id)
 
     def keep_checks(self, old: model_pb2.Instance, old_extras: ConsulExtras) -> None:
-        """Copy the checks of the earlier registration that this one does not replace.
+        """Keep each check of the earlier registration, unless the new one has the same check id.
 
         Checks with headers or a body are not copied; see `ConsulExtras.private_checks`.
         """

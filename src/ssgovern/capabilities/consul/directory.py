@@ -39,7 +39,9 @@ class NodeDirectory:
         self._expected: OrderedDict[tuple[str, str], None] = OrderedDict()
         """The nodes and IDs of new registrations that the copy does not show yet."""
         self.registered_at = 0
-        """The `ChangeClock` number of the last added or removed instance, or change of tags."""
+        """The `ChangeClock` number at which an instance was last added, removed or given other
+        tags.
+        """
         self.rendered: dict[object, bytes] = {}
         """Encoded responses, emptied by every change."""
 
@@ -58,8 +60,9 @@ class NodeDirectory:
     async def before_registering(self, node: str, service_id: str) -> ConsulEntry | None:
         """Return the entry that a registration replaces, or None if the ID is new.
 
-        The first call waits for the copy to load. Later calls wait for recent writes to reach the
-        copy only if the ID is already in the copy or in `_expected`.
+        The first call waits for the copy to load. A later call does not wait if the ID is new, that
+        is, neither in the copy nor in `_expected`. For any other ID, it waits until the copy
+        includes this node's recent writes.
         """
         name = node, service_id
         if self._followed is None or name in self._expected or self.registered(*name):

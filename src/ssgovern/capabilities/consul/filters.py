@@ -179,7 +179,8 @@ def _value_of(token: str) -> str:
 
 
 def _any_value(path: list[str], holds: Callable[[object], bool], negated: bool) -> Predicate:
-    # As in Consul, a selector that crosses a list matches if any element does, even when negated.
+    # As in Consul, a selector that passes through a list matches if any element matches. A negation
+    # applies to each element, not to the overall result.
     return lambda document: any(holds(each) != negated for each in _values(document, path))
 
 

@@ -91,8 +91,9 @@ class ServiceReads:
             if query.is_over:
                 return self._response(followed, body, index)
             if index < query.index:
-                # The client's index is ahead. Wait briefly in case this copy lags. If it does not
-                # catch up, the index is from another cluster, so send ours.
+                # The client's index is higher than ours, perhaps because this node's copy lags, so
+                # wait briefly. If the copy does not catch up, the client's index is from another
+                # cluster, and the client receives our lower index.
                 query.shorten(limits.CONSUL_LAG_MS)
             await self._equals.wait(kind, query, followed.changed)
             if followed.watch.error is not None:
@@ -127,8 +128,8 @@ class ServiceReads:
             reach = access.reach(principal, "read")
             variant = call.variant(), None if reach is None else tuple(reach.patterns)
             body = cached(directory.rendered, variant, render_all)
-            # Group only queries of the same principal. Two principals with equal rights now may
-            # have different rights after the wait.
+            # Let queries share a response only if they have the same principal. Two principals with
+            # equal rights now may have different rights after the wait.
             kind, is_first = (call.variant(), index.digest, principal), known is None
             if is_first and index.is_known(body):
                 known = body

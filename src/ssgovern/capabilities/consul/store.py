@@ -56,7 +56,7 @@ class StoredKey(NamedTuple):
     state: KeyState
     is_secret: bool = False
     newest: int = 0
-    """The version that a write is conditional on."""
+    """The item's version when it was read. A write succeeds only if that is still the newest."""
     type: str = ""
     description: str = ""
 
@@ -138,9 +138,9 @@ class KeyStore:
         found = await self._collect(prefix, values=values)
         if not (values and any(each.key.endswith(_SEMAPHORE) for each in found)):
             return found
-        # Shards are read at different moments, so one list may be inconsistent, and a semaphore
-        # client would evict a holder whose key is missing from it. Repeat the read until two
-        # consecutive lists are equal.
+        # Shards are read at different moments, so a single read may miss the key of a semaphore's
+        # holder. The semaphore's client would then evict that holder. So repeat the read until two
+        # consecutive results are equal.
         for _ in range(limits.CONSUL_ATTEMPTS_MAX):
             before, found = found, await self._collect(prefix, values=values)
             if found == before:
@@ -202,8 +202,8 @@ class KeyStore:
             for _ in range(limits.CONSUL_ATTEMPTS_MAX):
                 found = await self.read(key)
                 if acquirer:
-                    # Read the session after the key. That order proves that the session was still
-                    # alive at a time when the key was free.
+                    # Read the session only after reading the key. If the session is alive now, it
+                    # was also alive at the moment when the key was seen to be free.
                     session = await self._sessions.find(acquirer)
                     if session is None:
                         raise UnknownSessionError

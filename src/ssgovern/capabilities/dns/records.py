@@ -32,10 +32,12 @@ class RecordSet:
         self._sums = list(accumulate(weights.values()))
 
     def rotated(self, draw: float) -> tuple[list[bytes], Iterable[bytes]]:
-        """Return answers and additional records, given a random number from 0 to below 1.
+        """Return the answers and additional records, starting at a random record chosen by weight.
 
-        Most clients use the first address. Choosing the first record by weight therefore makes
-        weights work for A and AAAA records too.
+        `draw` is a random number in [0, 1).
+
+        Most clients use the first address. This rotation therefore makes weights work for A and
+        AAAA records too.
         """
         answers, additional = self._answers, self._additional
         first = bisect_right(self._sums, draw * self._sums[-1]) if answers else 0

@@ -83,8 +83,9 @@ class Applications:
     def __init__(self) -> None:
         self._apps: dict[str, dict[str, ListedInstance]] = {}
         self._hidden: dict[tuple[str, str], dict[str, ListedInstance]] = {}
-        """Instances that are hidden because another service, whose name differs only in case,
-        has an instance with the same id.
+        """Instances that clients do not see because their id is already in use in the application.
+
+        This can happen if two services whose names differ only in case use the same instance id.
         """
         self._statuses: Counter[str] = Counter()
         self._recent: OrderedDict[tuple[str, str], tuple[int, ListedInstance]] = OrderedDict()

@@ -1,7 +1,8 @@
 """Translates between our instances and Eureka's InstanceInfo. Pure.
 
 Invariant: an exported InstanceInfo has only fields and types that Spring's strict reader accepts,
-no matter how the instance was registered. One bad instance would fail every fetch.
+no matter how the instance was registered. A single instance that the reader rejects would make
+every client's fetch fail.
 """
 
 from __future__ import annotations

@@ -138,8 +138,9 @@ class EurekaRoutes:
             return Response(204)
         await self._keeper.register(call.caller, key, instance, Lifetime(0, wanted.lease_ms))
         if wanted.is_overridden and old is None:
-            # The client reports an OUT_OF_SERVICE override that was lost when its earlier
-            # registration expired. Restore it if the client has the right to.
+            # The client reports OUT_OF_SERVICE, but the override that set this status was lost when
+            # its earlier registration expired. Set the override again if the client has the right
+            # `write`.
             change = native_pb2.InstanceChange(out_of_service=True)
             if self._context.access.allows(call.caller.principal, "write", key):
                 await self._keeper.update(call.caller, key, instance.id, change)
@@ -175,8 +176,8 @@ class EurekaRoutes:
         else:
             change.metadata_set[document.OVERRIDE_KEY] = value
         if value == document.UP and listed.instance.status == model_pb2.STATUS_STOPPING:
-            # The client has meanwhile adopted the override as its own status, so reset that status
-            # too.
+            # While the override was in force, the client adopted it as its own status. So reset the
+            # instance's own status too.
             change.status = model_pb2.STATUS_UP
         return await self._change(call, listed, change)
 
@@ -246,8 +247,8 @@ class EurekaRoutes:
     async def _delta(self, call: _Call) -> Response:
         view, reach = await self._readable(call)
         now_ms = self._context.backend.runtime.wall_ms()
-        # Round the time down to the second, so that all nodes give the same version unless
-        # something changed within this second.
+        # Round the time down to a whole second. All nodes then return the same version, unless
+        # something has changed within this second.
         version = max(view.followed.changed_at, now_ms - now_ms % 1000)
         return _listing(call, view, reach, version, lambda: view.applications.recent(now_ms))
 

@@ -30,7 +30,9 @@ _ID_CHARS_MAX = 120
 _UNSAFE_IN_ID = re.compile(r"[^A-Za-z0-9.]")
 _COPY_ID = re.compile(r"copy-.*-[0-9]+-[0-9a-f]{12}")
 _UNKNOWN_ORIGIN = "?"
-"""The origin of a copy whose `MARKS` an operator has removed. Only its id shows that it is a copy.
+"""Stands in for the origin if an operator has removed a copy's `MARKS`.
+
+Such an instance is still recognised as a copy by the form of its id.
 """
 
 
@@ -94,7 +96,10 @@ def copy_of(original: SideInstance, origin: str) -> SideInstance:
 
 
 def own_copy(listed: SideInstance, origin: str) -> SideInstance | None:
-    """Return the instance if it is a copy from `origin`, restoring a lost origin mark."""
+    """Return the instance if it is a copy from `origin`, else None.
+
+    If an operator has removed the copy's marks, the result has the origin mark again.
+    """
     instance = listed.instance
     if listed.origin == _UNKNOWN_ORIGIN and instance.id == _copy_id(listed.key, origin):
         marks = {ORIGIN: origin, DIGEST: ""}

@@ -68,8 +68,9 @@ class Mirror:
         """The number of copies kept although the source no longer lists their originals."""
         self._written: dict[ServiceAddress, _Written] = {}
         self._held_until_s: dict[ServiceAddress, float] = {}
-        """For each copy, the time until which it is kept so that its original can register again
-        after an outage.
+        """For each copy, the time until which it is kept even if its original is missing.
+
+        Set after an outage or a suspected data loss, so that the original can register again.
         """
 
     def __repr__(self) -> str:
@@ -143,9 +144,9 @@ class Mirror:
             return {each.key for each in target if each.origin != self.origin}
         occupied = set()
         for each in target:
-            # An unhealthy registration does not block the copy of a healthy instance. Such a
-            # registration is left over from an instance that moved away, and Consul never removes
-            # it.
+            # If the target has an unhealthy registration at the address of a healthy original, copy
+            # the original anyway. The registration was left behind by an instance that moved to the
+            # source, and Consul never removes it.
             living = originals.get(each.key) or self.copies.get(each.key)
             is_leftover = not each.instance.healthy and living and living.instance.healthy
             if not each.origin and not is_leftover:

@@ -42,7 +42,10 @@ def identity_of(
 
 
 class _ItemView(ServiceView):
-    """A separate view class, so that items get their own gateway client and subscription limit."""
+    """A view of an item.
+
+    The class is separate only so that items get their own gateway client and subscription limit.
+    """
 
     __slots__ = ()
 

@@ -51,8 +51,9 @@ class Publication(NamedTuple):
 
     content: bytes
     type: str
-    """Our content type. `text` may also mean "unspecified", because Java clients send it by
-    default.
+    """The content type, in our terms.
+
+    `text` may also mean "unspecified", because Java clients send `text` by default.
     """
     description: str
     labels: Mapping[str, str]

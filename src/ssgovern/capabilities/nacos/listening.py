@@ -21,7 +21,10 @@ async def open_readable(
     known: Mapping[Spelled, str],
     listen: Callable[[Spelled, ItemCopy], None],
 ) -> dict[Spelled, ItemCopy]:
-    """Open each readable item and call `listen`. Raises PermissionDeniedError if all are denied."""
+    """Open the copy of each item that the caller may read, and pass it to `listen`.
+
+    Raises PermissionDeniedError if the caller may read none of the items.
+    """
     found: dict[Spelled, ItemCopy] = {}
     denied = None
     for item in known:

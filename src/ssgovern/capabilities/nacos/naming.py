@@ -141,8 +141,8 @@ class Naming:
         if is_ephemeral:
             lifetime = document.beating_of(instance.metadata).lifetime
             if instance.status == model_pb2.STATUS_DOWN:
-                # Ignore `healthy=false`: heartbeats decide an ephemeral instance's health, and they
-                # would never clear a DOWN status.
+                # Ignore `healthy=false`. The health of an ephemeral instance depends on its
+                # heartbeats, but a heartbeat would never clear the status DOWN.
                 instance.status = model_pb2.STATUS_UP
         await self._keeper.register(caller, key, instance, lifetime)
 

@@ -137,7 +137,7 @@ class ConsulSide:
 
 
 def read_consul(service: str, entries: object, own_node: str) -> list[SideInstance]:
-    """Return a service's instances, except copies on other agents, which we cannot change."""
+    """Return a service's instances. Copies on other agents are omitted: we cannot change them."""
     found = []
     for entry in objects_in(entries, "health entries"):
         node = object_in(entry.get("Node"), "node")

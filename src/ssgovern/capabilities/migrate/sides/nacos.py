@@ -158,8 +158,8 @@ class NacosSide:
             if not isinstance(more, list):
                 break
             rows += more
-            # Some Nacos versions report the page's size as the total, so trust the total only if it
-            # is larger than that.
+            # Some Nacos versions report the page size in place of the total, so trust the total
+            # only if it exceeds the page size.
             total = number_in(page.get(total_key), 0)
             if len(more) < _PAGE_SIZE or _PAGE_SIZE < total <= len(rows):
                 return rows

@@ -50,8 +50,8 @@ class OurSide:
     async def read(self, wanted: NameFilter) -> list[SideInstance]:
         """List the services, and read the ones that changed."""
         registry = await self._gateway.registry(self._namespace)
-        # Take the cache out, so that it stays empty if this read fails. After an outage, the node
-        # may have been restored from a backup and may reuse revisions.
+        # Clear the cache first, so that it stays empty if this read fails. A failure may mean an
+        # outage, after which the node may have been restored from a backup and may reuse revisions.
         known, self._unchanged = self._unchanged, {}
 
         async def read_one(summary: ServiceSummary) -> list[SideInstance]:
@@ -78,7 +78,8 @@ class OurSide:
             await self._register(copy, replace(instance, status=Status.STOPPING, metadata=metadata))
             await self._registrar.update(target, native_pb2.InstanceChange(out_of_service=True))
         before = (await self._register(copy, instance)).before
-        # Reset operator overrides, which would hide the new values and perhaps the digest.
+        # Reset operator overrides. They would hide the values that were just registered, and
+        # perhaps the digest too.
         if before.HasField("own") or (before.out_of_service and wanted.enabled):
             change = native_pb2.InstanceChange(out_of_service=not wanted.enabled, reset=True)
             await self._registrar.update(target, change)

@@ -36,7 +36,7 @@ log = logging.getLogger("ssgovern.nacos")
 
 T = TypeVar("T")
 
-# Java and Go register again within 3 s of reconnecting, and Python within 30 s.
+# Java and Go clients register again within 3 s of reconnecting, Python clients within 30 s.
 GRACE_S, PYTHON_GRACE_S = 5.0, 35.0
 """How long the instances of a lost connection stay registered."""
 _LIFETIME, _PYTHON_LIFETIME = Lifetime(0, 40_000), Lifetime(0, 60_000)
@@ -245,8 +245,8 @@ class NacosHoldings:
                     model_pb2.Instance.FromString(encoded),
                     _lifetime_of(session),
                     holder=session.id,
-                    # Join as the oldest owner, so that a newer registration of the same instance
-                    # remains the visible one.
+                    # If the instance already exists, join its owners as the oldest one. A newer
+                    # registration of the same instance then remains the one that clients see.
                     condition=native_pb2.Condition(none=True, or_joins=True),
                 )
 

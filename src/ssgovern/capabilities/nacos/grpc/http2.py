@@ -228,7 +228,10 @@ class Http2Server:
             call.unreturned = self._returned(stream, call.unreturned + len(payload))
 
     def _returned(self, stream: int, unreturned: int) -> int:
-        """Refill the client's window once half is used; return the bytes not yet credited."""
+        """Refill the client's send window once half of it is used.
+
+        Return the number of received bytes that have not been credited back to the client yet.
+        """
         if unreturned < _OUR_WINDOW // 2:
             return unreturned
         self._output.append(frame(WINDOW, 0, stream, unreturned.to_bytes(4)))

@@ -1,8 +1,8 @@
-"""A client that has set up its gRPC connection, and the pushes that it has not acknowledged. Pure.
+"""The state of one gRPC client, including the pushes that it has not acknowledged. Pure.
 
-Invariants: at most one push per topic is unacknowledged, and only the newest later push of that
-topic is queued. A slow client therefore gets the latest state and uses bounded memory. A push is
-repeated until it is acknowledged.
+Invariants: each topic has at most one unacknowledged push and one queued push; a newer push
+replaces the queued one. A slow client therefore gets the latest state and uses bounded memory. A
+push is repeated until it is acknowledged.
 """
 
 from __future__ import annotations

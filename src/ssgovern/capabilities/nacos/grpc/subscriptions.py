@@ -174,7 +174,8 @@ class NacosSubscriptions:
                 session.forget(item)
 
     def _notify(self, session: NacosSession, item: Spelled) -> None:
-        # The client responds with a new listen request, and only then are the MD5s compared.
+        # Do not compare MD5s here. The client reacts to the push with a new listen request, and the
+        # node compares them then.
         push = self.new_push("ConfigChangeNotifyRequest", item_fields(item))
         session.push(item, push, self._loop.time())
 

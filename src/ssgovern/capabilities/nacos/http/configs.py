@@ -26,7 +26,10 @@ _NO_CACHE = {"cache-control": "no-cache,no-store"}
 
 
 async def read(call: NacosCall) -> Response:
-    """Return the client's version of an item. In v1, also serves search, details and beta reads."""
+    """Return the version of an item that applies to this client.
+
+    In API version 1, the same route also serves searches, details and beta reads.
+    """
     fields = call.fields
     if call.version == 1 and fields.has("search"):
         return await browsing.search(call)

@@ -52,8 +52,8 @@ async def beat(call: NacosCall) -> Response:
     answer = {
         "clientBeatInterval": beating.interval_ms,
         "code": _BEAT_OK if is_known else _BEAT_UNKNOWN,
-        # A light beat omits the instance's metadata, which holds any custom heartbeat settings.
-        # Allow light beats only with the default settings.
+        # A light beat is a heartbeat without the instance's metadata. Custom heartbeat settings are
+        # in that metadata, so allow light beats only with the default settings.
         "lightBeatEnabled": beating == document.Beating(),
     }
     return call._replace(version=1).json(answer)
