@@ -114,8 +114,8 @@ class Capability:
     """A function that yields the extra rights that come with a granted right.
 
     It receives the granted action and service pattern, and yields (action, pattern) pairs. Each
-    yielded pattern ends in `*`. A request that also covers names outside that pattern is denied,
-    instead of having its result filtered.
+    yielded pattern ends in `*`. An implied right applies only to requests that stay within its
+    pattern: a wider request is denied, not filtered.
     """
     simulated: str = ""
     """The capability's simulator workload and checker (see `sim.judges.capability`)."""

@@ -25,7 +25,7 @@ INSTANCE_BYTES_MAX = 16 << 10
 CLIENT_NAME_BYTES_MAX = 128
 
 HOSTS_WARNED_MAX = 1_000
-"""Instances remembered as already warned about, so that each gets only one warning.
+"""How many instances a node remembers having warned about, so that it warns only once for each.
 
 The warning says that callers cannot connect to the instance's host.
 """
@@ -80,14 +80,17 @@ CONFIG_SCHEMA_TIMEOUT_MS = 2_000
 CONFIG_GROUP_SCHEMAS_MAX = 256
 """How many group schemas fetched from other nodes a node caches."""
 CONFIG_AUDIENCE_MAX = 200
-"""Total number of names, zones and labels that select which programs receive a trial version."""
+"""The most names, zones and labels, taken together, in the audience of one trial."""
 CONFIG_VERSIONS_PAGE_MAX = 100
 CONFIG_PAGE_BYTES_MAX = 512 << 10
 """Size of one response that lists items or versions."""
 RULE_DOCUMENT_BYTES_MAX = 64 << 10
 """Size of one rule document, both before and after expanding its aliases."""
 RULE_DOCUMENTS_PER_SERVICE_MAX = 100
-"""Rule documents of one service. Lane documents and those for `*` share one such limit."""
+"""The most rule documents of one service.
+
+Lanes and the documents for `*` together count as one service.
+"""
 RULES_PER_DOCUMENT_MAX = 200
 RULE_DEPTH_MAX = 20
 """Nesting of lists and mappings in a rule document."""
@@ -110,8 +113,10 @@ FRAME_CHUNK_BYTES = 256 << 10
 heartbeat can pass between them.
 """
 NAMED_CHARS_MAX = FRAME_BODY_BYTES_MAX // 5
-"""Total characters of the names in one request. Five bytes are budgeted per character (four for
-UTF-8 and one for overhead), so that the request fits into a frame.
+"""Total characters of the names in one request.
+
+The request must fit into a frame, so five bytes are allowed for each character: four for UTF-8 and
+one for overhead.
 """
 MESSAGE_BYTES_MAX = 256 << 20
 """The largest multi-frame message that a client accepts."""
@@ -155,13 +160,17 @@ OWNERS_PER_INSTANCE_MAX = 256
 SUBSCRIPTIONS_PER_SESSION_MAX = 10_000
 SERVICES_PER_PATTERN_MAX = 100_000
 HISTORY_CHANGES_PER_SHARD = 512
-"""Changes kept for resuming subscribers. Subscribers further behind get a snapshot."""
+"""How many changes each shard keeps for subscribers that resume.
+
+A subscriber that is further behind gets a snapshot.
+"""
 CHANGES_INSTANCES_MAX = 1_000
-"""Instances per response to a changes request. A response may exceed this limit, because its last
-shard is always included in full.
+"""The most instances in one response to a request for changes.
+
+A response may exceed this limit, because its last shard is always included in full.
 """
 CHANGES_SCAN_MAX = 20_000
-"""Services scanned per changes response."""
+"""The most services that a node scans for one response to a request for changes."""
 
 SESSION_ENDS_PER_TICK = 8_192
 """Units of work spent on expiring sessions per tick. Each session costs one unit, plus one for each
@@ -171,23 +180,28 @@ the loop.
 SESSION_CLAIM_BATCH_MAX = 2_048
 """Sessions that a new primary adopts per loop iteration, rounded up to whole shards."""
 ENDING_INSTANCES_MAX = 2_048
-"""Limits how many instances a node is removing at once because their sessions have ended.
+"""The most instances of ended sessions that a node removes at once.
 
-It counts the instances in large session-end entries that are proposed but not yet applied.
+An instance counts from when the entry that ends its session is proposed until that entry is
+applied. Small entries do not count (see `SMALL_END_INSTANCES_MAX`).
 
-At the limit, sessions with many instances wait to be ended. Otherwise they could stall every copy
-of the shard, which applies all committed entries in one iteration of its event loop.
+At the limit, the node delays ending further large sessions. Otherwise they could stall every copy
+of the shard, because a copy applies all committed entries in one iteration of its event loop.
 """
 SMALL_END_INSTANCES_MAX = 8
 """`ENDING_INSTANCES_MAX` never delays a session with at most this many instances in a shard."""
 ENDS_RETRIED_MAX = 1024
-"""Session-end entries retried per tick after their shard rejected them."""
+"""If a shard rejects the entry that ends a session, the node retries it.
+
+This is the most such retries per tick.
+"""
 EPOCH_STARTS_KEPT = 64
-"""How many epochs of a shard have their first revision remembered. A subscriber resuming from an
-older epoch gets a snapshot.
+"""A shard remembers the first revision of this many epochs.
+
+A subscriber that resumes from an older epoch gets a snapshot.
 """
 CATCH_UP_SLICE = 128
-"""Services sent to a subscriber that is catching up, before the node yields to the event loop."""
+"""How many services a node sends to a lagging subscriber before it yields to the event loop."""
 SNAPSHOT_CACHE_BYTES = 32 << 20
 """Size of the cache that keeps encoded snapshots for later subscribers of the same service."""
 
@@ -222,9 +236,11 @@ SESSIONS_ORDER_MS = 2_000
 
 # --- fair sharing -------------------------------------------------------------------------
 SHARE_TIMES_LEFT = 8
-"""One client may hold at most this many times the capacity that is still free. A single client can
-therefore take at most eight ninths of the total (`transport.shares`). Applies to every limit
-described as "shared among" clients or addresses.
+"""The rule for sharing a bounded resource fairly (see `transport.shares`).
+
+A client may hold at most this many times as much as is still free. A single client can therefore
+take at most eight ninths of the total. The rule applies to every limit that is described here as
+"shared among" clients or addresses.
 """
 
 # --- connections and queues ---------------------------------------------------------------
@@ -263,9 +279,11 @@ PARKED_POLL_MS_MAX = 60
 The period is also the longest time that a request waits in a parked socket.
 """
 PARKED_POSTPONED_MS_MAX = 200
-"""How long a push to more than `FAN_OUT_SLICE` subscribers may keep parked connections unread.
+"""The longest time for which a node leaves parked connections unread while it pushes a change to
+more than `FAN_OUT_SLICE` subscribers.
 
-The time is also at most a fifth of the heartbeat interval, so that neither end counts as silent.
+The node also limits this time to a fifth of the heartbeat interval, so that neither end of a
+connection takes the other for dead.
 """
 UNCOMMITTED_ENTRIES_MAX = 65_536
 UNCOMMITTED_BYTES_MAX = 64 << 20
@@ -276,21 +294,23 @@ BATCH_ENTRIES_MAX = 1024
 BATCH_BYTES_MAX = 8 << 20
 """Entries and bytes in one write to the log."""
 MAP_UPDATES_KEPT_MAX = 64
-"""Encoded shard map updates cached until the map changes. There is one for each map version that
-clients update from.
+"""How many encoded updates of the shard map a node caches until the map changes.
+
+Each update leads from one older version of the map to the current one.
 """
 OUTBOUND_SOFT_BYTES = 1 << 20
-"""Write buffer size above which a connection's requests are rejected and its deltas are replaced by
-a later snapshot.
+"""If a connection's write buffer exceeds this size, the node rejects the connection's requests and
+stops sending it deltas. It sends a snapshot later instead.
 """
 OUTBOUND_HARD_BYTES = 64 << 20
 """Write buffer size above which the connection is closed."""
 OUTBOUND_STALL_MS = 30_000
 """A connection whose full write buffer makes no progress for this long is closed."""
 FAN_OUT_SLICE = 512
-"""Subscribers written to before yielding to the loop."""
+"""How many subscribers a node writes to before it yields to the event loop."""
 APPLIED_SERVICES_MAX = 2_048
-"""How many applied log positions a node caches per subscriber. There is one position per service.
+"""For each subscriber, a node caches the applied log position of at most this many services.
+
 An evicted position is requested again when it is needed.
 """
 REJECTION_CHARS_MAX = 200
@@ -303,20 +323,22 @@ APPLIED_CHANGES_MAX = 1_024
 """The number of services for which a node remembers the times of recent commits."""
 APPLIED_CHANGES_PER_SERVICE_MAX = 16
 APPLIED_SCAN_MAX = 20_000
-"""Subscribers scanned per metrics scrape to find the maximum lag."""
+"""The most subscribers that a node examines in one metrics scrape to find the maximum lag."""
 APPLIED_DEPARTED_MS = 5_000
 """How long a disconnected subscriber whose session is alive still counts as a subscriber.
 
 Until then, requests that wait for all subscribers to apply a change wait for it too.
 """
 AWAIT_APPLIED_MAX = 81
-"""Requests waiting for subscribers to apply a change, per node; shared among clients. Further
-requests fail with `OverloadedError`.
+"""The most requests per node that wait for subscribers to apply a change; shared among clients.
+
+Further requests fail with `OverloadedError`.
 """
 AWAIT_APPLIED_MS_MAX = 30_000
 AWAIT_APPLIED_NAMED_MAX = 20
-"""Subscribers listed by name in the result of waiting for a change to be applied. The rest are only
-counted.
+"""The most subscribers that are listed by name when a wait for subscribers ends.
+
+The rest are only counted.
 """
 SUBSCRIBERS_PAGE_MAX = 1_000
 WORKER_QUEUE_MAX = 72
@@ -349,8 +371,10 @@ HTTP_REQUEST_MS = 30_000
 response.
 """
 HTTP_IDLE_MS = 620_000
-"""Keep-alive timeout. It exceeds those of load balancers (60 to 600 s), because closing first could
-lose a request in flight and cause a 502.
+"""The keep-alive timeout.
+
+It is longer than the timeouts of load balancers (60 to 600 s). If the node closed an idle
+connection first, a request in flight could be lost, and the balancer would answer 502.
 """
 HTTP_LINGER_MS = 1_000
 """How long input is discarded before closing, so that the client can read the error response."""
@@ -376,9 +400,10 @@ HTTP_PAGE_CACHE_BYTES = 16 << 20
 HTTP_WATCHES_MAX = 576
 """Long polls and change streams combined; shared among clients."""
 HTTP_EVENT_STREAMS_MAX = 288
-"""Open event streams; shared among clients. Each stream keeps a request waiting on every node.
-Those nodes see this node as one client, so this limit must fit one client's share of
-`EVENTS_WAITING_MAX`.
+"""The most open event streams; shared among clients.
+
+For each stream, this node keeps one request waiting on every node. Those nodes count all these
+requests as one client's, so this limit must fit into one client's share of `EVENTS_WAITING_MAX`.
 """
 HTTP_DRAINS_MAX = 72
 """HTTP requests waiting for subscribers to apply a change; shared among clients. Must fit one
@@ -419,8 +444,10 @@ HTTP_LOGIN_BYTES_MAX = 4 << 10
 HTTP_LOGIN_FAILURES_MAX = 5
 """Consecutive failed logins of one user from one address before throttling starts."""
 HTTP_LOGIN_FAILURES_WIDE_MAX = 100
-"""Failed logins of one user from any address, or of any user from one address, before throttling
-starts. It is higher than `HTTP_LOGIN_FAILURES_MAX`, because many users may share the address of a
+"""Throttling also starts after this many failed logins of one user from all addresses, or of all
+users from one address.
+
+This limit is higher than `HTTP_LOGIN_FAILURES_MAX`, because many users may share the address of a
 load balancer.
 """
 HTTP_LOGIN_FAILURES_MS = 15 * 60_000
@@ -436,7 +463,7 @@ HTTP_LOGIN_ATTEMPTS_MAX = 10_000
 ACCESS_USERS_MAX = 1_000
 ACCESS_TOKENS_MAX = 10_000
 ACCESS_TOKENS_FORGOTTEN_MAX = 100
-"""Expired or revoked tokens purged when a new token needs room."""
+"""How many expired or revoked tokens are purged when a new token needs room."""
 ACCESS_ROLES_MAX = 256
 ACCESS_GRANTS_MAX = 32
 """Grants per role."""
@@ -459,14 +486,18 @@ ACCESS_TOKEN_LIFE_MS_MAX = 100 * 366 * 24 * 3_600_000
 can display.
 """
 AUDIT_ENTRIES_KEPT = 2_000
-"""Audit entries kept in memory for queries. Failures of unauthenticated callers are kept in a
-separate list of the same size.
+"""How many audit entries a node keeps in memory for queries.
+
+Failures of unauthenticated callers are kept in a separate list of the same size.
 """
 AUDIT_PAGE_MAX = 500
 AUDIT_TEXT_CHARS_MAX = 512
 AUDIT_FIELDS_MAX = 32
 AUDIT_LIMITED_PER_MINUTE = 1_200
-"""Failed or unauthenticated requests audited per minute; further ones are only counted."""
+"""The most failed or unauthenticated requests that are audited per minute.
+
+Further ones are only counted.
+"""
 AUDIT_LIMITED_PER_ADDRESS_PER_MINUTE = 300
 AUDIT_WAITING_MAX = 4_096
 """Entries queued for writing, per audit file; further ones are dropped and counted."""
@@ -476,7 +507,10 @@ AUDIT_READ_BYTES = 1 << 20
 """How much of the newest audit file is loaded at startup."""
 TOKEN_SESSION_IDS_MAX = 10_000
 TOKEN_SESSION_IDS_EACH_MAX = 100
-"""Session ids listed in a token usage report, in total and per token; the rest are counted."""
+"""The most session ids that a report of token usage lists, in total and per token.
+
+The rest are only counted.
+"""
 ACCESS_COMMANDS_MAX = 16
 """Access changes queued on one node. Further requests fail with `OverloadedError`."""
 ACCESS_PASSWORDS_WAITING_MAX = 16
@@ -525,8 +559,8 @@ DESCRIPTORS_SPARED = 64
 the rest.
 """
 DESCRIPTORS_LAST = 32
-"""A connection whose file descriptor number is this close to the process's limit gets an error and
-is closed.
+"""A new connection is rejected with an error if the number of its file descriptor is this close to
+the process's limit.
 """
 DESCRIPTORS_LOG_MS = 60_000
 """Minimum interval between log lines about descriptor exhaustion."""
@@ -542,9 +576,9 @@ SNAPSHOT_CHUNK_BYTES = 256 << 10
 BACKUP_PIECE_BYTES_MAX = 64 << 20
 """Size of one piece of a backup, which is either the manifest or a chunk of a shard's state."""
 BACKUP_READS_MAX = 16
-"""Point-in-time shard states that a node holds for running backups."""
+"""The most frozen shard states that a node holds at once for running backups."""
 BACKUP_READ_IDLE_MS = 60_000
-"""Idle time after which a backup must restart reading a shard."""
+"""If a backup pauses this long while reading a shard, it must start that shard again."""
 EPOCH_JUMP = 1 << 16
 """How far epochs and similar counters are advanced after a restore, or after a repair that lost
 data.
@@ -598,7 +632,10 @@ CANDIDATE_CATCH_UP_MS = 10_000
 the timeout of the request that adds the candidate.
 """
 METADATA_PUSHED_ENTRIES_MAX = 1_024
-"""Metadata entries kept for other nodes. A node that is further behind gets a snapshot."""
+"""How many metadata entries are kept for sending to other nodes.
+
+A node that is further behind gets a snapshot.
+"""
 METADATA_PUSHED_BYTES_MAX = 256 << 10
 """Bytes of metadata entries per message."""
 
@@ -641,12 +678,12 @@ PROCESS_ID_STEP = 10_000
 """Process n of a machine has the node id `n * PROCESS_ID_STEP + node.id`."""
 PEER_PING_MS = 500
 PEER_SILENT_PINGS_MAX = 4
-"""Consecutive pings without any activity from the peer before the link is reconnected."""
+"""A node reconnects a link after this many pings in a row without any activity from the peer."""
 PEER_SILENCE_MS = 3_000
 """The node that accepted a link aborts it after this much silence."""
 PEER_DIAL_TIMEOUT_MS = 1_000
 HOSTS_REMEMBERED_MAX = 1_024
-"""Host names whose addresses are cached for use when a DNS lookup is slow."""
+"""How many host names have their addresses cached, for use when a DNS lookup is slow."""
 PEER_HELLO_TIMEOUT_MS = 2_000
 PEER_REDIAL_MS = 200
 """The longest pause before a link that was lost is dialled again."""
@@ -660,7 +697,7 @@ TLS_HANDSHAKES_MAX = 4_608
 TLS_LINGER_MS = 1_000
 """How long input is discarded after a failed handshake, so that the client can read the error."""
 TLS_FAULTS_LOGGED_MAX = 256
-"""(address, error) pairs remembered to suppress repeated log lines."""
+"""How many (address, error) pairs are remembered in order to suppress repeated log lines."""
 TLS_POLL_MS = 2_000
 """Polling interval of certificate files. A changed file is loaded once it is stable for two
 polls.
@@ -681,7 +718,10 @@ REPLICATION_BACKLOG_BYTES_MAX = 1 << 20
 REPLICATION_BATCH_BYTES = 512 << 10
 """Target size of one frame of replication messages."""
 REPLICATION_SNAPSHOT_BYTES_MAX = 256 << 20
-"""Memory for snapshots arriving from one node. One that does not fit is dropped and resent."""
+"""Memory for the snapshots that are arriving from one node.
+
+A snapshot that does not fit is dropped, and is sent again later.
+"""
 REPLICATION_BATCH_BYTES_MAX = 2 << 20
 REPLICATION_BATCH_MESSAGES_MAX = 16_384
 """The largest replication batch accepted, in bytes and in messages."""
@@ -738,9 +778,9 @@ FOREIGN_PARAMETERS_MAX = 256
 FOREIGN_JSON_DEPTH_MAX = 32
 FOREIGN_TICKET_CHARS_MAX = 512
 FOREIGN_FOLLOWED_MAX = SUBSCRIPTIONS_PER_SESSION_MAX - 1_000
-"""Services and groups that one node keeps a copy of for the clients of other registries.
+"""The most services and groups that a node copies for the clients of other registries.
 
-At the limit, the least recently used one is dropped.
+At the limit, the least recently used copy is dropped.
 """
 FOREIGN_GROUPS_MAX = 256
 """Whole groups that one node copies. Each costs a subscription on every node."""
@@ -764,21 +804,25 @@ CONSUL_PAUSE_MS = 100
 CONSUL_RENDERED_MAX = 16
 """Encoded responses cached per service or list. Each belongs to a different query."""
 CONSUL_ENTRIES_CACHED = 8_192
-"""Instances whose Consul documents are cached, so that only changed instances are encoded again."""
+"""How many instances have their Consul documents cached, so that only changed instances are encoded
+again.
+"""
 CONSUL_EXPECTED_MAX = 4_096
 """New registrations that a node remembers until its copy shows them."""
 CONSUL_FILTER_CHARS_MAX = 2_048
 CONSUL_FILTER_DEPTH_MAX = 16
 CONSUL_KEY_CHANGES_KEPT = 4_096
-"""Keys whose latest change a node remembers. A blocking query whose index is older than a forgotten
-change is answered at once.
+"""A node remembers the latest change of at most this many keys.
+
+If a blocking query's index is older than a change that was forgotten, the query is answered at
+once.
 """
 CONSUL_WOKEN_AT_ONCE_MAX = 8
 CONSUL_HEAD_START_MS = 15
-"""How much earlier one blocking query is woken than the others that wait for the same key.
+"""When many blocking queries wait for the same key, one of them is woken this much earlier.
 
-This applies only if more than `CONSUL_WOKEN_AT_ONCE_MAX` queries wait. The first query's response
-can usually be sent to all the others too.
+Its response can usually be sent to all the others too. "Many" means more than
+`CONSUL_WOKEN_AT_ONCE_MAX`.
 """
 CONSUL_LISTING_BYTES_MAX = 64 << 20
 """Total size of the values in one recursive read."""
@@ -856,7 +900,10 @@ ROUTE_CHARS_MAX = 128
 BAGGAGE_CHARS_MAX = 8_192
 TRACESTATE_CHARS_MAX = 512
 CALLER_HEADER_CHARS_MAX = 2_048
-"""Longer headers are ignored. `CALLER_HEADER_CHARS_MAX` is for `ssg-caller` and `ssg-labels`."""
+"""The longest headers that are read; a longer header is ignored.
+
+`CALLER_HEADER_CHARS_MAX` applies to `ssg-caller` and `ssg-labels`.
+"""
 
 # --- telemetry ---------------------------------------------------------------------------------
 
@@ -902,9 +949,9 @@ At twice the limit, new peers are too.
 TELEMETRY_NAMES_MAX = 200_000
 """Kinds of calls that a collector stores per day. Sampled series have the same limit."""
 TELEMETRY_RECEIPTS_MAX = 200_000
-"""Reporters that a collector remembers in order to detect duplicate requests.
+"""How many reporters a collector remembers in order to detect duplicate requests.
 
-The same limit applies separately to the OTLP requests that it remembers.
+It also remembers this many OTLP requests, for the same purpose.
 """
 TELEMETRY_JOINED_SPANS_MAX = 100_000
 """Recent spans that are remembered to find out which service is behind an address."""
@@ -929,14 +976,15 @@ TELEMETRY_FORWARD_BYTES_MAX = 32 << 20
 """Total size of requests waiting to be forwarded. Further ones are dropped and counted."""
 TELEMETRY_SPAN_NAMES_MAX = 5_000
 TELEMETRY_SUBSCRIPTIONS_MAX = 10_000
-"""The most subscriptions, and the most instances, that a node reads to draw the dotted edges of the
-topology.
+"""To draw the topology's dotted edges, a node reads at most this many subscriptions and this many
+instances.
 """
 TELEMETRY_PAGE_WAIT_MS = 2_000
 """How long loading a console page waits for the collectors."""
 TELEMETRY_PAGE_TEXT_BYTES_MAX = 150_000
-"""Size of the text from services that one list on a console page shows. The rest goes to the next
-page.
+"""The most text sent by services, such as log lines, that one list on a console page shows.
+
+The rest goes to the next page.
 """
 TELEMETRY_CONNECT_MS = 2_000
 TELEMETRY_RIGHTS_MS = 5_000
@@ -968,13 +1016,22 @@ This applies to alarms about one instance or machine, and to those from a rule f
 """
 ALARMS_MAX = 20_000
 ALARMS_STORED_MAX = 2_000
-"""Alarms stored in a phase other than `ok`. Further alarms are evaluated, but not listed."""
+"""The most alarms that the ledger stores; `ok` alarms are never stored.
+
+Further alarms are evaluated, but not listed.
+"""
 ALARMS_OPEN_MAX = 500
 """Alarms that have fired and are not resolved. Further ones stay pending."""
 ALARMS_RULES_LISTED_MAX = 2_000
-"""Rules listed in the ledger, preferring those with a problem. Unlisted rules are still run."""
+"""The most rules that the ledger lists.
+
+Rules with a problem are preferred, and unlisted rules still run.
+"""
 ALARMS_HOLDS_MAX = 500
-"""Switches that alarms keep turned on. Further ones are turned on only when others are released."""
+"""The most switches that alarms keep turned on.
+
+At the limit, an alarm turns on another switch only after one is released.
+"""
 ALARMS_EVENTS_MAX = 1_000
 ALARMS_LEDGER_BYTES_MAX = 16 << 20
 """Size of the alarm ledger after decompression."""
@@ -1002,7 +1059,10 @@ REPORT_SAMPLES_MAX = 4_096
 REPORT_INTERVALS_MAX = 90
 REPORT_KINDS_MAX = 12_000
 REPORT_CELLS_MAX = 100_000
-"""Unsent call intervals, histograms and cells. Beyond these limits, intervals are merged."""
+"""The most intervals, histograms and cells of unsent call counts.
+
+Beyond these limits, intervals are merged.
+"""
 REPORTS_IN_DOUBT_MAX = 3
 REPORT_DOUBT_S = 900.0
 """How long a report is kept for a collector that has not acknowledged it.
@@ -1030,7 +1090,10 @@ QUOTA_SWITCH_MS = 10
 QUOTA_REPORTS_MAX = 256
 """The number of shared limits that one report may cover."""
 QUOTA_HOLDERS_MAX = 100_000
-"""Shares tracked by one node. Further clients do what the rule's `alone` field says."""
+"""The most shares that one node tracks.
+
+A client that gets no share follows the rule's `alone` setting.
+"""
 QUOTA_SESSION_HOLDERS_MAX = 4_096
 """Shares of one session on one node."""
 QUOTA_COUNTERS_MAX = 200_000

@@ -1,8 +1,10 @@
 """Wraps an ASGI application: registers it once its server listens, and drains it on shutdown.
 
-The `lifespan` protocol reports only startup and completed shutdown; the modules `listening` and
-`stopping` detect when the server starts to listen and when it is told to stop. Requests go through
-`asgi_middleware`. Invariants: no network or signal handling starts before the server has started
+The `lifespan` protocol reports only startup and completed shutdown; the module `listening` detects
+when the server starts to listen, and `stopping` when it is told to stop. Requests go through
+`asgi_middleware`.
+
+Invariants: the wrapper opens no connection and intercepts no signal until the server has started
 the application in its worker process; a registry outage does not block startup or shutdown.
 """
 
@@ -215,8 +217,8 @@ class _Lifespan:
         task, self._task = self._task, None
         if task is not None:
             await cancelled(task)
-            # Release here too, because a task that is cancelled before it starts never gets to call
-            # `release`.
+            # `_run` normally calls `release`. But a task that is cancelled before it starts runs
+            # none of its code, so release here too.
             self._stopping.release()
 
     async def _run(self) -> None:

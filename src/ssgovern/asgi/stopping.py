@@ -21,7 +21,7 @@ from typing import Any
 
 _ENDING = (signal.SIGTERM, signal.SIGINT)
 ECHO_S = 1.0
-"""Signals within this time count as one.
+"""Stop signals that arrive within this time count as a single signal.
 
 A worker may be signalled twice for one stop: by the terminal or systemd, and by its supervisor.
 """

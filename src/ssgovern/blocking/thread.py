@@ -1,7 +1,7 @@
 """The thread in which the asynchronous client runs for callers that have no event loop.
 
-Any number of threads may call. Invariants: `end` ends the thread, whatever state the client is
-in; a call that is interrupted leaves nothing behind.
+Any number of threads may call. Invariants: `end` stops the thread, whatever state the client is in;
+if a call is interrupted, its coroutine is cancelled.
 """
 
 from __future__ import annotations

@@ -89,8 +89,8 @@ class ClusterDemonstration(RegistryDemonstration):
         found = await registry.cluster_status(shards=True)
         primary = _primary(found, shard)
         if len(found.candidates) == 1 and primary in found.candidates:
-            # Make the other node the shard's primary, so that the other node is the one that gets
-            # killed. The only controller candidate must survive to choose the next primary.
+            # The primary is the only controller candidate, which must survive to choose the next
+            # primary. So hand the shard over to the other node, which will then be killed.
             (other,) = (node.node_id for node in found.nodes if node.node_id != primary)
             print_result(await registry.cluster_transfer(shard, other))
             found = await until(

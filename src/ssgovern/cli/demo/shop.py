@@ -87,7 +87,7 @@ class ShopDemonstration(Demonstration):
                 nodes[0].arguments += ("--telemetry-start", "always")
         nodes[0].arguments += ("--http-port", str(self.console_port))
         if self._server and self._has_collector:
-            # Use the default OTLP ports only if the node uses its default port.
+            # The node does not use its default port, so let the OS choose the OTLP ports too.
             nodes[0].arguments += ("--telemetry-http-port", "0", "--telemetry-grpc-port", "0")
         return nodes
 

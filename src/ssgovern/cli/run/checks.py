@@ -75,7 +75,7 @@ class Readiness:
             return f"no answer within {self.timeout_s:g} s"
 
     async def listens_at(self, host: str) -> bool:
-        """Return False only if `host` refuses connections to the program's port."""
+        """Return False if `host` refuses connections to the program's port, and True otherwise."""
         try:
             async with asyncio.timeout(self.timeout_s):
                 _, writer = await asyncio.open_connection(host, self.port)

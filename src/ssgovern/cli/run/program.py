@@ -57,8 +57,8 @@ class Program:
 
     def start(self) -> None:
         """Start the program. Raises OSError."""
-        # In a new session the program does not receive the terminal's Ctrl-C, but can still read
-        # from the terminal.
+        # Start a new session, so that the terminal's Ctrl-C does not reach the program directly.
+        # The program can still read from the terminal.
         self._process = subprocess.Popen(self._command, start_new_session=True)
 
     def send_signal(self, number: signal.Signals) -> None:
