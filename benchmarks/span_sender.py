@@ -8,6 +8,7 @@ import asyncio
 import os
 import sys
 import time
+from contextlib import closing
 from typing import Literal
 
 import uvloop
@@ -20,18 +21,19 @@ SPANS, SENDERS, WANTED = 512, 16, 50_000
 SLICE_S = 1.5
 _PACE = 1.5 * WANTED
 """Higher than the wanted rate, because a slice also waits for its last answers."""
+_EXPORT = (
+    f"POST /v1/traces HTTP/1.1\r\nhost: {HOST}\r\ncontent-type: application/x-protobuf\r\n"
+    "content-length: %d\r\n\r\n"
+).encode()
 
 Neighbour = Literal["idle", "loop", "spans"]
 
 
-async def exchange(port: int, head: str, body: bytes = b"") -> bytes:
+async def exchange(port: int, head: str) -> bytes:
     """Send one HTTP request and return the body of its answer, which must be a 200."""
     reader, writer = await asyncio.open_connection(HOST, port)
     try:
-        lines = (
-            f"{head}\r\nhost: {HOST}\r\nconnection: close\r\ncontent-length: {len(body)}\r\n\r\n"
-        )
-        writer.write(lines.encode() + body)
+        writer.write(f"{head}\r\nhost: {HOST}\r\nconnection: close\r\n\r\n".encode())
         status, _, answer = (await reader.read()).partition(b"\r\n\r\n")
     finally:
         writer.close()
@@ -76,18 +78,43 @@ def template(number: int) -> list[bytes]:
     return request.SerializeToString().split(gap)
 
 
-async def export(port: int, pieces: list[bytes]) -> None:
-    """Send a template's spans as new traces, and wait until they are stored."""
-    head = "POST /v1/traces HTTP/1.1\r\ncontent-type: application/x-protobuf"
-    await exchange(port, head, os.urandom(8).join(pieces))
+class SpanExporter:
+    """Sends requests over connections that stay open, as OpenTelemetry's exporters do."""
+
+    def __init__(self, port: int) -> None:
+        self._port = port
+        self._idle: list[tuple[asyncio.StreamReader, asyncio.StreamWriter]] = []
+
+    async def export(self, pieces: list[bytes]) -> None:
+        """Send a template's spans as new traces, and wait until they are stored."""
+        reader, writer = (
+            self._idle.pop() if self._idle else await asyncio.open_connection(HOST, self._port)
+        )
+        try:
+            body = os.urandom(8).join(pieces)
+            writer.writelines((_EXPORT % len(body), body))
+            head = await reader.readuntil(b"\r\n\r\n")
+            # The response has a body only if the collector rejected some spans.
+            if not (head.startswith(b"HTTP/1.1 200") and b"content-length: 0\r\n" in head):
+                raise LoadError(f"the collector did not store all spans: {head!r}")
+        except BaseException:
+            writer.close()
+            raise
+        self._idle.append((reader, writer))
+
+    def close(self) -> None:
+        """Close the idle connections."""
+        for _, writer in self._idle:
+            writer.close()
 
 
 async def _send_slice(port: int, templates: list[list[bytes]]) -> int:
     requests, begun_s = round(SLICE_S * _PACE / SPANS), time.perf_counter()
-    async with asyncio.TaskGroup() as exports:
-        for number in range(requests):
-            await asyncio.sleep(begun_s + number * SPANS / _PACE - time.perf_counter())
-            exports.create_task(export(port, templates[number % SENDERS]))
+    with closing(SpanExporter(port)) as exporter:
+        async with asyncio.TaskGroup() as exports:
+            for number in range(requests):
+                await asyncio.sleep(begun_s + number * SPANS / _PACE - time.perf_counter())
+                exports.create_task(exporter.export(templates[number % SENDERS]))
     return requests * SPANS
 
 

@@ -27,7 +27,15 @@ from benchmarks.load import ClosedLoop, LoadError, Tally, connect
 from benchmarks.ours import OurServer, Registering
 from benchmarks.protocol_cases import figure_of
 from benchmarks.report import Figure, Result
-from benchmarks.span_sender import SENDERS, SPANS, WANTED, Neighbour, exchange, export, template
+from benchmarks.span_sender import (
+    SENDERS,
+    SPANS,
+    WANTED,
+    Neighbour,
+    SpanExporter,
+    exchange,
+    template,
+)
 
 _PAGE_BYTES_MAX = 300_000
 _NEIGHBOURS: tuple[Neighbour, ...] = get_args(Neighbour)
@@ -48,9 +56,10 @@ class _Watched:
 
     async def send(self, pieces: list[bytes]) -> None:
         """Send spans until cancelled, as fast as they are acknowledged."""
-        while True:
-            await export(self.otlp_port, pieces)
-            self.sent += SPANS
+        with contextlib.closing(SpanExporter(self.otlp_port)) as exporter:
+            while True:
+                await exporter.export(pieces)
+                self.sent += SPANS
 
     async def confirm(self) -> None:
         """Raise LoadError unless the collector stored all spans that it acknowledged."""
