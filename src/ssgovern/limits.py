@@ -263,20 +263,24 @@ for up to `CLIENT_READ_PAUSE_MS_MAX` after each iteration of the event loop.
 CLIENT_READ_FREE_BYTES = 512
 """A read up to this size, such as a heartbeat or a single request, is never queued."""
 PARKING_HEARTBEATS_PER_S_MIN = 100
-"""A node parks idle connections (`api.native.parking`) only from this heartbeat rate on."""
+"""A node parks idle connections only if it receives at least this many heartbeats per second.
+
+See `api.native.parking`.
+"""
 PARKED_AFTER_READS = 2
 PARKED_AFTER_READS_MAX = 64
-"""A connection is parked after this many idle reads in a row.
+"""A connection is parked after `PARKED_AFTER_READS` idle reads in a row.
 
-The number doubles whenever a request has waited in the parked socket, so that a client that sends a
-request every few seconds soon stays in the event loop.
+That number doubles, up to the maximum, whenever a request has had to wait in the parked socket. A
+client that sends a request every few seconds is therefore soon no longer parked.
 """
 PARKED_HEARTBEATS_PER_POLL = 14
 PARKED_POLL_MS_MIN = 10
 PARKED_POLL_MS_MAX = 60
-"""A node reads its parked connections as often as this many heartbeats arrive, within these bounds.
+"""The period at which a node reads its parked connections.
 
-The period is also the longest time that a request waits in a parked socket.
+The period is the time in which `PARKED_HEARTBEATS_PER_POLL` heartbeats arrive, kept between the
+minimum and the maximum. It is also the longest time that a request waits in a parked socket.
 """
 PARKED_POSTPONED_MS_MAX = 200
 """The longest time for which a node leaves parked connections unread while it pushes a change to
@@ -1086,7 +1090,7 @@ is long enough to cover a client's pause between two attempts to connect.
 QUOTA_ASK_MS = 20
 """How long a call waits for the primary under a limit that is too small to divide."""
 QUOTA_SWITCH_MS = 10
-"""After this long without the primary's answer, such a call asks another node, the stand-in."""
+"""If the primary has not answered after this long, the client asks another node, the stand-in."""
 QUOTA_REPORTS_MAX = 256
 """The number of shared limits that one report may cover."""
 QUOTA_HOLDERS_MAX = 100_000
@@ -1102,9 +1106,12 @@ QUOTA_COUNTERS_MAX = 200_000
 Beyond it, the service with the most counters loses its oldest one.
 """
 QUOTA_CEILINGS_MAX = 256
-"""Counters on one node that remember their last second's calls; the most recently used stay."""
+"""The most counters per node that enforce a ceiling, by remembering the times of recent calls.
+
+Beyond it, the least recently used counter forgets these times.
+"""
 QUOTA_CEILING_CALLS_MAX = 1_024
-"""Calls that such a counter remembers. A higher ceiling is ignored."""
+"""The most call times that one counter remembers. A ceiling above this number is ignored."""
 QUOTA_CLIENT_KEYS_MAX = 10_000
 """Keys per rule for which a client remembers counters. The least recently used key is dropped."""
 QUOTA_CLIENT_REQUESTS_MAX = 256

@@ -118,7 +118,9 @@ class Allowance:
         self._peak = 0.0
         """The highest recent share. It sets the bucket's size, so that batches of calls fit."""
         self._extra = 0.0
-        """Room in the bucket for the extra calls that the primary has granted lately."""
+        """Extra capacity of the bucket, to hold the extra calls that the primary has granted
+        lately.
+        """
         self._due = 0.0
         self._advance_until_s = 0.0
         """The time until which the client may use its fair share without a grant from the primary.
@@ -130,7 +132,7 @@ class Allowance:
         self._filled_s = self._reported_s = self._called_s = self._trusted_until_s = 0.0
         self._asked = self._admitted = 0
         self._earned = 0.0
-        """The calls that the share has earned since the last report."""
+        """The number of calls that the share has allowed since the last report, used or not."""
         self._meter = _DemandMeter()
         self._is_cut_off = self._is_contended = False
         self._cold_until_s = self._cold_calls = 0.0
@@ -152,7 +154,7 @@ class Allowance:
 
     @property
     def is_hurried(self) -> bool:
-        """Whether to report early, because other clients still hold much of this one's share."""
+        """Whether to report early, because this client holds much less than its fair share."""
         return self.share < 0.75 * self._due
 
     @property
@@ -167,7 +169,7 @@ class Allowance:
 
     @property
     def is_crowded(self) -> bool:
-        """Whether the client has a share, of a limit with too many clients to divide exactly."""
+        """Whether the client holds a share, and the limit has too many clients for exact shares."""
         return self._held is not None and self._calls_per_s < CROWDED_PER_S * self._holders
 
     @property
@@ -293,7 +295,7 @@ class Allowance:
         if self._held is None and (self._rule.burst is not None or not grant.cold):
             self._cold_until_s = 0.0
         self._held = min(grant.share, WHOLE)
-        # A recovering primary does not know all clients yet.
+        # A recovering primary does not know all clients yet, so do not lower the count of clients.
         self._holders = max(self._holders if grant.recovering else 1, grant.holders)
         self._is_contended = grant.contended
         self._due = min(grant.due, WHOLE) / WHOLE

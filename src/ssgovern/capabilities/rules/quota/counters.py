@@ -1,11 +1,11 @@
 """The counters of limits that are too small to divide, on the primary of the service's shard.
 
-Pure. While the primary is silent, a replica keeps the counters as its stand-in.
+Pure. While the primary does not answer, a replica counts in its place, as the *stand-in*.
 
-This is soft state: a node that lacks a counter starts from the client's estimate, so that a
-failover does not give every key a new burst. For a while after that, the node admits only the part
-of the rate that belongs to the clients that have contacted it. The other clients are still getting
-their parts elsewhere.
+This is soft state. A node that lacks a counter starts it from the client's estimate, so that a
+failover does not give every key a new burst. For a while after that, some clients may be *absent*:
+they have not contacted this node, and their calls are still admitted elsewhere. The node therefore
+admits only the part of the rate that belongs to the clients that have contacted it.
 """
 
 from __future__ import annotations
@@ -22,9 +22,12 @@ _MEMORY_S = 5.0
 _MEMORY_CALLS = 20
 _RECOVERING_CLIENTS_MAX = 64
 _MOVING_S = 0.3
-"""The time that clients get to move to another node. Until then no rate is reserved for them."""
+"""The time that clients get to switch to this node. After it, a missing client counts as absent."""
 _ALL_SHARES = 0.9
-"""Clients estimate their shares, so a sum this high means that no client is absent."""
+"""If the known clients' shares add up to this, no client counts as absent.
+
+The value is below 1 because the shares are only estimates.
+"""
 _NEARLY_FULL_S = 0.1
 """A counter is nearly full if it has room for less than this many seconds of its rate."""
 _CEILING_S = 1.002
@@ -42,7 +45,7 @@ class Bucket(NamedTuple):
     cold_s: float = 0.0
     """In its first `cold_s` seconds, a new counter admits only `cold_calls` calls in total."""
     ceiling: int = 0
-    """Unless 0, the most calls in any second while the counter is nearly full."""
+    """The most calls admitted in any one second while the counter is nearly full; 0 for no cap."""
 
     def has_room(self, used: float) -> bool:
         """Whether one more call is admitted, possibly after a delay."""
@@ -79,7 +82,7 @@ class CounterClaim(NamedTuple):
     stand_in: bool = False
     moved: bool = False
     full: bool = False
-    """For these three, see `TakeRequest` in quota.proto."""
+    """`stand_in`, `moved` and `full` are described at `TakeRequest` in quota.proto."""
 
 
 @dataclass(slots=True)
@@ -91,7 +94,7 @@ class _Recovery:
     shares: dict[bytes, float]
 
     def reserved_s(self, from_s: float, to_s: float) -> float:
-        """Return how much of an interval's draining belongs to absent clients."""
+        """Return how many seconds of the interval's rate are reserved for absent clients."""
         present = sum(self.shares.values())
         seconds = min(to_s, self.until_s) - max(from_s, self.since_s)
         return 0.0 if present >= _ALL_SHARES else (1.0 - present) * max(0.0, seconds)
@@ -118,9 +121,11 @@ def _continued(old: _Counter | None, bucket: Bucket, claim: CounterClaim, now_s:
     used = min(max(used, claim.reading.used), bucket.burst)
     if not claim.full:
         return used
-    # No call was admitted while the client waited for the primary.
+    # The counter was full, so assume that it has stayed nearly full. A stand-in leaves some room,
+    # because no call was admitted while the client waited for the primary.
     waited_s = limits.QUOTA_SWITCH_MS / 1000.0 if claim.stand_in else 0.0
-    # Add whole calls only: the fraction keeps the times at which the counter has room.
+    # Add only whole calls. Keeping the fractional part means that room for the next call appears at
+    # the same moments as on the other node.
     return used + max(0, math.floor(bucket.burst - used - waited_s * bucket.calls_per_s))
 
 
@@ -185,7 +190,8 @@ class CounterTable:
                 # few calls, whose estimate is too low.
                 used = max(used, min(claim.reading.used, bucket.burst))
             if claim.stand_in:
-                # The absent clients may still reach the primary, for any length of time.
+                # A stand-in keeps extending the recovery, because the absent clients may go on
+                # using the primary for any length of time.
                 recovery.until_s = recovered_s
             if now_s >= recovery.until_s or len(recovery.shares) > _RECOVERING_CLIENTS_MAX:
                 recovery = None
@@ -206,9 +212,10 @@ class CounterTable:
     def _fits_ceiling(
         self, key: tuple[Hashable, bytes], bucket: Bucket, used: float, now_s: float
     ) -> bool:
-        """Count a call against the ceiling, if it fits.
+        """Return whether a call fits under the ceiling, and record the call if it does.
 
-        Under overload, a chance gap between calls saves room, which would make one second too full.
+        Under overload, a chance gap between calls lets the counter drain. Without the ceiling, the
+        next second would use that room and admit too many calls.
         """
         if not bucket.ceiling:
             return True

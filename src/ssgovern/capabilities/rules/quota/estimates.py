@@ -22,9 +22,9 @@ from ssgovern.capabilities.rules.quota.counters import Bucket, Reading
 from ssgovern.capabilities.rules.quota.shares import COLD_S
 
 _EXCESS = 0.02
-"""The part of the rate by which a second under steady overload may exceed it."""
+"""Under steady overload, the calls of one second may exceed the rate by this fraction."""
 _FULL_S = 1.0
-"""How long a full counter that other clients also use is assumed to stay full."""
+"""If a counter is full and other clients use it too, it is assumed to stay full for this long."""
 _FULL_PART = 0.9
 
 
@@ -47,7 +47,7 @@ class Estimate:
     taken: int = 0
     """The calls that this client has admitted since its last request to the primary."""
     node: int = 0
-    """The node that answered last, or 0 if the client has decided alone since."""
+    """The node that answered last, or 0 if the client has decided a call alone since then."""
     full_until_s: float = 0.0
     """Until this time, other clients probably keep the counter full."""
 
@@ -118,7 +118,8 @@ class Estimates:
         """
         if self.alone != "last-share":
             return ADMITTED if self.alone == "open" else CLOSED
-        # Require room for one call per client, or all clients would admit one at the same moment.
+        # Require room for one call from every client, not just for this call. Otherwise all clients
+        # would see the same free place and admit a call at the same moment.
         before = estimate.used_alone + min(1.0 / estimate.share, self.bucket.burst) - 1.0
         if not self.bucket.has_room(before):
             return self._rejection(before)
@@ -126,7 +127,7 @@ class Estimates:
         return CallVerdict(admitted=True, delay_s=self.bucket.delay_s(before + 1.0))
 
     def on_answer(self, counter: bytes, reading: Reading, now_s: float, node: int = 0) -> None:
-        """Record a node's state of a counter."""
+        """Record the state of a counter as a node has reported it."""
         estimate = self.of(counter, now_s)
         estimate.node = node
         estimate.used = estimate.used_alone = reading.used

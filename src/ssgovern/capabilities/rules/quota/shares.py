@@ -1,8 +1,9 @@
 """Divides shared limits among the clients that use them, on the primary of the service's shard.
 
 Pure. This is soft state: it is in no log, and a new primary rebuilds it from the clients' reports.
-Shares and demands are integers, in millionths of the limit. Numbers of calls are given as the
-microseconds in which the limit allows them. A report costs constant time.
+Shares and demands are integers, in millionths of the limit. A number of calls is given as the time
+that the limit needs to allow them, in microseconds: at 1,000 calls per second, one call is 1,000. A
+report costs constant time.
 
 Invariant: the shares of a limit never add up to more than the whole. A client's share therefore
 grows only after other clients have been sent smaller shares.
@@ -26,13 +27,17 @@ COLD_S = 1.0
 During a cold start, the burst counts towards the rate instead of being allowed on top of it.
 """
 _UNCLAIMED = WHOLE // 10
-"""The part of the limit that a new primary may grant until a client reports an old share."""
+"""The most that a new primary may grant in total, until some client reports a share that it
+received from the old primary.
+"""
 _SLACK_MIN_US = 25_000
 """Less slack than this is noise, and is not handed out."""
 _SLACK_MAX_US = 200_000
 _SLACK_MEMORY_S = 1.0
 _SLACK_OFFERS = 2.0
-"""How many times the slack is handed out in one period of reports. Many extra calls stay unused."""
+"""In one report period, the slack is offered this many times over, because clients leave many of
+their extra calls unused.
+"""
 
 
 class Usage(NamedTuple):
@@ -63,11 +68,11 @@ NO_GRANT = GrantedShare(0, 0, 0, contended=False)
 
 @dataclass(slots=True)
 class _Slack:
-    """The part of a limit that shares have earned lately and no call has used.
+    """The calls that the clients' shares have allowed lately, but that no client has made.
 
-    A client with few calls needs long to notice that its demand has changed, but the sum over all
-    clients shows at once that shares are in the wrong place. Clients that reject calls then get
-    extra calls, which reduce the slack when they are used.
+    A client with few calls is slow to notice that its demand has changed. But the sum over all
+    clients shows at once that some shares are going unused. The primary then grants extra calls to
+    the clients that are rejecting calls. Using these extra calls reduces the slack.
     """
 
     at_s: float

@@ -1,11 +1,14 @@
 """Rate limits that all processes share: the client's requests to the primary of the service.
 
-A limit of `DIVIDED_PER_S` or more without `by` is divided: each client gets a share, and its calls
-do not wait for a node. Any other limit is called small: the client asks the primary about each
-call, and waits at most `QUOTA_ASK_MS` for the answer. A divided limit of up to `ASKED_PER_S_MAX` is
-also decided by the primary, call by call, while it has too many clients; the shares then decide
-only when no node answers. While the primary is silent, calls ask a stand-in: the first other node
-with a copy of the shard. The decisions are in `quota/`.
+A limit is *divided* if its rate is at least `DIVIDED_PER_S` and it has no `by`: each client gets a
+share, and its calls do not wait for a node. Any other limit is *small*: the client asks the primary
+about each call, and waits at most `QUOTA_ASK_MS` for the answer.
+
+While a divided limit has too many clients, they too ask the primary about each call, provided that
+the rate is at most `ASKED_PER_S_MAX`. They then use their shares only when no node answers.
+
+While the primary does not answer, the client asks a *stand-in* instead: the first other node with a
+copy of the shard. The algorithms are in `quota/`.
 
 `take` and `give_back` may run in any thread; everything else runs on the registry's loop.
 Invariant: a client whose limits see no calls sends nothing and has no task.
@@ -54,7 +57,7 @@ _SWITCH_S = limits.QUOTA_SWITCH_MS / 1000.0
 _PATIENT_S = 5.0
 """After a late answer from the primary, calls do not switch to the stand-in for this long.
 
-A slow primary and its stand-in would otherwise both admit calls all the time.
+Otherwise a primary that is merely slow and its stand-in would both keep admitting calls.
 """
 _REQUEST_S = 0.5
 _HURRIED_S = 0.025
@@ -75,11 +78,11 @@ def _kind_of(rule: LimitRule) -> type[Allowance | Estimates | RateLimiter]:
 
 
 class _Crowd(NamedTuple):
-    """A divided limit that asks about each call because it has many clients."""
+    """The state of a divided limit that has so many clients that each call is sent to a node."""
 
     allowance: Allowance
     verdict: CallVerdict
-    """The share's verdict on the present call."""
+    """The verdict that the local share gave for the current call."""
 
 
 class _Question(NamedTuple):
@@ -110,7 +113,10 @@ class _Silence:
         self._since_s = min(self._since_s, now_s)
 
     def on_ended(self, now_s: float, *, is_silent: bool) -> None:
-        """Record the end of a request. With `is_silent`, the silence is long until the next end."""
+        """Record the end of a request.
+
+        With `is_silent`, `is_long` returns True until another request ends without that flag.
+        """
         self._unanswered -= 1
         self._since_s = -inf if is_silent else now_s if self._unanswered else inf
 
@@ -134,10 +140,10 @@ class SharedLimits:
         self._questions = 0
         self._primary_silence, self._stand_in_silence = _Silence(), _Silence()
         self._last_asked = NOBODY
-        """The primary to which the last call was sent. No call is sent to a silent primary."""
+        """The primary that was last asked about a call. A silent primary is no longer asked."""
         self._is_probing = False
         self._patient_until_s = 0.0
-        """Until this time the primary is known to be slow, so a late answer is no sign of death."""
+        """Until this time the primary counts as slow, so calls wait for it instead of switching."""
         self._no_stand_in_until_s = 0.0
         self._paused_until_s = 0.0
         self._fault = ""
@@ -288,6 +294,7 @@ class SharedLimits:
     async def _decide(self, question: _Question) -> None:
         ticket = question.ticket
         # The ticket's time-out includes the rule's `wait`, so it is too long for a node's answer.
+        # Limit the wait for that answer with a separate timer.
         timer = None
         if question.request.wait_s:
             timer = self._loop.call_later(_ASK_S, self._settle, ticket, question.alone)
@@ -305,7 +312,7 @@ class SharedLimits:
             self._settle(ticket, verdict)
 
     async def _ask_primary(self, question: _Question) -> CallVerdict | None:
-        """Return the primary's verdict, or None if the stand-in may still decide in time."""
+        """Return the verdict on a call, or None if the stand-in should be asked instead."""
         node = self._last_asked = self._client.primary_of(self._home)
         with self.lock:
             now_s = self.now_s()
@@ -315,7 +322,8 @@ class SharedLimits:
             self._primary_silence.on_sent(now_s)
             may_switch = (
                 now_s >= self._patient_until_s
-                # A limit that allows less than a call during the wait loses nothing by waiting.
+                # Switch only if the limit allows at least one call during the wait. A lower limit
+                # loses nothing by waiting for the primary.
                 and question.request.calls_per_s * _ASK_S >= 1.0
                 and self._may_stand_in(question.estimates, now_s)
                 and bool(self._stand_in())
@@ -358,7 +366,10 @@ class SharedLimits:
             return self._verdict(question, node, response)
 
     def _address(self, question: _Question, node: NodeId, now_s: float) -> Estimate:
-        """Complete a request for a node, which may have to continue another node's counter."""
+        """Prepare the request for `node`, and return the counter's estimate.
+
+        If another node answered last, add the state that `node` needs to continue that counter.
+        """
         request = question.request
         estimate = question.estimates.of(request.counter, now_s)
         if estimate.node and estimate.node != node:
@@ -396,7 +407,7 @@ class SharedLimits:
 def _request_for(
     estimates: Estimates, counter: bytes, estimate: Estimate, crowd: _Crowd | None
 ) -> quota_pb2.TakeRequest:
-    """Describe a counter and this client's use of it, from which a node can restore it."""
+    """Build a request. It describes the counter fully, so that a node can restore a lost one."""
     bucket = estimates.bucket
     request = quota_pb2.TakeRequest(
         counter=counter,
@@ -421,7 +432,7 @@ def _request_for(
 
 
 def _crowd_estimates(rule: LimitRule, state: object) -> Estimates | None:
-    """Return the estimates of a divided limit that asks per call while it has many clients."""
+    """Return estimates for a divided limit whose rate is low enough to ask per call, else None."""
     assert rule.rate is not None, "only rate limits are shared"
     calls, per_s = rule.rate
     if isinstance(state, Allowance) and calls <= ASKED_PER_S_MAX * per_s:
