@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import os
+import secrets
 import signal
 import socket
 import subprocess
@@ -21,8 +22,8 @@ _PORTS = range(20_000, 30_000)
 _WORKERS = 4
 _WORKER = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw")) % _WORKERS
 _ports = itertools.cycle(_PORTS[_WORKER::_WORKERS])
-# Avoid the previous run's ports, whose connections may linger.
-for _ in range(os.getpid() % len(_PORTS)):
+# Start at a random port, so that two runs on one machine do not hand out the same ones.
+for _ in range(secrets.randbelow(len(_PORTS))):
     next(_ports)
 
 
