@@ -23,10 +23,10 @@ def test_a_read_is_idle_only_if_all_its_frames_are_whole_and_idle() -> None:
 
 
 def test_each_poll_finds_about_as_many_heartbeats_at_any_rate() -> None:
-    """Outside the bounds of the period, the nearest bound applies."""
+    """Outside the bounds of the period, the nearest bound applies; a short interval lowers it."""
 
-    async def periods_ms(*rates: int) -> list[float]:
-        parking, total, found = Parking(), 0, []
+    async def periods_ms(*rates: int, interval_ms: int = 1_000) -> list[float]:
+        parking, total, found = Parking(interval_ms), 0, []
         now_s = asyncio.get_running_loop().time() + 1.0
         parking.measure_rate(total, now_s)
         for rate in rates:
@@ -39,3 +39,4 @@ def test_each_poll_finds_about_as_many_heartbeats_at_any_rate() -> None:
     assert asyncio.run(periods_ms(250, 1_000, 20_000, 0)) == pytest.approx(
         [4 * batch, batch, limits.PARKED_POLL_MS_MIN, limits.PARKED_POLL_MS_MAX]
     )
+    assert asyncio.run(periods_ms(100, interval_ms=200)) == [20]

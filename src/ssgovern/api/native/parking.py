@@ -63,7 +63,9 @@ def is_idle_read(received: bytes) -> bool:
 class Parking:
     """The parked connections of one port. Its epoll and timer exist only while any are parked."""
 
-    def __init__(self) -> None:
+    def __init__(self, heartbeat_interval_ms: float) -> None:
+        # A client waits only one interval for the response to a heartbeat.
+        self._poll_ms_max = min(limits.PARKED_POLL_MS_MAX, heartbeat_interval_ms / 10)
         self._loop = asyncio.get_running_loop()
         self._parked: dict[int, Parkable] = {}
         """Connections by descriptor."""
@@ -82,7 +84,7 @@ class Parking:
     def poll_ms(self) -> float:
         """The time between two reads of the parked connections."""
         batch_ms = 1000.0 * limits.PARKED_HEARTBEATS_PER_POLL / max(self._heartbeats_per_s, 1.0)
-        return min(max(batch_ms, limits.PARKED_POLL_MS_MIN), limits.PARKED_POLL_MS_MAX)
+        return max(limits.PARKED_POLL_MS_MIN, min(batch_ms, self._poll_ms_max))
 
     def measure_rate(self, heartbeats: int, now_s: float) -> None:
         """Update the heartbeat rate from the port's total count. Call about once a second."""

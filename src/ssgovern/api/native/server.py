@@ -132,7 +132,7 @@ class NativeServer:
         self._loop = asyncio.get_running_loop()
         self.work_queue = WorkQueue()
         self.reads = ReadQueue(is_backlogged)
-        self.parking = Parking()
+        self.parking = Parking(hello.heartbeat_interval_ms)
         self._has_real_sockets = has_real_sockets
         self.offloader = offloader
         self._server: Listening | None = None
