@@ -964,6 +964,10 @@ TELEMETRY_QUERIES_MAX = 32
 """Queries that run or wait, in one collector or one node."""
 TELEMETRY_ROWS_MAX = 100_000
 """Rows that one query may read from a store."""
+TELEMETRY_RESULTS_MAX = 1_000
+"""Log lines or traces in one answer."""
+TELEMETRY_STREAM_KEYS_MAX = 10_000
+"""The latest results that a streamed search remembers, so as not to repeat them."""
 TELEMETRY_TRACE_SPANS_MAX = 2_000
 TELEMETRY_FILTER_BYTES_MAX = 2 << 20
 """Size of the filter that tells which trace ids a file may contain. About 50 files are kept."""

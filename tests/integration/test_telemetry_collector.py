@@ -140,6 +140,8 @@ def test_a_node_runs_a_collector_for_opentelemetry(
     watched.collectors(1)
     shown = run("telemetry", "trace", trace_id, "-s", watched.node.address)
     assert ". GET /orders" in shown
+    shown = run("telemetry", "traces", "--all", "--since", "3d", "-s", watched.node.address)
+    assert (shown.count("web: GET\n"), shown[:32]) == (3, trace_id)
     second = watched.child()
     assert watched.node._process is not None
     mapped = psutil.Process(watched.node._process.pid).memory_maps()

@@ -142,7 +142,17 @@ class SpanSummary(TelemetryBody):
     lane: str
 
 
-class TraceList(TelemetryAnswer):
+class SearchAnswer(TelemetryAnswer):
+    """The first results of a search in spans or logs."""
+
+    next_until_ms: int = Field(
+        default=0,
+        description="if there are `more`, newest first: the `until` that continues the search. "
+        "Results near it may repeat",
+    )
+
+
+class TraceList(SearchAnswer):
     """For each trace, its newest or slowest span that meets the conditions."""
 
     traces: list[SpanSummary]
@@ -195,7 +205,7 @@ class WholeTrace(TelemetryAnswer):
     resources: dict[str, dict[str, str]] = Field(description="attributes of the sending processes")
 
 
-class LogLineList(TelemetryAnswer):
+class LogLineList(SearchAnswer):
     """Log lines, newest first."""
 
     logs: list[LogLine]

@@ -2,24 +2,32 @@
 
 from __future__ import annotations
 
+import asyncio
+import json
 import re
+from collections.abc import AsyncGenerator
+from contextlib import aclosing
 from typing import Any, TypeVar
 
-from ssgovern.api.http.answers import Answer
+from ssgovern import limits
+from ssgovern.api.http.answers import Answer, Stream
 from ssgovern.api.http.backend import Backend
 from ssgovern.api.http.context import ApiContext
 from ssgovern.api.http.operation import FORWARDED, PREFIX, Operation
-from ssgovern.api.http.request import ApiRequest
+from ssgovern.api.http.request import EVENTS_MEDIA_TYPE, ApiRequest
+from ssgovern.api.http.sse import event_bytes
 from ssgovern.capabilities.telemetry import jaeger, queries
 from ssgovern.capabilities.telemetry.alarms import http as alarms
 from ssgovern.capabilities.telemetry.answers import TelemetryAnswer
 from ssgovern.capabilities.telemetry.service import TelemetryService
-from ssgovern.errors import ErrorCode, InvalidArgumentError
+from ssgovern.capabilities.telemetry.streaming import Document, check_streamable, search_pages
+from ssgovern.errors import ErrorCode, InvalidArgumentError, ShuttingDownError
 from ssgovern.service.access import Principal
 
 A = TypeVar("A", bound=TelemetryAnswer)
 
 _EXPOSITION = "text/plain; version=0.0.4; charset=utf-8"
+_ALL = "; all of them as text/event-stream"
 _TRACE_ID = re.compile("[0-9a-fA-F]{16}|[0-9a-fA-F]{32}")
 
 
@@ -32,23 +40,56 @@ async def ask(backend: Backend, who: Principal | None, query: queries.TelemetryQ
     return await service.ask(backend.gateway, query, service.access.reach(who, query.action))
 
 
-async def _answer(context: ApiContext, request: ApiRequest) -> Answer:
+async def _answer(context: ApiContext, request: ApiRequest) -> Answer | Stream:
     query = request.query
     assert isinstance(query, queries.TelemetryQuery), "parsed as the operation declares"
+    accepted = request.headers.get("accept", "")
+    if isinstance(query, queries.RecordsQuery) and EVENTS_MEDIA_TYPE in accepted:
+        return _search_stream(context, request, query)
     if (trace_id := request.path.get("trace")) is not None:
         if not _TRACE_ID.fullmatch(trace_id):
             raise InvalidArgumentError("a trace id has 16 or 32 hexadecimal digits", field="trace")
         query = queries.TraceQuery(trace_id=trace_id, **query.model_dump())
     media_type = ""
-    if isinstance(query, queries.TotalsQuery) and (query.raw or _is_scrape(request)):
+    if isinstance(query, queries.TotalsQuery) and (query.raw or _is_scrape(accepted)):
         query, media_type = query.model_copy(update={"raw": True}), _EXPOSITION
     service: TelemetryService = context.backend.services["telemetry"]
     body = await service.ask_json(context.backend.gateway, query, request.reach)
     return Answer(body, media_type=media_type)
 
 
-def _is_scrape(request: ApiRequest) -> bool:
-    accepted = request.headers.get("accept", "")
+def _search_stream(
+    context: ApiContext, request: ApiRequest, query: queries.RecordsQuery[Any]
+) -> Stream:
+    """Return all results of a search as `page` events."""
+    service: TelemetryService = context.backend.services["telemetry"]
+    context.event_streams.check_room(request.caller)
+
+    async def ask_page(fields: Document) -> Document:
+        if context.event_streams.stopping:
+            raise ShuttingDownError("this node is stopping")
+        request.give_time(limits.HTTP_REQUEST_MS)
+        one = type(query).model_validate(fields)
+        page: Document = json.loads(
+            await service.ask_json(context.backend.gateway, one, request.reach)
+        )
+        return page
+
+    whole = query.question(service.runtime.wall_ms(), None)
+    given = query.model_dump(exclude_unset=True)
+    check_streamable(given)
+
+    async def events() -> AsyncGenerator[bytes]:
+        with context.event_streams.one_more(asyncio.Event(), request.caller):
+            pages = search_pages(ask_page, query.kind, given, whole.since_ms, whole.until_ms)
+            async with aclosing(pages):
+                async for page in pages:
+                    yield event_bytes("page", page)
+
+    return Stream(events())
+
+
+def _is_scrape(accepted: str) -> bool:
     return "json" not in accepted and ("text/plain" in accepted or "openmetrics" in accepted)
 
 
@@ -66,6 +107,7 @@ def _operation(
         action=query.action,
         anywhere=True,
         raw="raw" in query.model_fields,
+        streams=issubclass(query, queries.RecordsQuery),
     )
 
 
@@ -78,9 +120,11 @@ OPERATIONS = (
     _operation(
         "getCallBreakdown", queries.BreakdownQuery, "Calls by route, lane, version or status"
     ),
-    _operation("listTraces", queries.TracesQuery, "Traces with a span that meets all conditions"),
+    _operation(
+        "listTraces", queries.TracesQuery, f"Traces with a span that meets all conditions{_ALL}"
+    ),
     _operation("getTrace", queries.TraceRange, "A trace with its logs", "traces/{trace}"),
-    _operation("listLogs", queries.LogsQuery, "Log lines, newest first"),
+    _operation("listLogs", queries.LogsQuery, f"Log lines, newest first{_ALL}"),
     _operation("listMachines", queries.MachinesQuery, "Machines with their latest samples"),
     _operation("listRuntimes", queries.RuntimesQuery, "Instances with their latest samples"),
     _operation("getSampleSeries", queries.SampleSeriesQuery, "Samples over time"),

@@ -2,23 +2,17 @@
 
 from __future__ import annotations
 
-import re
-from datetime import UTC, datetime
 from typing import Annotated, Any, ClassVar, Generic, Literal, TypeVar
 
 from pydantic import BaseModel, ConfigDict, Field
 
+from ssgovern import limits
 from ssgovern.api.http.parameters import Name, Query
 from ssgovern.capabilities.telemetry import answers
-from ssgovern.errors import InvalidArgumentError
+from ssgovern.capabilities.telemetry.time_ranges import TIME_FORMS, TIME_MS_MAX, range_ms
 from ssgovern.model import DEFAULT_NAMESPACE, check_name
 
 A = TypeVar("A", bound=answers.TelemetryAnswer)
-
-_TIME = "a time ago (90s, 15m, 24h, 7d), RFC 3339, or seconds or milliseconds since 1970"
-_AGO = re.compile(r"(?:now)?-?([0-9]{1,7}) ?([smhdw])")
-_UNIT_S = {"s": 1, "m": 60, "h": 3_600, "d": 86_400, "w": 604_800}
-_MS_MAX = 10**13
 
 Time = Annotated[str, Field(max_length=40)]
 TraceId = Annotated[str, Field(pattern=r"^([0-9a-fA-F]{16}|[0-9a-fA-F]{32})?$")]
@@ -33,40 +27,17 @@ class TelemetryQuery(Query, Generic[A]):
     answer: ClassVar[type[answers.TelemetryAnswer]]
 
     namespace: Name = Field(default=DEFAULT_NAMESPACE, min_length=1)
-    since: Time = Field(default="15m", description=_TIME)
+    since: Time = Field(default="15m", description=TIME_FORMS)
     until: Time = Field(default="", description="like `since`; empty: now")
 
     def question(self, now_ms: int, visible: list[str] | None) -> Question:
         """Return the query with absolute times. Raises InvalidArgumentError."""
         check_name("namespace", self.namespace)
-        until_ms = _time_ms("until", self.until, now_ms) if self.until else now_ms + 1
-        since_ms = _time_ms("since", self.since, now_ms) if self.since else 0
-        if since_ms >= until_ms:
-            raise InvalidArgumentError("since must be earlier than until", field="since")
+        since_ms, until_ms = range_ms(self.since, self.until, now_ms)
         query = self.model_dump(exclude_defaults=True)
         return Question(
             kind=self.kind, query=query, since_ms=since_ms, until_ms=until_ms, visible=visible
         )
-
-
-def _time_ms(field: str, text: str, now_ms: int) -> int:
-    text = text.strip()
-    if text.lower() == "now":
-        return now_ms
-    if ago := _AGO.fullmatch(text.lower()):
-        return max(0, now_ms - int(ago[1]) * _UNIT_S[ago[2]] * 1000)
-    try:
-        if text.isdigit():
-            found = int(text) * (1000 if len(text) <= 10 else 1)
-        else:
-            # An unescaped `+` before the offset arrives as a space.
-            when = datetime.fromisoformat(re.sub(r"(:\d\d[.\d]*) (?=\d)", r"\1+", text.upper()))
-            found = int(when.replace(tzinfo=when.tzinfo or UTC).timestamp() * 1000)
-    except (ValueError, OverflowError):
-        found = -1
-    if not 0 <= found < _MS_MAX:
-        raise InvalidArgumentError(f"{field} is not understood: give {_TIME}", field=field)
-    return found
 
 
 # --- calls ---------------------------------------------------------------------------------
@@ -147,7 +118,9 @@ class RecordsQuery(TelemetryQuery[A]):
     instance: Name = Field(default="", description="empty: all")
     lane: Name = Field(default="", description="empty: all")
     version: Name = Field(default="", description="empty: all")
-    limit: int = Field(default=100, ge=1, le=1_000, description="maximum number of results")
+    limit: int = Field(
+        default=100, ge=1, le=limits.TELEMETRY_RESULTS_MAX, description="maximum number of results"
+    )
 
 
 class TracesQuery(RecordsQuery[answers.TraceList]):
@@ -172,7 +145,7 @@ class TraceRange(TelemetryQuery[answers.WholeTrace]):
     action = "telemetry-read"
     answer = answers.WholeTrace
 
-    since: Time = Field(default="", description=f"{_TIME}; empty: everything that is kept")
+    since: Time = Field(default="", description=f"{TIME_FORMS}; empty: everything that is kept")
 
 
 class TraceQuery(TraceRange):
@@ -188,7 +161,7 @@ class SpanNamesQuery(TelemetryQuery[answers.SpanNames]):
     action = "telemetry-read"
     answer = answers.SpanNames
 
-    since: Time = Field(default="24h", description=_TIME)
+    since: Time = Field(default="24h", description=TIME_FORMS)
     service: Name = Field(default="", description="empty: list the services")
 
 
@@ -247,7 +220,7 @@ class CollectorsQuery(TelemetryQuery[answers.CollectorList]):
     kind = "status"
     answer = answers.CollectorList
 
-    since: Time = Field(default="24h", description=_TIME)
+    since: Time = Field(default="24h", description=TIME_FORMS)
 
 
 class TotalsQuery(TelemetryQuery[answers.TelemetryTotals]):
@@ -280,7 +253,7 @@ class Question(BaseModel):
     kind: str
     query: dict[str, str | int | float | bool]
     """The parameters that differ from their defaults."""
-    since_ms: int = Field(ge=0, le=_MS_MAX)
-    until_ms: int = Field(ge=0, le=_MS_MAX)
+    since_ms: int = Field(ge=0, le=TIME_MS_MAX)
+    until_ms: int = Field(ge=0, le=TIME_MS_MAX)
     visible: list[str] | None = None
     """Patterns of the services that the caller may see; None means all."""

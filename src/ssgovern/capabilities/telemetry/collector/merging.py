@@ -41,7 +41,9 @@ def merged(
         fields = _trace(query, parts, is_complete=not missing)
     elif isinstance(query, queries.LogsQuery):
         logs = _logs(parts)[::-1]
-        fields = {"logs": logs[: query.limit], "more": len(logs) > query.limit}
+        unlisted_us = [each.time_us for each in logs[query.limit :]]
+        unlisted_us += [part.logs[-1].time_us for part in parts if part.more]
+        fields = {"logs": logs[: query.limit], **_continuation(unlisted_us)}
     elif isinstance(query, queries.SpanNamesQuery):
         fields = {"names": sorted({name for part in parts for name in part.names if name})}
     else:
@@ -73,12 +75,19 @@ def _traces(query: queries.TracesQuery, parts: Sequence[AnswerPart]) -> dict[str
         (each for part in parts for each in part.hits),
         key=lambda each: -(each.start_us if query.order == "newest" else each.duration_us),
     )
-    traces = [
-        # Represent each trace by its longest matching span, which is the span nearest to the root.
-        max(some, key=lambda each: each.duration_us)
-        for some in grouped(hits, lambda each: each.trace_id).values()
-    ]
-    return {"traces": traces[: query.limit], "more": len(traces) > query.limit}
+    by_trace = list(grouped(hits, lambda each: each.trace_id).values())
+    # The longest matching span stands for its trace, because it is nearest to the root.
+    traces = [max(some, key=lambda each: each.duration_us) for some in by_trace[: query.limit]]
+    if query.order == "slowest":
+        return {"traces": traces, "more": len(by_trace) > query.limit}
+    unlisted_us = [some[0].start_us for some in by_trace[query.limit :]]
+    unlisted_us += [part.hits[-1].start_us for part in parts if part.more]
+    return {"traces": traces, **_continuation(unlisted_us)}
+
+
+def _continuation(unlisted_us: Sequence[int]) -> dict[str, Any]:
+    """Return where a search continues, given the times at which results may have been left out."""
+    return {"more": True, "next_until_ms": max(unlisted_us) // 1000 + 1} if unlisted_us else {}
 
 
 def _trace(

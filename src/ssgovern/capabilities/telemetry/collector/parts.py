@@ -93,7 +93,9 @@ def _read(
             hits = store.search_spans(scope, query, most)
             part.hits, part.more = list(map(records.summary_of, hits)), len(hits) == most
         case queries.LogsQuery():
-            _add_logs(part, store.search_logs(scope, query, query.limit + 1))
+            logs = store.search_logs(scope, query, query.limit + 1)
+            part.more = len(logs) > query.limit
+            _add_logs(part, logs)
         case queries.TraceQuery():
             _add_trace(part, store, scope, query.trace_id)
         case queries.SpanNamesQuery():

@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Mapping, Sequence
+import time
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import datetime
-from typing import Any
+from functools import partial
 
 import click
 
+from ssgovern.capabilities.telemetry.streaming import Document, check_streamable, search_pages
+from ssgovern.capabilities.telemetry.time_ranges import range_ms
 from ssgovern.cli.connection import connected
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import bytes_text, print_json, print_table, visible
+from ssgovern.client.registry import Registry
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
-Document = dict[str, Any]
+_NOTHING = "nothing in this namespace and range of time"
 _FIGURES = ("CALLS", "RATE", "ERRORS", "P50", "P99")
 
 _since = click.option(
@@ -23,35 +27,75 @@ _since = click.option(
 _until = click.option("--until", metavar="TIME", help="Like --since.  [default: now]")
 _service = click.option("--service", help="Only this service.")
 _limit = click.option("--limit", type=int, help="Maximum number of results.  [default: 100]")
+_all = click.option(
+    "--all", "is_all", is_flag=True, help="Print all results as they are found, newest first."
+)
+
+
+async def _ask(registry: Registry, kind: str, query: Document) -> Document:
+    request = pb.TelemetryQueryRequest(kind=kind, query_json=json.dumps(query).encode())
+    response = await registry.capability("telemetry").ask(
+        "query", request, pb.TelemetryQueryResponse, repeatable=True
+    )
+    answer: Document = json.loads(response.answer_json)
+    return answer
+
+
+def _query(target: Target, given: Mapping[str, object]) -> Document:
+    return {"namespace": target.namespace} | {k: v for k, v in given.items() if v is not None}
 
 
 async def _show(
     target: Target, kind: str, given: Mapping[str, object], show: Callable[[Document], None]
 ) -> None:
-    query = {name: value for name, value in given.items() if value is not None}
-    request = pb.TelemetryQueryRequest(
-        kind=kind, query_json=json.dumps({"namespace": target.namespace, **query}).encode()
-    )
     async with connected(target) as registry:
-        response = await registry.capability("telemetry").ask(
-            "query", request, pb.TelemetryQueryResponse, repeatable=True
-        )
-    answer = json.loads(response.answer_json)
+        answer = await _ask(registry, kind, _query(target, given))
     if target.json:
         print_json(answer)
         return
     show(answer)
     if answer["more"]:
-        click.echo("there are more results: narrow the query or raise its limit", err=True)
-    for each in answer["missing"]:
-        click.echo(visible(f"incomplete: {each['id']}: {each['reason']}"), err=True)
+        way = "use --all" if answer.get("next_until_ms") else "raise its limit"
+        click.echo(f"there are more results: narrow the query or {way}", err=True)
+    _warn(_gaps(answer))
+
+
+async def _show_all(
+    target: Target, kind: str, given: Mapping[str, object], show: Callable[[list[Document]], None]
+) -> None:
+    """Print each page of a search as soon as it is found."""
+    query = _query(target, given)
+    check_streamable(query)
+    whole = range_ms(query.get("since", "15m"), query.get("until", ""), int(time.time() * 1000))
+    gaps: list[str] = []
+    is_empty = True
+    async with connected(target) as registry:
+        async for page in search_pages(partial(_ask, registry, kind), kind, query, *whole):
+            if target.json:
+                print_json(page)
+                continue
+            show(page[kind])
+            is_empty = is_empty and not page[kind]
+            _warn(each for each in _gaps(page) if each not in gaps)
+            gaps = _gaps(page)
+    if is_empty and not target.json:
+        click.echo(_NOTHING, err=True)
+
+
+def _gaps(answer: Document) -> list[str]:
+    return [f"incomplete: {each['id']}: {each['reason']}" for each in answer["missing"]]
+
+
+def _warn(lines: Iterable[str]) -> None:
+    for line in lines:
+        click.echo(visible(line), err=True)
 
 
 def _table(heads: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
     if rows:
         print_table(heads, rows)
     else:
-        click.echo("nothing in this namespace and range of time", err=True)
+        click.echo(_NOTHING, err=True)
 
 
 def _figures(each: Document) -> list[str]:
@@ -104,17 +148,29 @@ async def topology(target: Target, /, **given: object) -> None:
 @click.option("--min-ms", type=float, help="Only spans at least this long.")
 @click.option("--order", type=click.Choice(["newest", "slowest"], case_sensitive=False))
 @_limit
+@_all
 @_since
 @_until
 @client_command
-async def traces(target: Target, /, **given: object) -> None:
+async def traces(target: Target, /, *, is_all: bool, **given: object) -> None:
     """List traces."""
 
     def show(answer: Document) -> None:
         rows = [[e["trace_id"], _time(e["start_us"]), *_span(e, 0)] for e in answer["traces"]]
         _table(("TRACE", "TIME", "SERVICE", "SPAN", "DURATION", "FAILED"), rows)
 
-    await _show(target, "traces", given, show)
+    if is_all:
+        await _show_all(target, "traces", given, _print_traces)
+    else:
+        await _show(target, "traces", given, show)
+
+
+def _print_traces(traces: Sequence[Document]) -> None:
+    """Print a line for each trace. A table would need all rows to size its columns."""
+    for each in traces:
+        service, name, duration, failed = _span(each, 0)
+        head = f"{each['trace_id']}  {_time(each['start_us'])}  {duration:>9}"
+        click.echo(visible(f"{head}  {'failed' if failed else 'ok':<6}  {service}: {name}"))
 
 
 def _span(span: Document, depth: int) -> list[str]:
@@ -150,12 +206,16 @@ async def trace(target: Target, /, **given: object) -> None:
     help="The lowest level.",
 )
 @_limit
+@_all
 @_since
 @_until
 @client_command
-async def logs(target: Target, /, **given: object) -> None:
+async def logs(target: Target, /, *, is_all: bool, **given: object) -> None:
     """Show the newest log lines that contain TEXT."""
-    await _show(target, "logs", given, lambda answer: _print_logs(answer["logs"][::-1]))
+    if is_all:
+        await _show_all(target, "logs", given, _print_logs)
+    else:
+        await _show(target, "logs", given, lambda answer: _print_logs(answer["logs"][::-1]))
 
 
 def _print_logs(lines: Sequence[Document]) -> None:

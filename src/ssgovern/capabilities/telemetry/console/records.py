@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from ssgovern import limits
-from ssgovern.capabilities.telemetry.answers import LogLine, LogLineList, SpanSummary
+from ssgovern.capabilities.telemetry.answers import LogLine, LogLineList
 from ssgovern.capabilities.telemetry.console.addresses import PageAddress
 from ssgovern.capabilities.telemetry.console.frame import PageVisit
 from ssgovern.capabilities.telemetry.console.waterfall import waterfall
@@ -49,19 +49,10 @@ async def fill_traces(visit: PageVisit) -> None:
     rows, older = found.traces, ""
     if order == "newest":
         rows = sorted(rows, key=lambda each: -each.start_us)
-        if found.more and rows:
-            older = at.but(before=_traces_end_ms(rows, at.number("before") or visit.now_ms))
+        if found.more:
+            # The next page must end earlier, even if one millisecond fills this one.
+            older = at.but(before=min(found.next_until_ms, found.until_ms - 1))
     visit.show("found", "traces", rows, max((e.duration_us for e in rows), default=0) or 1, older)
-
-
-def _traces_end_ms(rows: Sequence[SpanSummary], until_ms: int) -> int:
-    """Return the time at which the next page's search range ends.
-
-    The search finds a trace by its newest span, which may start as late as the end of the listed
-    span. The range allows for that: the next page may repeat a trace, but does not miss one.
-    """
-    end_ms = min(each.start_us + each.duration_us for each in rows) // 1000 + 1
-    return end_ms if end_ms < until_ms else rows[-1].start_us // 1000
 
 
 async def fill_logs(visit: PageVisit) -> None:
