@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from certificates import Papers
 from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import ExportLogsServiceRequest
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
     ExportTraceServiceRequest,
@@ -185,6 +186,24 @@ def test_a_wrong_file_of_headers_is_refused_without_showing_it(tmp_path: Path) -
     with pytest.raises(ConfigError, match="line 2") as raised:
         RemoteSystem("http://127.0.0.1", str(tmp_path / "headers"))
     assert "s3cret" not in str(raised.value)
+
+
+def test_https_is_verified_and_its_connection_reused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Nothing is sent to a certificate of an unknown CA; `SSL_CERT_FILE` makes the CA known."""
+    papers, body = Papers(tmp_path), bytes(range(256)) * 1024
+    with recording(papers.listening()) as server:
+        with pytest.raises(UnavailableError, match="certificate verify failed"):
+            RemoteSystem(server.url).post("/v1/traces", body, {}, 60, 0)
+        monkeypatch.setenv("SSL_CERT_FILE", str(papers.ca))
+        server.replies += [(200, body)] * 2
+        with closing(RemoteSystem(server.url)) as remote:
+            monkeypatch.setattr("ssgovern.capabilities.telemetry.store.remote._IDLE_S", 600)
+            for _ in range(2):
+                assert remote.post("/v1/traces", body, {}, 60, len(body)).body == body
+    first, second = server.received
+    assert (first.body, first.client_port) == (body, second.client_port)
 
 
 def test_a_failing_remote_store_costs_only_records(tmp_path: Path, other: RecordingServer) -> None:
