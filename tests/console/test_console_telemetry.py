@@ -21,6 +21,12 @@ from ssgovern import Instance
 CONTRAST = Path(__file__).with_name("contrast.js").read_text("utf-8")
 RULE = "kind: call\nservice: orders\nrules:\n- {name: patience, timeout: 2s}\n"
 PLACES = "nodes => nodes.map((each) => each.dataset.name + each.getAttribute('transform'))"
+REDRAW = """() => {
+    const old = document.getElementById("tm-chart-latency"), fresh = old.cloneNode(true);
+    fresh.querySelector(".tm-reading").remove();
+    old.replaceWith(fresh);
+}"""
+"""Replaces a chart as a live update does."""
 
 expect.set_options(timeout=20_000)
 
@@ -126,7 +132,7 @@ def test_the_slow_service_is_two_clicks_away(page: Page, shot: Callable[[Page, s
 
 
 def test_charts_mark_deployments_and_rule_changes(page: Page) -> None:
-    """The registry's page links to charts with marks, values under the pointer, and splits."""
+    """The registry's page links to charts with marks, splits, and readings that outlast updates."""
     page.goto("/services/default/default/orders")
     page.get_by_role("link", name="Calls and latency").click()
     expect(page.locator(".tm-mark.deployment").last).to_contain_text("v2")
@@ -134,14 +140,11 @@ def test_charts_mark_deployments_and_rule_changes(page: Page) -> None:
     expect(page.locator("#tm-chart-latency .mark.rule")).to_have_count(1)
     expect(page.locator("#tm-callees")).to_contain_text("payments")
     is_legible(page)
-
-    def shows_a_reading() -> bool:
-        # A live update redraws the chart and removes the reading, so the key is pressed again.
-        page.locator("#tm-plot-latency").press("ArrowLeft")
-        readings = page.locator(".tm-reading").all_text_contents()
-        return any(re.search(r"p99 [\d.]+ m?s", each) for each in readings)
-
-    wait_until(shows_a_reading)
+    plot = page.locator("#tm-plot-latency")
+    for choose in (plot.hover, lambda: plot.press("ArrowLeft")):
+        choose()
+        page.evaluate(REDRAW)
+        expect(page.locator(".tm-reading")).to_contain_text(re.compile(r"p99 [\d.]+ m?s"))
     page.get_by_role("link", name="Version", exact=True).click()
     expect(page.locator("#tm-chart-rate .tm-key span")).to_have_text(["v1", "v2"])
 
@@ -174,6 +177,7 @@ def test_one_of_300_services_is_found(page: Page, observed: Observed) -> None:
     expect(chosen).to_have_attribute("data-name", "shipping-store-29")
     chosen.hover()
     expect(page.locator(".tm-edge.lit")).to_have_count(page.locator(".tm-edge").count())
+    expect(page.locator("#tm-services tbody tr")).to_have_count(page.locator(".tm-node").count())
 
 
 def test_logs_machines_and_collectors(page: Page, observed: Observed) -> None:

@@ -152,10 +152,18 @@ class SearchAnswer(TelemetryAnswer):
     )
 
 
-class TraceList(SearchAnswer):
-    """For each trace, its newest or slowest span that meets the conditions."""
+class TraceSummary(SpanSummary):
+    """A trace's longest span that meets the conditions of a search."""
 
-    traces: list[SpanSummary]
+    failed_in: str = Field(
+        default="", description="the service of the latest failed span that the search found"
+    )
+
+
+class TraceList(SearchAnswer):
+    """Traces, the newest or the slowest first."""
+
+    traces: list[TraceSummary]
 
 
 class SpanNames(TelemetryAnswer):

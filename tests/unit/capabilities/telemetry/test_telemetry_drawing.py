@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from ssgovern.capabilities.telemetry.answers import CallEdge, CallGraph, ServiceCalls, TraceSpan
 from ssgovern.capabilities.telemetry.console import formats, graph, measures
 from ssgovern.capabilities.telemetry.console.addresses import TimeWindow
-from ssgovern.capabilities.telemetry.console.charts import TimeAxis
+from ssgovern.capabilities.telemetry.console.charts import ChartMark, ChartUnit, TimeAxis
 from ssgovern.capabilities.telemetry.console.layout import Pair
 from ssgovern.capabilities.telemetry.console.picture import layout_of, picture_of
 from ssgovern.capabilities.telemetry.console.records import trace_id_in
@@ -205,6 +205,14 @@ def test_measures_read_the_names_of_other_runtimes(
     """Containers, host metrics, Java, Go and Node fill the same columns as the SDK."""
     [measure] = (e for e in (*measures.OF_MACHINES, *measures.OF_RUNTIMES) if e.key == key)
     assert measure.value(measures.readings_of(samples)) == expected
+
+
+def test_the_numbers_of_close_marks_stay_apart() -> None:
+    """Lines stand at the times of their marks, while the numbers make room within the plot."""
+    marks = [ChartMark(time_ms, "rule", "") for time_ms in (10, 10, 11, 50, 99, 100)]
+    chart = TimeAxis(TimeWindow(0, 100), 1, marks).chart("rate", ChartUnit(str, 1), {})
+    assert [x for x, _, _ in chart.marks] == [10, 10, 11, 50, 99, 100]
+    assert [number_x for _, number_x, _ in chart.marks] == [10, 14, 18, 50, 96, 100]
 
 
 def test_figures_are_brief_and_never_flatter() -> None:

@@ -234,6 +234,31 @@ def test_old_data_is_not_shown_as_new(stores: Stores) -> None:
     assert "OTEL_SERVICE_NAME" in visitor.page("?ns=empty")
 
 
+def test_the_first_calls_are_not_shown_as_old(stores: Stores) -> None:
+    """Calls that are too new for the settled range appear at once, without a warning."""
+    stores.now_ms = now_ms()
+    stores.send("report", report("a", namespace="new", calls=[calls("b", [0.01], stores.now_ms)]))
+    page = Visitor(stores).page("?ns=new")
+    assert 'data-name="b"' in page
+    assert "No calls in the last minute" not in page
+
+
+def test_a_list_of_traces_shows_inner_failures(stores: Stores) -> None:
+    """A trace whose root succeeded still names the service in which a call failed."""
+    assert "a call failed in stock" in Visitor(stores).page("/traces")
+
+
+def test_machines_and_runtimes_are_paged_apart(
+    stores: Stores, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Each table counts its own rows, and its pager leaves the other table's rows in sight."""
+    monkeypatch.setattr(limits, "CONSOLE_PAGE", 2)
+    page = Visitor(stores).page("/machines?skip=2")
+    assert re.findall(r"\d.\d of \d(?=<)", page) == ["3\N{EN DASH}4 of 5"]
+    assert "/telemetry/machines?skip=4#tm-runtimes" in page
+    assert "host-1" in page.partition('id="tm-runtimes"')[0]
+
+
 def test_a_new_service_has_its_true_rate(stores: Stores) -> None:
     """By default, the time before a service's first call does not lower its rate."""
     visitor = Visitor(stores)

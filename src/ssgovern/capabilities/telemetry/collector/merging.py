@@ -76,13 +76,19 @@ def _traces(query: queries.TracesQuery, parts: Sequence[AnswerPart]) -> dict[str
         key=lambda each: -(each.start_us if query.order == "newest" else each.duration_us),
     )
     by_trace = list(grouped(hits, lambda each: each.trace_id).values())
-    # The longest matching span stands for its trace, because it is nearest to the root.
-    traces = [max(some, key=lambda each: each.duration_us) for some in by_trace[: query.limit]]
+    traces = list(map(_trace_summary, by_trace[: query.limit]))
     if query.order == "slowest":
         return {"traces": traces, "more": len(by_trace) > query.limit}
     unlisted_us = [some[0].start_us for some in by_trace[query.limit :]]
     unlisted_us += [part.hits[-1].start_us for part in parts if part.more]
     return {"traces": traces, **_continuation(unlisted_us)}
+
+
+def _trace_summary(hits: Sequence[answers.SpanSummary]) -> answers.TraceSummary:
+    # The longest matching span stands for its trace, because it is nearest to the root.
+    longest = max(hits, key=lambda each: each.duration_us)
+    _, failed_in = max(((e.start_us, e.service) for e in hits if e.failed), default=(0, ""))
+    return answers.TraceSummary(**dict(longest), failed_in=failed_in)
 
 
 def _continuation(unlisted_us: Sequence[int]) -> dict[str, Any]:

@@ -168,13 +168,15 @@ async def traces(target: Target, /, *, is_all: bool, **given: object) -> None:
 def _print_traces(traces: Sequence[Document]) -> None:
     """Print a line for each trace. A table would need all rows to size its columns."""
     for each in traces:
-        service, name, duration, failed = _span(each, 0)
+        service, name, duration, _ = _span(each, 0)
         head = f"{each['trace_id']}  {_time(each['start_us'])}  {duration:>9}"
-        click.echo(visible(f"{head}  {'failed' if failed else 'ok':<6}  {service}: {name}"))
+        tail = f"  (failed in {each['failed_in']})" if each["failed_in"] else ""
+        click.echo(visible(f"{head}  {service}: {name}{tail}"))
 
 
 def _span(span: Document, depth: int) -> list[str]:
-    failed = "yes" if span["failed"] else ""
+    inner = span.get("failed_in")
+    failed = "yes" if span["failed"] else f"in {inner}" if inner else ""
     return [span["service"], ". " * depth + span["name"], _duration(span["duration_us"]), failed]
 
 

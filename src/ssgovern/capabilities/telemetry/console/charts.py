@@ -15,6 +15,7 @@ from ssgovern.capabilities.telemetry.console.addresses import TimeWindow
 LINES_MAX = 6
 """The most lines in one chart; there is one colour for each."""
 _TICKS_MAX = 5
+_MARK_WIDTH = 4
 _TICKS_S = (60, 300, 900, 1_800, 7_200, 21_600, 43_200, 172_800, 604_800)
 
 Points = Sequence[tuple[int, float]]
@@ -53,7 +54,8 @@ class LineChart(NamedTuple):
     """The horizontal rules, as y and label."""
     ticks: list[tuple[float, int]]
     """The labelled times, as x and milliseconds."""
-    marks: list[tuple[float, ChartMark]]
+    marks: list[tuple[float, float, ChartMark]]
+    """Each mark with the x of its line and the x of its number."""
     readings: str
     """JSON for the hover tooltip. For each step it holds x, the time, and each line's value as
     text.
@@ -82,6 +84,7 @@ class TimeAxis(NamedTuple):
         range_s = (until_ms - since_ms) / 1000
         tick_ms = 1000 * next((s for s in _TICKS_S if s * _TICKS_MAX >= range_s), _TICKS_S[-1])
         ticks = range(-(-since_ms // tick_ms) * tick_ms, until_ms, tick_ms)
+        marks_x = [self.x(each.time_ms) for each in self.marks]
         readings = [
             [self.x(ms), ms, *(unit.write(e[ms]) if ms in e else "" for e in shown.values())]
             for ms in sorted({ms for each in shown.values() for ms in each})
@@ -91,7 +94,7 @@ class TimeAxis(NamedTuple):
             [self._line(name, points, top) for name, points in shown.items()],
             [(y, unit.write(top * (100 - y) / 100) if y < 100 else "0") for y in (0, 50, 100)],
             [(self.x(ms), ms) for ms in ticks if 4 < self.x(ms) < 96],
-            [(self.x(each.time_ms), each) for each in self.marks],
+            list(zip(marks_x, _spread(marks_x), self.marks, strict=True)),
             json.dumps(readings, separators=(",", ":"), ensure_ascii=False),
             range_s > 86_400,
         )
@@ -109,6 +112,15 @@ class TimeAxis(NamedTuple):
             "".join(f"M{'L'.join(each)}" for each in stretches if len(each) > 1),
             "".join(f"M{each[0]}h0" for each in stretches if len(each) == 1),
         )
+
+
+def _spread(places: Sequence[float]) -> list[float]:
+    """Move ascending positions apart within the plot, so that no number covers another."""
+    spread: list[float] = []
+    for index, x in enumerate(places):
+        least = spread[-1] + _MARK_WIDTH if spread else 0
+        spread.append(round(min(max(x, least), 100 - _MARK_WIDTH * (len(places) - 1 - index)), 2))
+    return spread
 
 
 def _round_above(value: float, base: int) -> float:

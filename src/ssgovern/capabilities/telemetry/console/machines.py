@@ -53,9 +53,9 @@ async def fill_tables(visit: PageVisit) -> None:
     columns, shares = measures.MACHINE_COLUMNS, measures.CONTAINER_LIMITS
     visit.show("machines", "machines", rows[first : first + size], columns, shares)
     others = _rows(runtimes.runtimes, window, measures.RUNTIME_COLUMNS[:1])
-    visit.show("runtimes", "runtimes", others[first : first + size], measures.RUNTIME_COLUMNS)
-    total = max(len(rows), len(others))
-    visit.show("pager", "sender_pager", first, size, total, machines.more or runtimes.more)
+    visit.show("pager", "sender_pager", first, size, len(rows), machines.more or runtimes.more)
+    skip = at.number("skip", max(len(others) - 1, 0))
+    visit.show("runtimes", "paged_runtimes", others, measures.RUNTIME_COLUMNS, skip, size)
 
 
 async def fill_charts(visit: PageVisit) -> None:

@@ -145,6 +145,8 @@ _TEXTS: dict[str, tuple[str, str]] = {
     "callers": ("Callers", "调用方"),
     "callees": ("Callees", "下游"),
     "unfilter": ("Remove this filter", "去掉此筛选"),
+    "failed_inside": ("a call failed in {service}", "{service} 中有调用失败"),
+    "started": ("started", "启动于"),
     "these_calls": ("these calls", "这些调用"),
     "in_topology": ("Show in the topology", "在拓扑中查看"),
     "peer": ("Peer", "对端"),

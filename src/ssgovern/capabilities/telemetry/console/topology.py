@@ -101,6 +101,9 @@ class TopologyPage:
         await _show_picture(visit, scene)
         counts = len(picture.edges), len(hops), whole.more
         visit.show("caption", "caption", *counts, is_certain, graph.FAILING_SHARE, graph.SLOW_MS)
+        if at.text("around") and not at.text("q"):
+            near = {name for pair in hops for name in pair}
+            services = {name: each for name, each in services.items() if name in near}
         _show_table(visit, services)
 
     async def _picture(
@@ -133,8 +136,12 @@ class TopologyPage:
 async def _latest_graph(visit: PageVisit) -> tuple[TimeWindow, str, CallGraph]:
     """Return the graph and its range. If the default range is empty, use and show a wider one."""
     at = visit.address
-    for wider in ("", *(() if at.text("range") or at.text("until") else _WIDER)):
-        window = visit.window(wider, settled=True)
+    ranges = [("", True)]
+    if not (at.text("range") or at.text("until")):
+        # The first calls of a new system lie after the settled range, and are not older calls.
+        ranges += [("", False), *((each, True) for each in _WIDER)]
+    for wider, is_settled in ranges:
+        window = visit.window(wider, settled=is_settled)
         found = await _graph(visit, window, ("", 1))
         if found.edges:
             return window, wider, found

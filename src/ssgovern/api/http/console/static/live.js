@@ -23,8 +23,10 @@
     for (const el of root.querySelectorAll("time[data-ms]")) {
       const d = new Date(Number(el.dataset.ms));
       const day = `${d.getFullYear()}-${two(d.getMonth() + 1)}-${two(d.getDate())}`;
-      const today = new Date().toDateString() === d.toDateString();
-      el.textContent = today ? hms(d) : `${day} ${hms(d)}`;
+      // The end of a range needs its date if the start has one.
+      const isDated = new Date().toDateString() !== d.toDateString() || el.matches("time.dated + time");
+      el.classList.toggle("dated", isDated);
+      el.textContent = isDated ? `${day} ${hms(d)}` : hms(d);
       el.title = `${day} ${hms(d)}`;
     }
   }

@@ -6,6 +6,8 @@
   const canvas = () => document.getElementById("tm-canvas");
   const graph = () => document.querySelector(".tm-graph");
   let scale = null, sized = null, drag = null, wasDragged = false;
+  // The reading that is shown: its plot, row and time, and the pointer's x if the pointer chose it.
+  let reading = null;
 
   document.addEventListener("change", (e) => { if (e.target.matches("[data-submits]")) e.target.form.requestSubmit(); });
 
@@ -79,14 +81,15 @@
     }
   }
   function hideReading() {
+    reading = null;
     document.querySelector(".tm-reading")?.remove();
     for (const guide of document.querySelectorAll(".tm-plot .guide")) guide.setAttribute("visibility", "hidden");
   }
-  function showReading(plot, index) {
+  function showReading(plot, index, pointerX) {
     const row = JSON.parse(plot.dataset.readings)[index];
     if (!row) return;
     hideReading();
-    plot.dataset.index = index;
+    reading = { plot, index, ms: row[1], pointerX };
     const [x, ms, ...values] = row, d = new Date(ms), keys = plot.parentElement.querySelectorAll(".tm-key span");
     for (const guide of document.querySelectorAll(".tm-plot .guide")) {
       for (const name of ["x1", "x2"]) guide.setAttribute(name, `${x}%`);
@@ -103,22 +106,33 @@
     const frame = plot.getBoundingClientRect(), at = frame.x - plot.parentElement.getBoundingClientRect().x + frame.width * x / 100;
     box.style.left = `${x > 50 ? at - box.offsetWidth - 10 : at + 10}px`;
   }
-  document.addEventListener("pointermove", (e) => {
-    const plot = e.target.closest?.(".tm-plot");
-    if (!plot) { hideReading(); return; }
-    const frame = plot.getBoundingClientRect(), x = 100 * (e.clientX - frame.x) / frame.width;
+  function readAt(plot, pointerX) {
+    const frame = plot.getBoundingClientRect(), x = 100 * (pointerX - frame.x) / frame.width;
     const distances = JSON.parse(plot.dataset.readings).map((row) => Math.abs(row[0] - x)), least = Math.min(...distances);
     // Inside a gap there is no value to show.
-    if (least > NEAR_PERCENT) hideReading(); else showReading(plot, distances.indexOf(least));
+    if (least > NEAR_PERCENT) hideReading(); else showReading(plot, distances.indexOf(least), pointerX);
+  }
+  function restoreReading() {
+    if (!reading || reading.plot.isConnected) return;
+    const { ms, pointerX } = reading, plot = document.getElementById(reading.plot.id);
+    hideReading();
+    if (!plot) return;
+    if (pointerX !== undefined) readAt(plot, pointerX);
+    else showReading(plot, JSON.parse(plot.dataset.readings).findIndex((row) => row[1] >= ms));
+  }
+  document.addEventListener("pointermove", (e) => {
+    const plot = e.target.closest?.(".tm-plot");
+    if (plot) readAt(plot, e.clientX); else hideReading();
   });
   document.addEventListener("keydown", (e) => {
     const step = { ArrowLeft: -1, ArrowRight: 1 }[e.key];
     if (!step || !e.target.matches(".tm-plot")) return;
     e.preventDefault();
-    showReading(e.target, Number(e.target.dataset.index ?? (step < 0 ? JSON.parse(e.target.dataset.readings).length : -1)) + step);
+    const edge = step < 0 ? JSON.parse(e.target.dataset.readings).length : -1;
+    showReading(e.target, (reading?.plot === e.target ? reading.index : edge) + step);
   });
 
-  const refresh = () => { resize(); localTicks(); };
+  const refresh = () => { resize(); localTicks(); restoreReading(); };
   new MutationObserver(refresh).observe(document.getElementById("main"), { childList: true, subtree: true });
   addEventListener("resize", () => { hideReading(); resize(); });
   refresh();
