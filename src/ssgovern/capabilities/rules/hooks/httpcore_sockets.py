@@ -1,6 +1,6 @@
 """Connections of httpcore to one instance, whatever host the URL names.
 
-Without TLS, an asynchronous connection is a plain asyncio transport. httpcore's default goes
+An asynchronous connection is a plain asyncio transport. httpcore's default goes
 through anyio, whose cancel scopes and extra loop turns cost more than all the rules of a call.
 """
 
@@ -8,8 +8,11 @@ from __future__ import annotations
 
 import asyncio
 import select
+from ssl import SSLContext
 from types import ModuleType
 from typing import Any, cast
+
+from ssgovern.capabilities.rules.hooks.httpcore_tls import TlsStream
 
 _BUFFER_BYTES = 256 << 10
 """Reading pauses while this much is unread."""
@@ -28,7 +31,7 @@ class InstanceBackend:
 
 
 class AsyncioBackend:
-    """A network backend for connections without TLS. `core` is httpcore or httpcore2."""
+    """A network backend on asyncio's transports. `core` is httpcore or httpcore2."""
 
     def __init__(self, core: ModuleType) -> None:
         self._core = core
@@ -83,6 +86,15 @@ class _AsyncioStream(asyncio.Protocol):
         self._transport.write(buffer)
         if self._is_full and not await self._wait("write", timeout):
             raise self._core.WriteTimeout("the instance did not read the request in time")
+
+    def send(self, buffer: bytes) -> None:
+        if not self._transport.is_closing():
+            self._transport.write(buffer)
+
+    async def start_tls(
+        self, ssl_context: SSLContext, server_hostname: str, timeout: float | None = None
+    ) -> TlsStream:
+        return await TlsStream(self._core, self).start(ssl_context, server_hostname, timeout)
 
     async def aclose(self) -> None:
         if not self._loop.is_closed():

@@ -41,8 +41,8 @@ def async_client(
 ) -> Any:
     """Return the library's `AsyncClient`, governed."""
     core = family_of(library).core
-    backends = AsyncioBackend(core), core.AnyIOBackend()
-    setup = _setup(library, library.AsyncClient, core.AsyncConnectionPool, backends, options)
+    backend = AsyncioBackend(core)
+    setup = _setup(library, library.AsyncClient, core.AsyncConnectionPool, backend, options)
     transport = _AsyncHttpxTransport(AsyncAttempts(registry, services), setup)
     return library.AsyncClient(transport=transport, **options)
 
@@ -55,8 +55,8 @@ def blocking_client(
 ) -> Any:
     """Return the library's `Client`, governed."""
     core = family_of(library).core
-    backends = core.SyncBackend(), core.SyncBackend()
-    setup = _setup(library, library.Client, core.ConnectionPool, backends, options)
+    backend = core.SyncBackend()
+    setup = _setup(library, library.Client, core.ConnectionPool, backend, options)
     transport = _BlockingHttpxTransport(BlockingAttempts(registry, services), setup)
     return library.Client(transport=transport, **options)
 
@@ -74,13 +74,10 @@ def _setup(
     library: ModuleType,
     client_class: Any,
     pool_class: Any,
-    backends: tuple[Any, Any],
+    backend: Any,
     options: dict[str, Any],
 ) -> HttpxSetup:
-    """Remove the connection options from `options`, and build the client's shared state from them.
-
-    `backends` holds two network backends: the first for plain connections, the second for TLS.
-    """
+    """Remove the connection options from `options`, and build the shared state from them."""
     core = family_of(library).core
     is_blocking = pool_class is core.ConnectionPool
     trust_env = options.get("trust_env", True)
@@ -94,7 +91,6 @@ def _setup(
     plain = client_class(verify=tls, trust_env=trust_env, **connecting)
 
     def make_pool(origin: str, upstream: Upstream, policy: ConnectionPolicy) -> Any:
-        backend = backends[origin.startswith(("https:", "wss:"))]
         settings = {
             "ssl_context": tls,
             "keepalive_expiry": policy.idle_s,
