@@ -6,11 +6,14 @@ because a governed call looks for its current span once it has been imported.
 """
 
 import asyncio
+import ssl
 import statistics
 import sys
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
+from datetime import UTC, datetime
+from functools import partial
 from typing import Any
 
 import ssgovern
@@ -21,13 +24,21 @@ from benchmarks.ours import OurServer
 from benchmarks.report import Figure, Result
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.sdk.governor import governor_of
+from ssgovern.node.tls.certificates import issue, make_ca
 
 Once = Callable[[], Awaitable[object]]
 
 _BATCH = 20
-_WANTED_S = {"httpx": 10e-6, "blocking httpx": 10e-6, "aiohttp": 50e-6, "ASGI": 10e-6}
+_WANTED_S = {
+    "httpx": 10e-6,
+    "blocking httpx": 10e-6,
+    "httpx over HTTPS": 10e-6,
+    "blocking httpx over HTTPS": 10e-6,
+    "aiohttp": 50e-6,
+    "ASGI": 10e-6,
+}
 _OFFSETS = {
-    "httpx": ["without TLS, asyncio's sockets replace anyio's, which offsets the rules"],
+    "httpx": ["asyncio's sockets replace anyio's, which offsets the rules"],
     "blocking httpx": ["a stack of connections replaces httpcore's pool, which offsets the rules"],
 }
 _PATH, _HEADERS = "/orders/17", {"x-user": "42"}
@@ -66,10 +77,14 @@ async def calls(bench: Bench) -> list[Result]:
     """One call at a time, on one connection."""
     port, callee_port = free_port(), free_port()
     node = [sys.executable, "-m", "ssgovern.cli.main", "server", "--data-dir", "data"]
+    authority, now = make_ca("benchmark", datetime.now(UTC)), datetime.now(UTC)
+    made = issue(authority, "orders", ["orders", "localhost"], now, server=True)
     callee = [sys.executable, "-c", _CALLEE, HOST, str(callee_port)]
     async with (
         running([*node, "--listen-port", str(port)], bench.place(OURS)) as process,
-        running(callee, bench.place("callee")),
+        running(
+            callee, bench.place("callee"), files={"callee.pem": (made.key + made.cert).decode()}
+        ),
         AsyncExitStack() as stack,
     ):
         await process.until_serving(OurServer(process, port).open)
@@ -82,14 +97,15 @@ async def calls(bench: Bench) -> list[Result]:
 
         batches = 150 if bench.quick else 500 * bench.rounds
         direct = f"http://localhost:{callee_port}{_PATH}"
-        plain = await _subjects(stack, direct, lambda _, make: make())
-        governed = await _subjects(stack, f"http://orders{_PATH}", _governing(registry))
+        subjects = partial(_subjects, stack, authority.cert.decode())
+        plain = await subjects(direct, lambda _, make, **options: make(**options))
+        governed = await subjects(f"http://orders{_PATH}", _governing(registry))
         governor = governor_of(registry)
         await governor.load_guard("stock")
         ours = {name: await _added(plain[name], governed[name], batches) for name in plain}
         if len(governor.state().limits) != 4 or any(x.rejected for x in governor.state().limits):
             raise LoadError(f"the rules were not in force as intended: {governor.state()}")
-        traced = await _subjects(stack, direct, _tracing())
+        traced = await subjects(direct, _tracing())
         theirs = {name: await _added(plain[name], traced[name], batches // 5) for name in plain}
     return [
         Result(
@@ -100,7 +116,7 @@ async def calls(bench: Bench) -> list[Result]:
             notes=[
                 f"{ours[name][0] * 1e6:+.1f} µs on {ours[name][1] * 1e6:.1f} µs",
                 "OpenTelemetry records metrics, samples 1 % and exports nothing",
-                *_OFFSETS.get(name, ()),
+                *_OFFSETS.get(name.removesuffix(" over HTTPS"), ()),
             ],
         )
         for name, wanted_s in _WANTED_S.items()
@@ -123,21 +139,23 @@ async def _added(plain: Once, hooked: Once, batches: int) -> tuple[float, float]
 
 
 async def _subjects(
-    stack: AsyncExitStack, url: str, hook: Callable[[str, Callable[..., Any]], Any]
+    stack: AsyncExitStack, authority: str, url: str, hook: Callable[..., Any]
 ) -> dict[str, Once]:
     """Return one call for each row. `hook` makes the client or application, given its class."""
     import aiohttp
     import httpx
 
-    client = await stack.enter_async_context(hook("httpx", httpx.AsyncClient))
-    blocking = stack.enter_context(hook("blocking httpx", httpx.Client))
+    trust = ssl.create_default_context(cadata=authority)
+    client = await stack.enter_async_context(hook("httpx", httpx.AsyncClient, verify=trust))
+    blocking = stack.enter_context(hook("blocking httpx", httpx.Client, verify=trust))
+    secure_url = url.replace("http:", "https:")
     session = await stack.enter_async_context(hook("aiohttp", aiohttp.ClientSession))
     app = hook("ASGI", lambda: _application)
 
-    async def with_httpx() -> None:
+    async def with_httpx(url: str) -> None:
         (await client.get(url, headers=_HEADERS)).raise_for_status()
 
-    async def with_blocking_httpx() -> None:
+    async def with_blocking_httpx(url: str) -> None:
         blocking.get(url, headers=_HEADERS).raise_for_status()
 
     async def with_aiohttp() -> None:
@@ -145,27 +163,29 @@ async def _subjects(
             await response.read()
 
     return {
-        "httpx": with_httpx,
-        "blocking httpx": with_blocking_httpx,
+        "httpx": partial(with_httpx, url),
+        "blocking httpx": partial(with_blocking_httpx, url),
+        "httpx over HTTPS": partial(with_httpx, secure_url),
+        "blocking httpx over HTTPS": partial(with_blocking_httpx, secure_url),
         "aiohttp": with_aiohttp,
         "ASGI": lambda: app(dict(_SCOPE), _ignore, _ignore),
     }
 
 
-def _governing(registry: ssgovern.Registry) -> Callable[[str, Callable[..., Any]], Any]:
-    def hook(name: str, make: Callable[..., Any]) -> Any:
+def _governing(registry: ssgovern.Registry) -> Callable[..., Any]:
+    def hook(name: str, make: Callable[..., Any], **options: Any) -> Any:
         if name == "ASGI":
             return ssgovern.asgi.govern(make(), registry, service="stock", port=1)
         if name == "aiohttp":
             return ssgovern.aiohttp.session(registry)
         return (ssgovern.httpx.client if name == "httpx" else ssgovern.httpx.blocking_client)(
-            registry
+            registry, **options
         )
 
     return hook
 
 
-def _tracing() -> Callable[[str, Callable[..., Any]], Any]:
+def _tracing() -> Callable[..., Any]:
     from opentelemetry.instrumentation.aiohttp_client import create_trace_config
     from opentelemetry.instrumentation.asgi import OpenTelemetryMiddleware
     from opentelemetry.instrumentation.httpx import HTTPXClientInstrumentor
@@ -179,12 +199,12 @@ def _tracing() -> Callable[[str, Callable[..., Any]], Any]:
         "meter_provider": MeterProvider([InMemoryMetricReader()]),
     }
 
-    def hook(name: str, make: Callable[..., Any]) -> Any:
+    def hook(name: str, make: Callable[..., Any], **options: Any) -> Any:
         if name == "ASGI":
             return OpenTelemetryMiddleware(make(), exclude_spans=["receive", "send"], **providers)
         if name == "aiohttp":
             return make(trace_configs=[create_trace_config(**providers)])
-        client = make()
+        client = make(**options)
         HTTPXClientInstrumentor.instrument_client(client, **providers)
         return client
 
@@ -201,9 +221,14 @@ async def _ignore(*_: object) -> None:
 
 
 _CALLEE = """
-import socket, sys, threading
+import socket, ssl, sys, threading
+
+tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+tls.load_cert_chain("callee.pem")
 
 def serve(connection):
+    if connection.recv(1, socket.MSG_PEEK) == b"\\x16":  # a TLS handshake
+        connection = tls.wrap_socket(connection, server_side=True)
     while connection.recv(65536):
         connection.sendall(b"HTTP/1.1 200 OK\\r\\ncontent-length: 2\\r\\n\\r\\nok")
 

@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import statistics
 import time
-from collections.abc import Callable
+from functools import partial
 
 import ssgovern
 from benchmarks.bench import OURS, Bench, Case
@@ -12,54 +12,54 @@ from benchmarks.cases import node, until
 from benchmarks.fsync import percentile
 from benchmarks.report import Figure, Result
 from ssgovern.capabilities.rules.checking.documents import check_text
-from ssgovern.capabilities.rules.language.matching import compile_match
-from ssgovern.capabilities.rules.language.model import RuleSet
 from ssgovern.capabilities.rules.language.request import PlainRequest
-from ssgovern.capabilities.rules.sdk.following import RuleFeed
+from ssgovern.capabilities.rules.sdk.governor import Governor
+from ssgovern.capabilities.rules.sdk.target import CallTarget
 from ssgovern.capabilities.rules.store import RuleStore
-from ssgovern.model import ServiceKey
 
 _CLIENTS = 1_000
 _SWITCH = "{kind: switch, service: orders, rules: [{name: closed, match: {caller: web}}]}"
 
 
-async def _follow(
-    stack: contextlib.AsyncExitStack, address: str, on_rules: Callable[[RuleSet], None]
-) -> None:
-    """Open one caller's session, and subscribe to the instances and the rules."""
-    registry = await stack.enter_async_context(ssgovern.connect(address))
-    await stack.enter_async_context(registry.subscribe("orders"))
-    feed = RuleFeed(registry, ServiceKey("default", "default", "orders"), on_rules)
-    stack.push_async_callback(feed.close)
-    await feed.start(30.0)
+async def _caller(stack: contextlib.AsyncExitStack, address: str) -> CallTarget:
+    """Open one caller's session, and follow the service as a governed client does."""
+    governor = Governor(await stack.enter_async_context(ssgovern.connect(address)))
+    stack.callback(governor.close)
+    governor.identify("web")
+    return await governor.find("orders")
+
+
+def _all_obey(waiting: list[CallTarget], is_on: bool) -> bool:
+    """Make a call with each waiting caller in turn, and remove the callers that obey the switch."""
+    while waiting:
+        call = waiting[-1].begin(PlainRequest())
+        call.end()
+        if (call.refusal is not None) != is_on:
+            return False
+        waiting.pop()
+    return True
 
 
 async def followers(bench: Bench) -> list[Result]:
     """Measure from the start of `switch` until the last SDK client decides a call by it."""
     count = 100 if bench.quick else _CLIENTS
-    request, is_on = PlainRequest(caller="web"), False
-    obeyed: list[float] = []
+    is_on = False
     delays: list[float] = []
     spent_s: list[float] = []
-
-    def on_rules(rules: RuleSet) -> None:
-        if any(compile_match(each.match)(request) for each in rules.switches) == is_on:
-            obeyed.append(time.perf_counter())
-
     async with node(bench, []) as server, contextlib.AsyncExitStack() as stack:
         address = f"{server.address[0]}:{server.address[1]}"
-        store = RuleStore(await stack.enter_async_context(ssgovern.connect(address)))
+        operator = await stack.enter_async_context(ssgovern.connect(address))
+        await operator.register("orders", host="127.0.0.1", port=1)
+        store = RuleStore(operator)
         await store.publish(check_text(_SWITCH))
-        for _ in range(count):
-            await _follow(stack, address, on_rules)
+        callers = [await _caller(stack, address) for _ in range(count)]
         for _ in range(5 if bench.quick else 100):
             await asyncio.sleep(0.3)
-            obeyed.clear()
             is_on, began = not is_on, time.perf_counter()
             cpu_s = time.process_time()
             await store.set_switch("orders", "closed", on=is_on)
-            await until(lambda: len(obeyed) == count, None)
-            delays.append(obeyed[-1] - began)
+            await until(partial(_all_obey, list(callers), is_on), None)
+            delays.append(time.perf_counter() - began)
             spent_s.append(time.process_time() - cpu_s)
     delays.sort()
     p99 = percentile(delays, 0.99)
