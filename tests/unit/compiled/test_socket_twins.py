@@ -202,7 +202,10 @@ def test_polls_are_postponed_only_once_in_a_row_and_for_a_limited_time(run: Run)
 
 
 def test_a_quiet_heartbeat_renews_the_whole_grant(run: Run) -> None:
-    """That holds for the first grant, for a renewal, and after a drain has shortened the grant."""
+    """That holds for the first grant, for a renewal, and after a drain has shortened the grant.
+
+    After a request, the quiet connection is parked again without waiting for its rare heartbeats.
+    """
     only_follows = native_pb2.HeartbeatRequest(only_follows=True).SerializeToString()
 
     async def body(node: PortNode) -> None:
@@ -220,6 +223,13 @@ def test_a_quiet_heartbeat_renews_the_whole_grant(run: Run) -> None:
                 assert await asyncio.get_running_loop().sock_recv(client.socket, 99) == expected
             assert session.quiet_ms == sessions.quiet_ms > 0
             assert client.is_parked
+        client.socket.sendall(request(MessageType.STATUS, 2))
+        assert await client.answered(1) == [2]
+        await client.beat()
+        for _ in range(client.connection.parked_after_reads - 1):
+            assert not client.is_parked
+            node.server.sweep()
+        assert client.is_parked
 
     run(body)
 

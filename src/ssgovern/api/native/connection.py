@@ -126,8 +126,8 @@ class ConnectionHost(Protocol):
     def leaving(self, connection: NativeConnection) -> None:
         """Abort a connection that has lost its session, if it is still open after a timeout."""
 
-    def idle(self, connection: NativeConnection) -> None:
-        """Handle a connection that has lately sent only heartbeats and applied positions."""
+    def count_idle_read(self, connection: NativeConnection) -> None:
+        """Count a read of only heartbeats and applied positions, and park an idle connection."""
 
     def congested(self, connection: NativeConnection) -> None:
         """Handle a connection whose send buffer is over the limit."""
@@ -194,7 +194,6 @@ class NativeConnection(FrameConnection):
     """The server end of one client connection."""
 
     __slots__ = (
-        "_idle_reads",
         "_output",
         "_output_bytes",
         "_reading",
@@ -205,6 +204,7 @@ class NativeConnection(FrameConnection):
         "descriptor",
         "features",
         "host",
+        "idle_reads",
         "in_flight",
         "nonce",
         "parked_after_reads",
@@ -222,7 +222,7 @@ class NativeConnection(FrameConnection):
 
         It is None for simulated and TLS connections.
         """
-        self._idle_reads = 0
+        self.idle_reads = 0
         """How many reads in a row contained only heartbeats and applied positions."""
         self.parked_after_reads = limits.PARKED_AFTER_READS
         """How many such reads make the connection idle."""
@@ -259,14 +259,14 @@ class NativeConnection(FrameConnection):
     def data_received(self, data: bytes) -> None:
         reads = self.host.reads
         if len(data) > limits.CLIENT_READ_FREE_BYTES or self in reads.waiting:
-            self._idle_reads = 0
+            self.idle_reads = 0
             reads.offer(self, data)
             return
         self.handle(data)
-        self._idle_reads = self._idle_reads + 1 if is_idle_read(data) else 0
-        if self._idle_reads >= self.parked_after_reads:
-            self._idle_reads = 0
-            self.host.idle(self)
+        if is_idle_read(data):
+            self.host.count_idle_read(self)
+        else:
+            self.idle_reads = 0
 
     def keep_alive(self) -> None:
         """Extend the session while this connection waits in the `ReadQueue`."""

@@ -149,6 +149,8 @@ class NativeServer:
         )
         self._strangers: dict[NativeConnection, float] = {}
         self._congested: dict[NativeConnection, tuple[float, int]] = {}
+        self._quiet_unparked: dict[NativeConnection, None] = {}
+        """Quiet connections are read rarely, so each sweep counts as an idle read for them."""
         self._with_output: list[NativeConnection] = []
         self.long_readers: dict[NativeConnection, None] = {}
         self.heartbeats = 0
@@ -239,6 +241,10 @@ class NativeServer:
         """Close connections that sent no hello or stopped reading. Call about once a second."""
         now_ms = self.now_ms()
         self.parking.measure_rate(self.heartbeats, now_ms / 1000.0)
+        quiet, self._quiet_unparked = self._quiet_unparked, {}
+        for connection in quiet:
+            if connection.idle_reads:
+                self.count_idle_read(connection)
         self.access.expire_tokens()
         if self._rights_due:
             self._rights_due = False
@@ -326,6 +332,7 @@ class NativeServer:
         self._strangers.pop(connection, None)
         self._congested.pop(connection, None)
         self.lacking.pop(connection, None)
+        self._quiet_unparked.pop(connection, None)
         self.parking.unpark(connection)
         self._map_followers.remove(connection)
         self._shard_reads.forget(connection)
@@ -349,10 +356,16 @@ class NativeServer:
         self._strangers.pop(connection, None)
         self._strangers[connection] = self.now_ms() + limits.HELLO_TIMEOUT_MS
 
-    def idle(self, connection: NativeConnection) -> None:
+    def count_idle_read(self, connection: NativeConnection) -> None:
         # Never park a connection without a session: it may yet be handed over to the peer acceptor.
-        if connection.session is not None:
+        if connection.session is None:
+            return
+        connection.idle_reads += 1
+        if connection.idle_reads >= connection.parked_after_reads:
+            connection.idle_reads = 0
             self.parking.maybe_park(connection)
+        elif connection.session.quiet_ms:
+            self._quiet_unparked[connection] = None
 
     def congested(self, connection: NativeConnection) -> None:
         self._congested[connection] = (self.now_ms(), connection.outbound_bytes)
