@@ -89,7 +89,8 @@ RULE_DOCUMENT_BYTES_MAX = 64 << 10
 RULE_DOCUMENTS_PER_SERVICE_MAX = 100
 """The most rule documents of one service.
 
-Lanes and the documents for `*` together count as one service.
+Lane documents and documents for all services (`*`) are counted together, as if they belonged to one
+more service.
 """
 RULES_PER_DOCUMENT_MAX = 200
 RULE_DEPTH_MAX = 20
@@ -133,8 +134,8 @@ least one whole service, even if that exceeds the limit.
 # --- a service, a session, a shard --------------------------------------------------------
 INSTANCES_PER_SERVICE_MAX = 100_000
 SERVICE_BYTES_MAX = 60 << 20
-"""Total size of a service's registrations, so that its list fits into one response. Writes that are
-not yet committed may take a service over this limit.
+"""The total size of a service's registrations, limited so that its instance list fits into one
+response. The check does not see uncommitted writes, so a service may exceed the limit.
 """
 INSTANCES_PER_SESSION_MAX = 100_000
 """Instances that one session may own. Each shard enforces the limit separately."""
@@ -180,21 +181,20 @@ the loop.
 SESSION_CLAIM_BATCH_MAX = 2_048
 """Sessions that a new primary adopts per loop iteration, rounded up to whole shards."""
 ENDING_INSTANCES_MAX = 2_048
-"""The most instances of ended sessions that a node removes at once.
+"""The most instances of ended sessions that a node may be removing at the same time.
 
-An instance counts from when the entry that ends its session is proposed until that entry is
-applied. Small entries do not count (see `SMALL_END_INSTANCES_MAX`).
+Removal begins when the node proposes the entry that ends the session, and is over when that entry
+is applied. Small sessions do not count (see `SMALL_END_INSTANCES_MAX`).
 
 At the limit, the node delays ending further large sessions. Otherwise they could stall every copy
 of the shard, because a copy applies all committed entries in one iteration of its event loop.
 """
 SMALL_END_INSTANCES_MAX = 8
-"""`ENDING_INSTANCES_MAX` never delays a session with at most this many instances in a shard."""
-ENDS_RETRIED_MAX = 1024
-"""If a shard rejects the entry that ends a session, the node retries it.
-
-This is the most such retries per tick.
+"""A session with at most this many instances in a shard counts as small. Its end is never delayed
+by `ENDING_INSTANCES_MAX`.
 """
+ENDS_RETRIED_MAX = 1024
+"""How many rejected entries that end a session a node proposes again per tick."""
 EPOCH_STARTS_KEPT = 64
 """A shard remembers the first revision of this many epochs.
 
@@ -236,7 +236,7 @@ SESSIONS_ORDER_MS = 2_000
 
 # --- fair sharing -------------------------------------------------------------------------
 SHARE_TIMES_LEFT = 8
-"""The rule for sharing a bounded resource fairly (see `transport.shares`).
+"""The factor that keeps one client from using up a bounded resource (see `transport.shares`).
 
 A client may hold at most this many times as much as is still free. A single client can therefore
 take at most eight ninths of the total. The rule applies to every limit that is described here as
@@ -252,7 +252,7 @@ HELLO_TIMEOUT_MS = 5_000
 IN_FLIGHT_PER_CONNECTION_MAX = 1024
 """Uncommitted requests per connection. Further requests fail with `OverloadedError`."""
 CLIENT_READ_BUDGET_BYTES = 256 << 10
-"""Client input read per iteration of the event loop. Further reads are queued."""
+"""How much client input a node reads per iteration of the event loop. Further reads are queued."""
 CLIENT_READ_UNCOMMITTED_MAX = 4_096
 CLIENT_READ_PAUSE_MS_MAX = 1_000
 """Backpressure on client input.
@@ -277,10 +277,11 @@ client that sends a request every few seconds is therefore soon no longer parked
 PARKED_HEARTBEATS_PER_POLL = 14
 PARKED_POLL_MS_MIN = 10
 PARKED_POLL_MS_MAX = 60
-"""The period at which a node reads its parked connections.
+"""How often a node reads its parked connections.
 
-The period is the time in which `PARKED_HEARTBEATS_PER_POLL` heartbeats arrive, kept between the
-minimum and the maximum. It is also the longest time that a request waits in a parked socket.
+The interval is the time that it takes for `PARKED_HEARTBEATS_PER_POLL` heartbeats to arrive, but no
+less than the minimum and no more than the maximum. A request waits in a parked socket for up to
+this interval.
 """
 PARKED_POSTPONED_MS_MAX = 200
 """The longest time for which a node leaves parked connections unread while it pushes a change to
@@ -406,15 +407,17 @@ HTTP_WATCHES_MAX = 576
 HTTP_EVENT_STREAMS_MAX = 288
 """The most open event streams; shared among clients.
 
-For each stream, this node keeps one request waiting on every node. Those nodes count all these
-requests as one client's, so this limit must fit into one client's share of `EVENTS_WAITING_MAX`.
+For each stream, this node keeps one request waiting on every node. The other nodes see all these
+requests as coming from a single client. So this limit must not exceed the part of
+`EVENTS_WAITING_MAX` that a single client may use.
 """
 HTTP_DRAINS_MAX = 72
-"""HTTP requests waiting for subscribers to apply a change; shared among clients. Must fit one
-client's share of `AWAIT_APPLIED_MAX`.
+"""The most HTTP requests that wait for subscribers to apply a change; shared among clients.
+
+This limit must not exceed the part of `AWAIT_APPLIED_MAX` that a single client may use.
 """
 HTTP_WAIT_MS = 60_000
-"""Maximum duration of a long poll."""
+"""The longest time for which a long poll may wait."""
 HTTP_WATCH_POLL_MS = 1_000
 """How often a waiting request checks that the node still holds the shard."""
 HTTP_STREAM_BEAT_MS = 10_000
@@ -422,7 +425,9 @@ HTTP_STREAM_BEAT_MS = 10_000
 HTTP_CHANGES_PAUSE_MS = 100
 """Polling interval of a multi-service watch; changes in between are batched."""
 HTTP_CHANGES_TIMEOUT_MS = 2_000
-"""Timeout for fetching changes from one node, so that a slow node cannot hold up the rest."""
+"""How long to wait for one node's changes, so that a slow node cannot delay the changes from the
+other nodes.
+"""
 HTTP_FOLLOWED_MS = 10_000
 """How long an unused subscription is kept for the next long poll."""
 HTTP_POSITION_CHARS_MAX = 8_000
@@ -620,7 +625,9 @@ SHARD_HOLDERS_MAX = 16
 IDENTITY_BYTES_MAX = 32
 """Length of a directory id, boot id or cluster id."""
 CONTROLLER_PASS_MS = 250
-"""Maximum interval between controller passes."""
+"""The longest time between two passes in which the controller examines the cluster and decides what
+to change.
+"""
 CONTROLLER_CONFIRMED_MS = 1_000
 """A controller grants leases only if a majority confirmed its leadership within this time."""
 CONTROLLER_FENCING_MARGIN_MS = 500
@@ -754,7 +761,9 @@ CHECK_INTERVAL_MS_MAX = 7 * 86_400_000
 CHECK_TIMEOUT_MS_DEFAULT = 10_000
 CHECK_TIMEOUT_MS_MAX = 60_000
 CHECK_STREAK_MAX = 100
-"""The most consecutive results that a check may require before its state changes."""
+"""A check can be set to change its state only after several equal results in a row. This is the
+largest number of results that it may require.
+"""
 CHECK_OUTPUT_EVERY_MS = 60_000
 CHECK_OUTPUT_BURST = 5
 """The rate limit for check results that change the output but not the state.
@@ -762,8 +771,8 @@ CHECK_OUTPUT_BURST = 5
 This many are written to the log in a burst; after that, one per `CHECK_OUTPUT_EVERY_MS`.
 """
 CHECK_TAKEOVER_MS = 35_000
-"""A new primary waits at least this long for a TTL report, because clients need time to find the
-new primary.
+"""A new primary waits at least this long before it lets a TTL check expire, because clients need
+time to find the new primary and report to it.
 """
 CHECK_TTL_SLACK_MS = 400
 """Added to a check's time to live, so that a report that has already arrived is processed before
@@ -782,18 +791,21 @@ FOREIGN_PARAMETERS_MAX = 256
 FOREIGN_JSON_DEPTH_MAX = 32
 FOREIGN_TICKET_CHARS_MAX = 512
 FOREIGN_FOLLOWED_MAX = SUBSCRIPTIONS_PER_SESSION_MAX - 1_000
-"""The most services and groups that a node copies for the clients of other registries.
+"""The most services and groups of which a node keeps a local copy, in order to answer clients that
+speak another registry's protocol.
 
 At the limit, the least recently used copy is dropped.
 """
 FOREIGN_GROUPS_MAX = 256
 """Whole groups that one node copies. Each costs a subscription on every node."""
 FOREIGN_UNUSED_MS = 240_000
-"""How long a copy is kept without a read."""
+"""How long a node keeps its local copy of a service or group that nobody reads."""
 FOREIGN_LOAD_MS = 4_000
 """How long the first read of a service or group waits for its lists."""
 FOREIGN_OWN_WRITE_MS = 1_000
-"""How long a read waits for this node's copy to include a write made through the same node."""
+"""How long a read waits for a write that was made through this node to appear in the node's local
+copy of the service.
+"""
 FOREIGN_CLOCK_AHEAD_MS = 60_000
 """How far the clock of another node may be ahead of this one's."""
 
@@ -801,18 +813,22 @@ FOREIGN_CLOCK_AHEAD_MS = 60_000
 CONSUL_WAIT_MS_DEFAULT = 300_000
 CONSUL_WAIT_MS_MAX = 600_000
 CONSUL_LAG_MS = 250
-"""How long a request waits for this node's copy to show a change made through another node."""
+"""How long a request waits for a change that was made through another node to appear in this node's
+local copy.
+"""
 CONSUL_PAUSE_MS = 100
 """How long a blocking query on all services pauses after a change that did not affect its response.
 """
 CONSUL_RENDERED_MAX = 16
-"""Encoded responses cached per service or list. Each belongs to a different query."""
+"""How many encoded responses are cached for one service or list, one for each distinct query."""
 CONSUL_ENTRIES_CACHED = 8_192
 """How many instances have their Consul documents cached, so that only changed instances are encoded
 again.
 """
 CONSUL_EXPECTED_MAX = 4_096
-"""New registrations that a node remembers until its copy shows them."""
+"""How many new registrations a node remembers while they have not yet appeared in its local copy of
+the services.
+"""
 CONSUL_FILTER_CHARS_MAX = 2_048
 CONSUL_FILTER_DEPTH_MAX = 16
 CONSUL_KEY_CHANGES_KEPT = 4_096
@@ -871,7 +887,7 @@ NACOS_SUBSCRIPTIONS_MAX = 10_000
 It also limits the items of one long poll.
 """
 NACOS_RENDERINGS_MAX = 8
-"""Encoded variants of one service's list that a node keeps."""
+"""How many different encodings of one service's instance list a node caches."""
 NACOS_PAGE_MAX = 500
 """Items or versions on one page."""
 NACOS_PAGE_BYTES_MAX = 32 << 20
@@ -886,19 +902,23 @@ again when it is next called.
 EXTERNAL_HOSTS_MAX = 256
 """Like `CALLED_SERVICES_MAX`, but for host names that are not services."""
 LIMIT_KEYS_MAX = 10_000
-"""Per-key counters of one limit rule with `by`. Beyond it, the least recently used is dropped."""
+"""How many keys have a counter in one limit rule that counts per key (`by`). Beyond this number,
+the least recently used counter is dropped.
+"""
 LIMIT_KEY_CHARS_MAX = 128
-"""Length of a counter's key under a limit with `by`. A longer key is replaced by its hash."""
+"""The longest key of a counter in a limit rule that counts per key (`by`). A longer key is replaced
+by its hash.
+"""
 BULKHEAD_WAITING_MAX = 1_000
-"""Calls that wait for a place under one key. Further ones are rejected."""
+"""How many calls may wait for a free place in one bulkhead, per key. More calls are rejected."""
 METHOD_BREAKERS_MAX = 1_000
-"""Per-method breakers under one breaker rule. At the limit, only the most recently opened breakers
-are kept, up to half of the limit.
+"""The most per-method breakers under one breaker rule. When the limit is reached, all are dropped
+except the most recently opened ones, which may fill at most half of the limit.
 """
 CALL_SERIES_MAX = 10_000
 CALL_SERIES_PER_CALLEE_MAX = 1_000
-"""Histograms of calls, in total and per callee. Calls that would need a further histogram are
-counted under `{other}`.
+"""The most histograms of calls, in total and per callee. A call that would need another histogram
+is counted under `{other}`.
 """
 ROUTE_CHARS_MAX = 128
 BAGGAGE_CHARS_MAX = 8_192
@@ -947,11 +967,13 @@ replaced by the time of arrival.
 TELEMETRY_SKEW_MS = 30_000
 """The times in a report are corrected if the sender's clock is off by more than this."""
 TELEMETRY_SERVICE_NAMES_MAX = 5_000
-"""Kinds of calls stored per service and day. Beyond the limit, new routes are stored as `(other)`.
-At twice the limit, new peers are too.
+"""How many kinds of calls are stored per service and day. Beyond this limit, a new route is stored
+under the name `(other)`. Beyond twice the limit, a new peer is also stored as `(other)`.
 """
 TELEMETRY_NAMES_MAX = 200_000
-"""Kinds of calls that a collector stores per day. Sampled series have the same limit."""
+"""How many kinds of calls a collector stores per day. The same limit applies to the number of
+series of samples.
+"""
 TELEMETRY_RECEIPTS_MAX = 200_000
 """How many reporters a collector remembers in order to detect duplicate requests.
 
@@ -961,7 +983,7 @@ TELEMETRY_JOINED_SPANS_MAX = 100_000
 """Recent spans that are remembered to find out which service is behind an address."""
 TELEMETRY_QUERY_MS = 10_000
 TELEMETRY_QUERIES_MAX = 32
-"""Queries that run or wait, in one collector or one node."""
+"""The most queries that may be running or waiting in one collector, or in one node."""
 TELEMETRY_ROWS_MAX = 100_000
 """Rows that one query may read from a store."""
 TELEMETRY_RESULTS_MAX = 1_000
@@ -979,18 +1001,20 @@ Further answers fail with `OverloadedError`.
 """
 TELEMETRY_COLLECTORS_MAX = 64
 TELEMETRY_TOTALS_MAX = 5_000
-"""Histograms that a collector keeps for Prometheus. Its loss counters have the same limit."""
+"""How many histograms a collector keeps for Prometheus. The same limit applies to the number of its
+counters of lost data.
+"""
 TELEMETRY_FORWARD_BYTES_MAX = 32 << 20
 """Total size of requests waiting to be forwarded. Further ones are dropped and counted."""
 TELEMETRY_SPAN_NAMES_MAX = 5_000
 TELEMETRY_SUBSCRIPTIONS_MAX = 10_000
-"""To draw the topology's dotted edges, a node reads at most this many subscriptions and this many
-instances.
+"""The most subscriptions, and the most instances, that a node reads to find out which services
+subscribe to which. The topology page draws these relations as dotted edges.
 """
 TELEMETRY_PAGE_WAIT_MS = 2_000
 """How long loading a console page waits for the collectors."""
 TELEMETRY_PAGE_TEXT_BYTES_MAX = 150_000
-"""The most text sent by services, such as log lines, that one list on a console page shows.
+"""How many bytes of text from services, such as log lines, one list on a console page may show.
 
 The rest goes to the next page.
 """
@@ -1031,9 +1055,10 @@ Further alarms are evaluated, but not listed.
 ALARMS_OPEN_MAX = 500
 """Alarms that have fired and are not resolved. Further ones stay pending."""
 ALARMS_RULES_LISTED_MAX = 2_000
-"""The most rules that the ledger lists.
+"""The most alarm rules that the ledger lists.
 
-Rules with a problem are preferred, and unlisted rules still run.
+If there are more, the rules with a problem are listed first. Rules that are not listed are still
+evaluated.
 """
 ALARMS_HOLDS_MAX = 500
 """The most switches that alarms keep turned on.
@@ -1058,7 +1083,8 @@ REPORT_INBOX_MAX = 2_048
 dropped.
 """
 REPORT_SPANS_MAX = 2_048
-"""Unsent spans of a service, counted separately for sampled and other spans.
+"""The most spans of one service that wait to be sent. The limit applies separately to spans that
+were sampled and to those that were not.
 
 Beyond it, the oldest are dropped.
 """
@@ -1067,7 +1093,8 @@ REPORT_SAMPLES_MAX = 4_096
 REPORT_INTERVALS_MAX = 90
 REPORT_KINDS_MAX = 12_000
 REPORT_CELLS_MAX = 100_000
-"""The most intervals, histograms and cells of unsent call counts.
+"""Limits on the call counts that a process has not sent yet: the number of intervals, of
+histograms, and of histogram cells.
 
 Beyond these limits, intervals are merged.
 """
@@ -1094,7 +1121,9 @@ is long enough to cover a client's pause between two attempts to connect.
 QUOTA_ASK_MS = 20
 """How long a call waits for the primary under a limit that is too small to divide."""
 QUOTA_SWITCH_MS = 10
-"""If the primary has not answered after this long, the client asks another node, the stand-in."""
+"""If the primary has not answered after this long, the client asks another node that holds the
+shard. That node, the stand-in, counts calls in the primary's place.
+"""
 QUOTA_REPORTS_MAX = 256
 """The number of shared limits that one report may cover."""
 QUOTA_HOLDERS_MAX = 100_000
@@ -1110,7 +1139,8 @@ QUOTA_COUNTERS_MAX = 200_000
 Beyond it, the service with the most counters loses its oldest one.
 """
 QUOTA_CEILINGS_MAX = 256
-"""The most counters per node that enforce a ceiling, by remembering the times of recent calls.
+"""The most counters per node that remember the times of recent calls, which they need to enforce a
+ceiling on the number of calls.
 
 Beyond it, the least recently used counter forgets these times.
 """

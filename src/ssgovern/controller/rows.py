@@ -53,9 +53,9 @@ class PlacementRow:
     in_sync: tuple[NodeId, ...] = ()
     eligible: tuple[NodeId, ...] = ()
     incoming: NodeId = NOBODY
-    """The target of a move, which is catching up."""
+    """The node to which a copy of the shard is being moved, and which is catching up."""
     outgoing: NodeId = NOBODY
-    """The source of a move, whose copy is dropped once `incoming` is in sync."""
+    """The node from which a copy is being moved. Its copy is dropped once `incoming` is in sync."""
     successor: NodeId = NOBODY
     """The target of a hand-over, promoted when the primary resigns."""
 
@@ -195,7 +195,9 @@ def handover_begun(row: PlacementRow, successor: NodeId) -> PlacementRow:
 
 
 def handover_cancelled(row: PlacementRow) -> PlacementRow:
-    """Cancel a hand-over. The new row version invalidates a late resignation."""
+    """Cancel a hand-over. If the primary's resignation still arrives, it is rejected, because it
+    names the previous row version.
+    """
     return replace(row, version=row.version + 1, successor=NOBODY)
 
 

@@ -100,8 +100,9 @@ class Leader:
         if log.config_index > log.commit or log.config.is_joint:
             return Refusal.CHANGE_IN_PROGRESS
         if log.commit < self.term_start:
-            # Until an entry of this term commits, an earlier leader's membership change may still
-            # be uncommitted (Ongaro's fix).
+            # Until an entry of this term commits, a membership change by an earlier leader may
+            # still be uncommitted, so no new change may start. Ongaro added this rule to Raft as a
+            # fix.
             return Refusal.TERM_NOT_COMMITTED
         return None
 
@@ -122,8 +123,8 @@ class Leader:
         return peer.match + self._state.settings.caught_up_entries >= self._state.log.last_index
 
     def read(self, context: object) -> None:
-        # Our commit index may lag behind earlier leaders' until this term's first entry commits, so
-        # the read waits for that entry.
+        # Until the first entry of this term commits, our commit index may be lower than that of an
+        # earlier leader. So the read also waits for that entry.
         self.reads.ask(max(self._state.log.commit, self.term_start), context)
         self._needs_flush = True
 
@@ -180,7 +181,8 @@ class Leader:
             self._send_heartbeats()
 
     def lease_ticks_left(self) -> int:
-        """Return the number of ticks for which a majority will still reject other candidates.
+        """Return the remaining ticks of the leader's lease, during which a majority of voters will
+        refuse to vote for another node.
 
         The lease counts from when the acknowledged heartbeats were sent. The result must not be
         relied on once a leadership transfer has started.
@@ -209,7 +211,11 @@ class Leader:
         self._release_reads()
 
     def _commit_within(self, peer: FollowerProgress) -> int:
-        """Return the commit index, capped at `peer.match`: beyond it, the two logs may differ."""
+        """Return the commit index to send to a follower.
+
+        It is capped at `peer.match`, because beyond that index the follower's log may differ from
+        ours.
+        """
         return min(self._state.log.commit, peer.match)
 
     # --- responses -------------------------------------------------------------------------

@@ -44,7 +44,10 @@ class Snapshot(NamedTuple):
 
 
 class PreVote(NamedTuple):
-    """Asks whether the target would vote in `term`. The target changes no state (thesis 9.6)."""
+    """Asks whether the target would vote for the sender in `term`.
+
+    The target changes no state when it answers (Ongaro's thesis, section 9.6).
+    """
 
     cluster: bytes
     source: NodeId
@@ -156,7 +159,10 @@ class SnapshotPiece(NamedTuple):
 
 
 class SnapshotAnswer(NamedTuple):
-    """Requests the piece at byte `offset`. A complete snapshot gets an `AppendAnswer` instead."""
+    """A follower's response to a snapshot piece, which asks for the next piece, at byte `offset`.
+
+    Once the snapshot is complete, the follower sends an `AppendAnswer` instead.
+    """
 
     cluster: bytes
     source: NodeId

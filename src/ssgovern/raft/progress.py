@@ -53,7 +53,7 @@ class FollowerProgress:
         self.acked_tick = now
         """The tick at which the leader sent the latest heartbeat that the follower answered."""
         self.round = 0
-        """The last heartbeat round that the follower answered."""
+        """The number of the last heartbeat round that the follower answered."""
         self.snapshot: Snapshot | None = None
         self.offset = 0
 

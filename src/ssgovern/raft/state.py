@@ -45,7 +45,7 @@ class RaftSettings(NamedTuple):
     snapshot_chunk_bytes: int = limits.SNAPSHOT_CHUNK_BYTES
     uncommitted_bytes_max: int = limits.UNCOMMITTED_BYTES_MAX
     caught_up_entries: int = 64
-    """The maximum lag at which a learner may become a voter."""
+    """A learner may become a voter only if it is at most this many entries behind the leader."""
 
 
 class Refusal(StrEnum):

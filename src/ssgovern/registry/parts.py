@@ -53,8 +53,9 @@ class Part(Topics[Topic[Any]]):
     def update_companion(self, topic: Topic[Any]) -> None:
         """List a linked topic under its service only while the topic has documents.
 
-        The link from the topic stays, as does an empty list: a client that was away still needs
-        both to apply the deletion in order.
+        When the topic becomes empty, its own link to the service is kept, and so is the service's
+        entry, even if it lists no topic. A client that was disconnected needs both to apply the
+        deletion in the right order.
         """
         for service in self.companions.get(topic.key, ()):
             if topic.documents:

@@ -201,9 +201,9 @@ class ReplicaLog:
                 return effects
         self._story.append(f"snapshot at {position} replaces {self.log!r}")
         if self._pending:
-            # Write the promise to reject older epochs again. It may be part of a pending write that
-            # can still fail. Installing the snapshot clears `_pending`, so such a failure could no
-            # longer be rolled back.
+            # Our promise to reject older epochs may be in a pending write, which can still fail.
+            # Installing the snapshot clears `_pending`, after which such a failure could not be
+            # rolled back. So write the promise again.
             self._promised = self._pending[0].promised
             effects = self._adopt(self.epoch)
         self.log.reset(position)

@@ -55,9 +55,10 @@ from ssgovern.wire.records import Record
 
 STORY_LINES = 32
 _CATCH_UP_RETENTION_FACTOR = 16
-"""Factor by which log retention may grow for a lagging replica."""
+"""A primary may keep this many times more log than usual while a replica catches up."""
 _COMMIT_REPEAT_TICKS = 2
-"""Ticks until a commit position is sent again, if it was sent in a run without entries.
+"""After a commit position was sent on its own, in a run without entries, it is sent again after
+this many ticks.
 
 Waiting two ticks ensures that at least one whole tick interval passes. A busy shard sends new
 entries within that time, and so never needs to repeat the position.
@@ -84,7 +85,9 @@ class ReplicationSettings(NamedTuple):
     """A member that lags for longer than this is removed from the in-sync set."""
     snapshot_ticks_max: int = 20
     catch_up_ticks_max: int = 120
-    """The log stops keeping extra entries for a replica that is silent for more ticks than this."""
+    """The log keeps extra entries for a replica that is catching up, but only until the replica has
+    been silent for more than this many ticks.
+    """
     retains: bool = True
     """Whether to keep entries in the `ShardLog`. False only if there can never be a replica."""
 
@@ -504,8 +507,9 @@ class ReplicatedPrimary:
         for progress in self._progress.values():
             progress.on_tick(self._settings.snapshot_ticks_max)
             if self._pending_change is None and self._is_outdated(progress):
-                # Probe the replica to learn its new session. Without a probe, a replica that has
-                # all entries would get no append to respond to.
+                # Reset the progress, so that a probe is sent and the response reveals the replica's
+                # new session. Otherwise a replica that has all entries would get no append to
+                # respond to.
                 progress.reset(progress.node_epoch, self.tail)
             self._send_to(progress, effects)
         desired = self._desired_in_sync(now_ms)
@@ -723,7 +727,9 @@ class ReplicatedPrimary:
         )
 
     def _is_outdated(self, progress: ReplicaProgress) -> bool:
-        """Whether an out-of-sync replica last responded in a session that has ended."""
+        """Whether a replica is outside the in-sync set, and its last response came from a node
+        session that has since ended.
+        """
         return (
             progress.confirmed
             and all(member.node != progress.node for member in self.in_sync)

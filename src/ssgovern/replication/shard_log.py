@@ -20,7 +20,9 @@ def _epoch_of(entry: LogItem) -> int:
 
 
 class ShardLog:
-    """The entries after `base`, the position of the last compacted entry."""
+    """One shard's log in memory. It holds the entries after `base`, which is the position of the
+    last compacted entry.
+    """
 
     __slots__ = ("_entries", "base", "shard")
 

@@ -81,8 +81,9 @@ class Principal:
         self.implied: dict[str, Reach] = {}
         """The rights that follow implicitly from the granted rights (`Capability.implied_rights`).
 
-        They are not merged into `somewhere`, because they must not satisfy `check_somewhere`. If
-        they did, a query for other services would get an empty result instead of being denied.
+        They are kept apart from `somewhere`, so that `check_somewhere` ignores them. Otherwise a
+        caller who has only an implied right would pass that check, and a query for other services
+        would get an empty result instead of being denied.
         """
         self.expires_at_ms = 0
         self.refusal = ""
@@ -359,13 +360,15 @@ class Access:
         *,
         under: tuple[str, str] = ("", ""),
     ) -> Reach | None:
-        """Return the topics that a principal may read, or None for all.
+        """Return the topics that a principal may read, or None if it may read all.
 
-        The result covers only the capability that `group` belongs to. If another node forwards the
-        request for a client, `asked` holds the topics that this client may access, as in `reach`.
+        The result covers only the capability that `group` belongs to.
 
-        `under` is the namespace and name prefix that the request asks for. If one of the
-        principal's implied rights covers all such names, the result is None.
+        If another node forwards the request for a client, `asked` holds the topics that this client
+        may access (see the method `reach`).
+
+        `under` is the namespace and name prefix that the request asks for. The result is also None
+        if one of the principal's implied rights covers all names with that prefix.
         """
         capability, plain = split_group(group)
         action, (namespace, prefix) = TO_READ.get(capability, ADMIN), under

@@ -158,4 +158,4 @@ class Audit:
 
 
 def _ignore(_entry: native_pb2.AuditEntry) -> None:
-    """The default `on_entry`, for an audit without a file."""
+    """Do nothing. This is the default `on_entry`, used when the audit is not written to a file."""

@@ -57,8 +57,8 @@ def read_changes(
         if instances >= limits.CHANGES_INSTANCES_MAX or looked_at >= limits.CHANGES_SCAN_MAX:
             break
         state = registry.state_at(shard)
-        # If the capability has no state in this shard, treat the shard as having no topics. Any
-        # topics that the client has cached for this shard must have come from a different log.
+        # If the capability has no state in this shard, treat the shard as having no topics. If the
+        # client has cached topics for this shard all the same, they came from a different log.
         topics = state.topics_like(pattern) or Topics[Topic[Any]]()
         changed = state.changed_since(topics, position)
         if changed is None:
@@ -70,8 +70,9 @@ def read_changes(
             if pattern.matches(topic.key) and (reach is None or reach.matches(topic.key)):
                 change = _change_of(state, topic.key, position)
                 found.services.append(change)
-                # The limit counts instances, but one document, such as a configuration item, can be
-                # as large as many instances. So each KiB counts as one more instance.
+                # The size limit of a response is a number of instances. But one document, such as a
+                # configuration item, can be as large as many instances, so count each KiB as one
+                # more instance.
                 instances += 1 + sum(1 + (len(each) >> 10) for each in change.upserted)
         found.told[shard] = max(position, state.position)
     return found

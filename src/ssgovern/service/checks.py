@@ -95,7 +95,10 @@ def pattern(message: native_pb2.Pattern) -> Pattern:
 
 
 def reach(patterns: Sequence[model_pb2.ServiceKey]) -> Reach | None:
-    """Return the services that the client of a forwarding node may access; None means all."""
+    """Validate and decode the service patterns that a node sends along when it forwards a request.
+
+    They name the services that the original client may access. None means all services.
+    """
     if len(patterns) > limits.REACH_PATTERNS_MAX:
         raise LimitExceededError(
             f"a reach of {len(patterns)} patterns: at most {limits.REACH_PATTERNS_MAX} are allowed",
@@ -118,9 +121,9 @@ def registered(
 ) -> InstanceToRegister:
     """Validate an instance and return its registration record.
 
-    Fills in a missing id and overwrites `lease_ms`. Unusable hosts such as 0.0.0.0 are accepted
-    here. They are rejected only if the instance is new, which the `hosts` module checks.
-    `admit_checks` is called for an instance with health checks.
+    Fills in a missing id and overwrites `lease_ms`. Calls `admit_checks` if the instance has health
+    checks. This function accepts unusable hosts such as 0.0.0.0. The `hosts` module rejects them,
+    but only for new instances.
     """
     host = message.host
     if host[:1] == "[":

@@ -15,7 +15,9 @@ from ssgovern.registry.topics import TopicChange
 
 
 class Directories:
-    """Holds the topic directory of each capability. The registry's is stored under the name ""."""
+    """Holds each capability's directory of topics, by capability name. The directory of the
+    registry's services has the empty name.
+    """
 
     def __init__(self, states: Iterable[ShardState]) -> None:
         self._by_name: dict[str, Directory] = {}
@@ -27,7 +29,7 @@ class Directories:
             self._named(name).fill(keys)
 
     def like(self, group: str) -> Directory:
-        """Return the directory of the capability that a group belongs to."""
+        """Return the directory that lists the keys of the capability to which `group` belongs."""
         return self._named(split_group(group)[0])
 
     def replace(self, before: ShardState, state: ShardState) -> None:

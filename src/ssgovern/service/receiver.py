@@ -1,4 +1,4 @@
-"""A subscriber's connection, as `push` and `applied` see it."""
+"""The interface to a subscriber's connection that the modules `push` and `applied` use."""
 
 from __future__ import annotations
 

@@ -31,7 +31,9 @@ class SearchText:
         self._host = host
         self._port = int(port) if port else 0
         self.bytes = host.encode()
-        """Bytes for a quick first test: the lowercased encoding of every match contains them."""
+        """The search text without its port, for a quick first test: an encoded instance can match
+        only if it contains these bytes after lowercasing.
+        """
         self._is_address = _is_address(host)
         # Match an IP address only as a whole: 10.0.0.5 must not find 10.0.0.50 or 110.0.0.5.
         whole = rf"(?<![0-9.]){re.escape(self.text)}(?![0-9])" if self._is_address else ""

@@ -75,10 +75,10 @@ class RecoveryProgress(NamedTuple):
 class WalSegment:
     """A WAL segment that has not been released.
 
-    For each shard with entries or cut records in this segment, `last` holds the position at which
-    the shard's log ends after those records. Any higher revisions in the segment were truncated or
-    replaced. The shard stops needing the segment once it has a snapshot of the same log at or after
-    that position.
+    `last` has an item for each shard that has entries or cut records in this segment. The item is
+    the position at which the shard's log ended after those records were written. If the segment
+    holds higher revisions of the shard, they were truncated or replaced. So the shard no longer
+    needs the segment once it has a snapshot of the same log at or after that position.
     """
 
     sequence: int
@@ -111,7 +111,9 @@ class LogState:
     end_lsn: int = 0
     synced_lsn: int = 0
     proven_lsn: int = 0
-    """The highest synced LSN recorded in the log, up to which recovery can prove durability."""
+    """The highest LSN that a record in the log states to have been synced. Recovery can prove that
+    the log is durable up to here.
+    """
     is_closed: bool = False
     """Whether the last segment was left by an earlier process.
 
@@ -211,7 +213,8 @@ class WalRecovery:
         state, kept = self._state, self._kept
         kept_from = state.end_lsn - self._kept_bytes
         if kept_from == state.segments[-1].base_lsn:
-            # Replace a small segment, so that frequent restarts do not pile up segments.
+            # The whole last segment is small enough to be copied, so replace it with the copy.
+            # Otherwise frequent restarts would pile up small segments.
             await open_segment(self._disk, state, tail=kept, replace_last=True)
             return
         while kept and kept_from + len(kept[0]) <= state.proven_lsn:

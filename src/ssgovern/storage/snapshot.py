@@ -239,7 +239,8 @@ def listed_shards(disk: Disk, identity: bytes) -> list[int]:
 async def remove_snapshots(disk: Disk, shard: int, *, but: LogPosition | None = None) -> None:
     """Durably remove a shard's snapshots, except the one at position `but`.
 
-    The cut record that restarts the shard must already be in the WAL. Raises StorageFailedError.
+    Before this call, the WAL must already hold the cut record, which starts the shard's log again.
+    Raises StorageFailedError.
     """
     names = [(name, snapshot_named(name)) for name in disk.names()]
     gone = [name for name, parsed in names if parsed and parsed[0] == shard and parsed[1] != but]

@@ -45,7 +45,8 @@ def marks_of(paths: Iterable[str]) -> Marks:
 def dialling_context(ca: str | None, shown: OwnCertificate | None) -> ssl.SSLContext:
     """Return a client context that verifies the server's name and certificate.
 
-    `ca` defaults to the system's CAs. `shown` is the optional client certificate.
+    `ca` defaults to the system's CAs. `shown` is the certificate that the client presents to the
+    server, if any.
     """
     if ca is not None:
         _check_pem("ca", ca, _CERTIFICATE)

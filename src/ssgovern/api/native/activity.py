@@ -85,7 +85,9 @@ class ActivityRequests:
             )
 
     def _poll(self, left: deque[_EventPoll]) -> None:
-        """Check the remaining long polls, yielding to the event loop after each scan of events."""
+        """Check the long polls in `left` for new events. After each scan of the events, yield to
+        the event loop.
+        """
         now_ms = self._loop.time() * 1000.0
         while left:
             waiting = left.popleft()

@@ -37,7 +37,9 @@ class MapFollowers(Generic[F]):
         self._placement = placement
         self._sent: dict[F, int] = {}
         self._encoded: dict[int, tuple[int, bytes]] = {}
-        """Cached (resulting version, encoded update) pairs, keyed by starting version."""
+        """A cache of encoded updates. It maps the version that an update starts from to the version
+        that it leads to and its bytes.
+        """
         self._wake = asyncio.Event()
 
     def __len__(self) -> int:

@@ -233,7 +233,9 @@ class NativeServer:
             connection.flush()
 
     def postpone_idle_reads(self) -> AbstractContextManager[None]:
-        """Leave parked connections unread during a block, for a limited time."""
+        """Return a context manager that stops reading parked connections while its block runs, but
+        only for a limited time.
+        """
         interval_ms = self._hello.heartbeat_interval_ms
         return self.parking.postponed(min(limits.PARKED_POSTPONED_MS_MAX, interval_ms / 5))
 

@@ -52,7 +52,9 @@ _logger = logging.getLogger("ssgovern.checks")
 _TICK_MS = 250.0
 _USUAL_LATENESS_MS = 100.0
 _LONG_STALL_MS = 2_000.0
-"""After an event loop stall this long, clients may have disconnected, so TTL timers restart."""
+"""If the event loop stalls for this long, the timers of TTL checks are restarted, because clients
+may have disconnected and been unable to report.
+"""
 _LOOKUP_S = 2.0
 
 _CheckName = tuple[ServiceKey, str, str]
@@ -135,9 +137,11 @@ class CheckService:
         self._registry.placement.check_read(shard_of(*key), replica_too=False)
 
     async def admit(self, instance: model_pb2.Instance, origin: str) -> None:
-        """Validate a client's checks and record their origin. Raises if a target is not allowed.
+        """Validate an instance's health checks, and record in them where the registration came
+        from.
 
-        A name that does not resolve now is accepted: each probe resolves and checks it again.
+        Raises if a check's target is not allowed. A host name that does not resolve now is
+        accepted, because each probe resolves and checks it again.
         """
         policy = self._registry.check_policy
         admit_checks(instance, origin, policy, self._registry.placement.rules)
@@ -183,9 +187,9 @@ class CheckService:
             output = ""
         result = CheckResult(request.state, output)
         is_new = self.timetable.on_report((key, instance_id), check, result, self._now_ms())
-        # If an earlier change, such as an expiry, is still uncommitted, log this report even if it
-        # repeats the committed result. Otherwise the earlier change would override this newer
-        # report.
+        # A report that repeats the committed result normally needs no log entry. But it does if an
+        # earlier change, such as an expiry, is still uncommitted. Otherwise that change would
+        # override this newer report.
         if is_new or (key, instance_id, check_id) in self._in_flight:
             return entry.encoded, CheckChange(key, instance_id, check_id, 0, result)
         return entry.encoded, None

@@ -210,7 +210,9 @@ def _reveal_or_mask(
     *,
     requested: bool,
 ) -> None:
-    """Decrypt a secret version in place, or remove its content if that was not requested."""
+    """Prepare a secret version for a response, in place: decrypt its content if the content was
+    requested, and otherwise remove it.
+    """
     if not version.secret:
         return
     if requested:

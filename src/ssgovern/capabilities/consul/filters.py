@@ -27,9 +27,9 @@ _TRUTH = dict.fromkeys(("true", "t", "1"), True) | dict.fromkeys(("false", "f", 
 
 
 def compile_filter(text: str, sample: Mapping[str, object]) -> Predicate:
-    """Compile an expression for documents like `sample`, whose lists must not be empty.
+    """Compile a filter expression for documents that have the same structure as `sample`.
 
-    Raises InvalidArgumentError.
+    Every list in `sample` must have an element. Raises InvalidArgumentError.
     """
     if len(text) > limits.CONSUL_FILTER_CHARS_MAX:
         _reject(f"it is longer than {limits.CONSUL_FILTER_CHARS_MAX} characters")
@@ -138,7 +138,9 @@ class _FilterParser:
         return path
 
     def _selected(self, path: list[str], operator: str, kinds: tuple[type, ...]) -> object:
-        """Return the sample's value for a selector, which must be of one of these kinds."""
+        """Return the value that a selector picks from the sample document. The expression is
+        rejected unless the value's type is in `kinds`.
+        """
         value: object = self._sample
         for name in path:
             value = value[0] if isinstance(value, list) else value

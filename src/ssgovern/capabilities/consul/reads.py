@@ -91,9 +91,9 @@ class ServiceReads:
             if query.is_over:
                 return self._response(followed, body, index)
             if index < query.index:
-                # The client's index is higher than ours, perhaps because this node's copy lags, so
-                # wait briefly. If the copy does not catch up, the client's index is from another
-                # cluster, and the client receives our lower index.
+                # The client's index is higher than ours. This node's copy may be lagging, so wait
+                # briefly. If the copy does not catch up, we assume that the index came from another
+                # cluster, and answer with our lower index.
                 query.shorten(limits.CONSUL_LAG_MS)
             await self._equals.wait(kind, query, followed.changed)
             if followed.watch.error is not None:
@@ -145,7 +145,8 @@ class ServiceReads:
             await self._equals.wait(kind, query, _next_change(followed, pause=not is_first))
 
     def _response(self, followed: Followed, body: bytes, index: int) -> Response:
-        # Ignore brief staleness, which also occurs when a subscription starts or moves.
+        # Report a copy as current if it has been stale only briefly, because that also happens
+        # whenever a subscription starts or moves to another node.
         since_ms = followed.watch.stale_since_ms
         stale_ms = 0 if since_ms is None else self._context.backend.runtime.wall_ms() - since_ms
         is_current = stale_ms < limits.FOREIGN_LOAD_MS

@@ -28,7 +28,9 @@ class ServiceName(NamedTuple):
 
 
 class OtherName(NamedTuple):
-    """A name in one of the two domains that stands for no service."""
+    """A name that is in one of the two domains that this port serves, but is not a
+    service's name.
+    """
 
     domain: str
     exists: bool
@@ -63,7 +65,8 @@ def _ours(labels: list[str]) -> ServiceName | OtherName:
 
 
 def _of_consul(labels: list[str]) -> ServiceName | OtherName:
-    # A datacenter may follow `service`. There is only one, so its name does not matter.
+    # The label `service` may be followed by a datacenter's name. Drop that name, because we have
+    # only one datacenter.
     if labels[-1:] != ["service"]:
         labels = labels[:-1]
     if len(labels) < 2 or labels[-1] != "service":

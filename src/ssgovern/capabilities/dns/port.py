@@ -1,7 +1,8 @@
 """The DNS port, over UDP and TCP.
 
-Invariants: the queries that wait for a copy, the connections and their buffers are all bounded; a
-connection without a query for some seconds is closed (RFC 7766, 6.2.3).
+Invariants: there are limits on the number of queries that wait for a service's instance list, on
+the number of connections, and on their buffers. A connection is closed after some seconds without a
+query (RFC 7766, 6.2.3).
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ _WAITING_MAX = 1_024
 """How many queries may wait for a group to load. Further queries get SERVFAIL."""
 _WORKERS = 16
 _CONNECTIONS_MAX = 512
-"""At this limit, a new connection evicts the one that has been idle longest."""
+"""The most TCP connections. At the limit, a new one evicts the one that has been idle longest."""
 _IDLE_S = 10.0
 _UNSENT_BYTES_MAX = 256 << 10
 """Send buffer limit: above it, UDP responses are dropped and a TCP connection is closed."""
@@ -161,7 +162,7 @@ def _udp_socket(host: str, port: int) -> socket.socket:
     bound = socket.socket(socket.AF_INET6 if is_v6 else socket.AF_INET, socket.SOCK_DGRAM)
     try:
         if is_v6:
-            # IPv4 gets a separate socket, as with TCP.
+            # Accept only IPv6 on this socket. IPv4 gets a socket of its own, as it does for TCP.
             bound.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
         bound.bind((host, port))
     except OSError:

@@ -1,8 +1,8 @@
 """Answers DNS queries from the node's copy of the services.
 
 DNS ignores case, so whole groups are followed and indexed by lower-case names. Invariants: only an
-existing group is followed, so arbitrary names cost no memory; while no copy is reachable the answer
-is SERVFAIL, never a negative one that resolvers would cache.
+existing group is followed, so arbitrary names cost no memory. While no copy of the data is
+reachable, the answer is SERVFAIL. It is never "no such name", because resolvers would cache that.
 """
 
 from __future__ import annotations
@@ -115,7 +115,9 @@ class Resolver:
         )
 
     async def answer_later(self, query: DnsQuery, *, over_tcp: bool) -> bytes:
-        """Follow the group in a query's name, then return the response."""
+        """Answer a query for a group that is not loaded yet: start following the group, wait for
+        its services, and return the response.
+        """
         name = _meaning_of(query.name)
         assert isinstance(name, ServiceName), "`answer_now` answers all other names"
         place = namespace, folded = self._place_of(name)

@@ -1,8 +1,10 @@
 """Converts between Eureka's XML and the dicts that its JSON form parses to. Pure.
 
-An attribute is a key that begins with `@`, and the text beside attributes is `$`. Invariants: input
-with a document type is rejected, so no entity is ever expanded or fetched; output is well-formed
-whatever text it carries.
+In these dicts, an XML attribute is a key that begins with `@`. If an element has attributes, its
+text is under the key `$`.
+
+Invariants: input with a document type is rejected, so no entity is ever expanded or fetched; output
+is well-formed whatever text it carries.
 """
 
 from __future__ import annotations

@@ -24,7 +24,7 @@ Without a changed label, publishing the same content would create no new version
 
 
 class ItemCopier:
-    """Follows the wanted items of one old registry."""
+    """Keeps copying the selected configuration items from one old registry."""
 
     def __init__(
         self,
@@ -43,8 +43,8 @@ class ItemCopier:
         self._progress = progress
         self._is_dry = is_dry
         self._settled: dict[tuple[str, str], tuple[str, int]] = {}
-        """The items already handled, each with the old registry's checksum and our version at that
-        time.
+        """The items that have already been handled. Each maps to its checksum in the old registry
+        and its version in ss-govern, as they were when it was handled.
         """
 
     async def step(self) -> None:
@@ -78,8 +78,8 @@ class ItemCopier:
             try:
                 await self._copy(old[key], listed)
             except RevisionConflictError:
-                # An operator or a second bridge has changed the item first. The next step compares
-                # it again.
+                # An operator or another migration process has changed the item first. The next step
+                # compares it again.
                 return
             except SsGovernError as error:
                 if is_outage(error):
@@ -115,7 +115,11 @@ class ItemCopier:
             self._progress.item("add" if ours is None else "change", old.group, old.name, detail)
 
     async def _newest(self, old: OldItem) -> ConfigVersion | None:
-        """Return the newest version of an item missing from our listing; it may be a deletion."""
+        """Return the newest version of an item that ss-govern does not list, or None if it has
+        none.
+
+        If the item was deleted, the result is the version that records the deletion.
+        """
         try:
             return next(iter(await self._ours.history(old.name, group=old.group)), None)
         except NotFoundError:
@@ -147,5 +151,6 @@ class ItemCopier:
             is_parsed_here = ours is not None and ours.type != _TEXT
             if is_parsed_here or not error.message.startswith("not valid"):
                 raise
-            # Fall back to text: the old registry accepts any syntax, and clients need the item.
+            # Publish the item as plain text instead. The old registry does not check syntax, and
+            # clients need the item even if it is malformed.
             return await publish_as(_TEXT)

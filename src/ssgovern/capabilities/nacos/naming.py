@@ -60,7 +60,7 @@ class ServiceSelection(NamedTuple):
         return found
 
     def service_info(self, copy: ServiceCopy, changed_at: int, *, is_http: bool = False) -> bytes:
-        """Return Nacos's ServiceInfo. `changed_at` is a number of the `ChangeClock`."""
+        """Return Nacos's ServiceInfo. `changed_at` is a timestamp from the `ChangeClock`."""
         service = self.service
         head = {
             "name": service.grouped if is_http else service.key.service,
@@ -141,8 +141,8 @@ class Naming:
         if is_ephemeral:
             lifetime = document.beating_of(instance.metadata).lifetime
             if instance.status == model_pb2.STATUS_DOWN:
-                # Ignore `healthy=false`. The health of an ephemeral instance depends on its
-                # heartbeats, but a heartbeat would never clear the status DOWN.
+                # Ignore `healthy=false`, which was translated to the status DOWN. Heartbeats decide
+                # whether an ephemeral instance is healthy, but they would never clear that status.
                 instance.status = model_pb2.STATUS_UP
         await self._keeper.register(caller, key, instance, lifetime)
 

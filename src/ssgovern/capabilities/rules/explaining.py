@@ -16,7 +16,9 @@ class ExplainedStep(NamedTuple):
     """One step of a call."""
 
     step: str
-    """lane, switch, limit, breaker, members, route, balance, attempt or callee."""
+    """The kind of step: lane, switch, limit, breaker, members, route, balance, attempt
+    or callee.
+    """
     outcome: str
     rule: str = ""
     """The id of the rule that decided; empty if the default applies."""
@@ -42,7 +44,10 @@ def request_from(
     ip: str = "",
     lane: str = "",
 ) -> PlainRequest:
-    """Build a request from a user's input: the query is in the path, cookies in their header."""
+    """Build a request from a user's input.
+
+    The query string is taken from `path`, and the cookies from the `Cookie` header.
+    """
     lowered = {name.lower(): value for name, value in (headers or {}).items()}
     path, _, query = path.partition("?")
     rpc = rpc.removeprefix("/")

@@ -1,4 +1,4 @@
-"""The HTTP API operations of telemetry, and `ask`, with which console pages run the queries."""
+"""Telemetry's HTTP API operations. Console pages run the same queries by calling `ask`."""
 
 from __future__ import annotations
 

@@ -37,7 +37,11 @@ class Acknowledged:
             del positions[oldest]
 
     def of(self, key: ServiceKey) -> LogPosition:
-        """Return the minimum position of an up-to-date list; ORIGIN if there is no minimum."""
+        """Return the position of this client's last change to a service, or ORIGIN if none is
+        known.
+
+        An instance list is up to date only if it has reached this position.
+        """
         noted = self._positions.get(key)
         return ORIGIN if noted is None else noted[0]
 

@@ -1,6 +1,7 @@
 """Decodes the contents of topics: instances, or the documents of other capabilities.
 
-Views only compare documents and index them by `id`, so all are typed as `Instance`.
+Documents are cast to the type `Instance`. This is safe because a view only compares them and
+indexes them by `id`.
 """
 
 from __future__ import annotations

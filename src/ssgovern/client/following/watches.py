@@ -46,7 +46,9 @@ from ssgovern.wire.pb import model_pb2, native_pb2, raw_pb2
 _logger = logging.getLogger("ssgovern.client")
 
 KNOWN_BYTES_MAX = 512 << 10
-"""Size limit of the resume positions in one request; other services are fetched one by one."""
+"""How many bytes of resume positions one subscription request may carry. The services whose
+positions do not fit are fetched one by one.
+"""
 EMPTY_KEPT_S = 600.0
 """Pattern watches evict a service after it has been empty this long.
 
@@ -54,7 +56,7 @@ This time is longer than any replica's lag.
 """
 REBALANCE_FIRST_S = 5.0
 REBALANCE_LAST_S = 30.0
-"""The longest delay before feeds that work are moved to better nodes.
+"""The longest delay before healthy feeds are moved to nodes that suit them better.
 
 The actual delay is random, so that clients do not all move at once.
 """
@@ -86,7 +88,9 @@ class FeederHost(Protocol):
 
 
 class _Entry:
-    """A view, the watches that cover it, and the cluster that its position belongs to."""
+    """The client's state for one service: its view, the watches that cover it, and the id of the
+    cluster from which the view's position came.
+    """
 
     __slots__ = ("cluster_id", "kept", "shard", "view", "watches")
 
@@ -192,7 +196,9 @@ class Watches:
             self.cache.mark(entry.view, self._cluster_id)
 
     def report_again(self, topic: ServiceKey) -> None:
-        """Report a topic to nodes again, because its readers accepted or rejected a version."""
+        """Tell the nodes again which version of a topic this client uses, because a reader has
+        accepted or rejected a version.
+        """
         entry = self._entries.get(topic)
         if entry is None:
             return
@@ -242,9 +248,10 @@ class Watches:
         if self.cache is None:
             return
         if isinstance(watch.target, ShardPattern):
-            # A `ShardPattern` often matches no topic, and the loop below checks the completeness
-            # marker only if there is a match. So check the marker here. If it exists, the empty
-            # result can be used without asking a node.
+            # The cache has a marker that says whether it holds everything that matches a pattern.
+            # The loop below reads that marker only if some topic matches, but a `ShardPattern`
+            # often matches none. So read it here: if it exists, the empty result can be used
+            # without asking a node.
             watch.was_whole = self.cache.has_all(watch.target)
         if isinstance(watch.target, Pattern):
             for kept in self.cache.load_matching(watch.target):
@@ -378,7 +385,9 @@ class Watches:
                 feed.feeder.remove(feed)
 
     def _narrow(self, watch: Watch) -> None:
-        """Settle feeds that were waiting only for shards they no longer cover."""
+        """Mark a feed as current if it was waiting only for shards that have since been removed
+        from it.
+        """
         for feed in watch.feeds():
             if feed.narrow():
                 self.on_settled(feed)
@@ -419,7 +428,10 @@ class Watches:
             self._host.want_map()
 
     def on_refused(self, feed: Feed, error: SsGovernError) -> None:
-        """Fail a rejected watch. If permission was denied, try the other copies first."""
+        """Handle a rejected subscription by failing its watch.
+
+        If the error is a denied permission, first try the other nodes that hold the shard.
+        """
         watch = feed.watch
         if error.code is ErrorCode.PERMISSION_DENIED and self._ask_others(feed):
             self._refresh(watch, self._runtime.wall_ms())
@@ -431,7 +443,10 @@ class Watches:
         watch.fail(error)
 
     def _ask_others(self, feed: Feed) -> bool:
-        """Move a rejected feed's shards to other copies; return False if a shard has none left."""
+        """Move the shards of a rejected feed to other nodes that hold them.
+
+        Returns False if some shard has no such node left to try.
+        """
         host = self._host
         if host is None:
             return False
@@ -485,10 +500,10 @@ class Watches:
         ]
 
     def known_of(self, feed: Feed) -> tuple[list[native_pb2.KnownService], list[ServiceKey]]:
-        """Return the resume positions that fit in one request, and the services left out.
+        """Return the resume positions that fit in one request, and the services that did not fit.
 
-        For a pattern, the request also names the services that have no position. The node then
-        sends their lists even if those have become empty.
+        For a pattern, the first list also includes the services that have no position. Naming them
+        makes the node send their instance lists, even if those lists have become empty.
         """
         named: list[native_pb2.KnownService] = []
         left_out: list[ServiceKey] = []
@@ -538,8 +553,8 @@ class Watches:
             for feed in overtaken:
                 feeder.ask(feed)
             return
-        # Slice the protobuf containers for speed. A direct loop over one ends by raising an
-        # IndexError internally, which is slow.
+        # For speed, copy the protobuf containers to lists by slicing them. A loop directly over
+        # such a container ends with an internal IndexError, which is slow.
         upserted = entry.view.read(push.upserted[:], push.service_revision)
         outcome = entry.view.on_delta(push.since, position, upserted, push.removed[:])
         if push.HasField("companions"):

@@ -250,7 +250,8 @@ class EventFeed:
     def _on_response(self, cursor: _Cursor, answer: native_pb2.EventsResponse) -> None:
         same_life = answer.life == cursor.life
         cursor.record(answer)
-        # A new or restarted node sends its whole history: skip events older than the feed.
+        # A node that has just joined or restarted sends its whole history. Skip the events that
+        # happened before this feed was opened.
         since_ms = 0 if same_life else self._began_ms
         events = [event_of(message) for message in answer.events if message.time_ms >= since_ms]
         fresh = in_order(event for event in events if self._seen.record(event))

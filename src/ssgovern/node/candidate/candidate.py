@@ -160,7 +160,9 @@ class Candidate:
         return NOBODY if self.raft.disk_full else self.leader
 
     def refused(self, node: NodeId) -> None:
-        """Handle a connection refused by `node`: if it is the leader, skip the election timeout."""
+        """Note that `node` refused a connection. If it is the Raft leader, its process is gone, so
+        there is no need to wait for the election timeout.
+        """
         self.raft.leader_gone(node)
 
     def receive(self, source: NodeId, body: bytes) -> None:

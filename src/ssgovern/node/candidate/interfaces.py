@@ -9,7 +9,10 @@ from ssgovern.model import NodeId
 
 
 class ConsensusLog(Protocol):
-    """The subset of `RaftDriver` used here. For `append`, see `controller.log.MetadataLog`."""
+    """The methods of `RaftDriver` that the rest of this package uses.
+
+    `append` is described in `controller.log.MetadataLog`.
+    """
 
     @property
     def term(self) -> int: ...

@@ -97,7 +97,7 @@ class ShutdownHandOver:
 async def hand_over_controller(candidate: Candidate | None) -> None:
     """Transfer the controller role, if this node has it and another candidate is live.
 
-    Otherwise this node's next request would have to wait for an election.
+    Without the transfer, this node's next request would have to wait for an election.
     """
     if candidate is not None:
         with suppress(TimeoutError):

@@ -47,7 +47,9 @@ class Metadata:
         self.index = 0
         """Index of the last replayed entry."""
         self.remembered_directories: Mapping[NodeId, bytes] = {}
-        """Other candidates' directory ids from an earlier run; used until `state` has them."""
+        """The ids of the other candidates' data directories, as saved by an earlier run of this
+        node. They are used until `state` contains these ids.
+        """
         self.controller_id = NOBODY
         """The id of the last known controller, elected in `term`, or 0 if none is known."""
         self.term = 0
@@ -59,8 +61,8 @@ class Metadata:
         self._entries: deque[tuple[int, bytes]] = deque(maxlen=limits.METADATA_PUSHED_ENTRIES_MAX)
         self._snapshot = (-1, b"")
         """The index and bytes of the last encoded snapshot."""
-        # For each row, the map version at which it last changed; and likewise for the list of
-        # nodes.
+        # The map version at which each row last changed, and the version at which the list of nodes
+        # last changed.
         self._rows_changed_at = [0] * shards
         self._nodes_changed_at = 0
 
@@ -295,7 +297,11 @@ class Metadata:
 
 
 def _unused_id(used: Sequence[int]) -> int:
-    """Return an id for a new node. The ids that its extra processes would get are unused too."""
+    """Return an unused id for a new node.
+
+    If the node runs several processes, each gets an id derived from this one. Those ids are unused
+    too.
+    """
     return 1 + max((node % limits.PROCESS_ID_STEP for node in used), default=0)
 
 

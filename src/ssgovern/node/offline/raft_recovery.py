@@ -112,7 +112,7 @@ async def recover_alone(
 
 
 def raised(state: ClusterState, voters: Sequence[NodeId]) -> ClusterState:
-    """Return a copy of the state with all nodes fenced and all counters raised."""
+    """Return a copy of the state with all nodes fenced and all counters advanced by a jump."""
     new = state.copy()
     new.map_version += _RAISED
     for node in new.sorted_nodes():

@@ -75,7 +75,7 @@ class Applier:
         return shards
 
     def apply_entries(self, shard: ShardId, entries: Sequence[LogItem]) -> None:
-        """Apply entries that another primary has committed."""
+        """Apply entries that were committed while another node was the shard's primary."""
         self.apply_runs([(shard, entries)])
 
     def apply_runs(self, runs: Sequence[tuple[ShardId, Sequence[LogItem]]]) -> None:
@@ -116,7 +116,7 @@ class Applier:
         self._changed[hosted.shard] = True
 
     def end_serving(self, hosted: HostedShard) -> None:
-        """Note that this node no longer leads the shard, even if it never served it."""
+        """Note that this node no longer leads the shard. This may happen before `begin_serving`."""
         hosted.serving = False
         self._changed[hosted.shard] = False
 

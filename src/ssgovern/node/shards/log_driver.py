@@ -84,9 +84,13 @@ class LogBatch:
         """The last revision proposed in this batch, by shard."""
         self.refused = False
         self.committed: list[Proposal] = []
-        """Proposals that this write committed, because they were waiting only for this disk."""
+        """The proposals that were committed by this write, because the local disk was the last copy
+        that they were waiting for.
+        """
         self.deposed: list[ShardId] = []
-        """Shards whose primary must step down, because the disk rejected replicated entries."""
+        """Shards whose primary must step down, because the disk rejected entries that had already
+        been sent to replicas.
+        """
 
 
 class LogDriver:
@@ -160,7 +164,7 @@ class LogDriver:
         self._proposals_done = 0
         self._writes_queued = self._writes_done = 0
         self._noted: dict[ShardId, LogPosition] = {}
-        """The last commit point queued for the WAL, by shard."""
+        """For each shard, the last commit position that was queued to be written to the WAL."""
         self._wal = wal
         self._wal_lock = asyncio.Lock()
         self._failpoint = failpoint
@@ -278,10 +282,11 @@ class LogDriver:
         self._wake()
 
     def note_committed(self, states: Iterable[ShardState]) -> None:
-        """Queue WAL records for the commit points that have changed since the last call.
+        """Queue WAL records for the commit positions that have changed since the last call.
 
-        Recovery applies entries up to these points before the node rejoins. If a full disk rejects
-        the records, recovery applies fewer entries, and the rest are applied after startup.
+        After a restart, recovery applies the entries up to these positions before the node rejoins
+        the cluster. If a full disk rejects the records, recovery applies fewer entries, and the
+        rest are applied after startup.
         """
         moved = {
             state.shard: state.position
@@ -533,10 +538,11 @@ class LogDriver:
         return self._wal.holding(snapshotted)
 
     async def write_again(self, entries: Callable[[], Sequence[LogEntry]]) -> int:
-        """Copy entries to the end of the log; return the first segment that may hold a copy.
+        """Write entries again at the end of the log, and return the number of the first segment
+        that may hold one of the new copies.
 
-        `entries` is called while no write is in progress. For each shard that it returns entries
-        for, it must return every entry after that shard's snapshot. Raises DiskFullError,
+        `entries` is called while no write is in progress. If its result has any entry of a shard,
+        it must have all the entries that follow that shard's snapshot. Raises DiskFullError,
         StorageFailedError.
         """
         async with self._wal_lock:

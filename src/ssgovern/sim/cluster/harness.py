@@ -363,10 +363,10 @@ class ClusterRun:
         return is_clean and self._complete()
 
     def _spare_until(self, holds: Callable[[], bool]) -> bool:
-        """Wait for a condition. All calls share one time budget, `_SETTLE_S`.
+        """Run until `holds` returns true. Return False if an invariant is violated meanwhile.
 
-        A run without `ends_early` always idles for that long. Return False if an invariant is
-        violated meanwhile.
+        All calls together wait for at most `_SETTLE_S`. That is the time for which a run without
+        `ends_early` idles in any case.
         """
         while self._spare_s and not holds():
             self._spare_s -= 1
@@ -430,7 +430,9 @@ class ClusterRun:
             self._stop_and_start(self._watches[0])
 
     def _stop_and_start(self, watch: NodeWatch) -> None:
-        """L1: a graceful stop ends in time and loses nothing."""
+        """Stop and restart a node, to check that a graceful stop ends in time and loses nothing
+        (property L1).
+        """
         watch.process.terminate()
         starts = watch.starts
         stopped = self._world.run_until(lambda: watch.starts > starts, self._world.now + _STOP_S)
@@ -463,7 +465,9 @@ class ClusterRun:
                 self.checker.fail(problem)
 
     def _check_sessions(self) -> None:
-        """S1: if only nodes crashed, no live client lost its session."""
+        """Check that no live client lost its session in a run in which only nodes failed (property
+        S1).
+        """
         if not self._scenario.only_nodes_fail:
             return
         for client in self._stage.lives.values():

@@ -243,7 +243,9 @@ class ReplicationWalk:
         return True
 
     def _check_hopeless(self) -> None:
-        """Allow a shard to end without a primary only if this walk's disks may lose synced data."""
+        """Check a walk that ended without a primary. That is a violation, unless the walk's disks
+        may lose synced data.
+        """
         self._trace("nobody left", "")
         if not self._loses_disk:
             raise ViolationError("no primary, though no disk lost anything")

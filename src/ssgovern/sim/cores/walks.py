@@ -45,7 +45,9 @@ class Walks(Generic[Bug]):
         *,
         count: int,
     ) -> None:
-        """`module` is the name for `python -m`; `count` is the default number of walks."""
+        """`module` is the module that runs these walks with `python -m`. `count` is the number of
+        walks to run by default.
+        """
         self.module = module
         self.mutants = mutants
         self._walk = walk

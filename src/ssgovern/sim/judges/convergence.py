@@ -55,7 +55,9 @@ def _check_life(checker: Claims, stage: Stage, life: Life) -> None:
 
 
 def _check_expected(checker: Claims, stage: Stage, life: Life) -> None:
-    """D1: every registration acknowledged to a live client exists."""
+    """Check that every registration that was acknowledged to a live client still exists (property
+    D1).
+    """
     for (key, instance_id), wanted in life.expected.items():
         if wanted is None or (key, instance_id) in stage.touched:
             continue
@@ -82,7 +84,7 @@ def _check_raw(checker: Claims, client: RawClient) -> None:
 
 
 def _check_now(checker: Claims, client: str, key: ServiceKey, listed: dict[str, object]) -> None:
-    """W2: a client's list equals the current state of the log."""
+    """Check that a client's instance list equals the current state of the log (property W2)."""
     now = {
         name: owned.instance for name, owned in checker.ledger.shard(key).service(key).now.items()
     }

@@ -1,8 +1,8 @@
 """Records client requests and responses per service, and checks them for linearizability.
 
 Pure, except for the injected clock. A service is modelled as a table from instance id to a number.
-Clients store the number as the weight of a persistent instance, so only their requests change it,
-even if their sessions expire.
+Clients store the number as the weight of an instance. The instance is persistent, so the table
+changes only through the clients' requests, and not when a session expires.
 """
 
 from __future__ import annotations

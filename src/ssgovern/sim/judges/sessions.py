@@ -105,8 +105,8 @@ class SessionsJudge:
             return
         self.expired += 1
         if last_seen is None or session.ended:
-            # Skip the check for an early expiry. This call is a retry, after the log rejected the
-            # first record of the expiry.
+            # Do not check whether the session expired too early. The node is only retrying the
+            # expiry here, because the log rejected its first record.
             return
         now = self.running_ms()
         silent_ms, closed_ms = now - last_seen, 0.0 if closed is None else now - closed

@@ -174,7 +174,9 @@ class _CutIgnoringReplay(ShardReplay):
 
 
 class _FirstComeReplay(ShardReplay):
-    """Treats a replacing entry as a duplicate."""
+    """Ignores an entry that should replace an earlier one with the same revision, as if it were a
+    duplicate.
+    """
 
     def _truncate(self, keep: int) -> None:
         pass
@@ -227,7 +229,9 @@ class _RepetitionCutsReplay(ShardReplay):
 
 
 class _EarlyGathering(Repeating):
-    """Collects the entries when the rewrite is requested instead of when it runs."""
+    """Collects the entries to be rewritten too early: when the rewrite is requested, instead of
+    when it runs.
+    """
 
     def _request(self) -> None:
         super()._request()

@@ -50,7 +50,9 @@ class _File:
 
     def __init__(self) -> None:
         self.reserved = 0
-        """The preallocated size. Only later processes see the bytes beyond the end of `cache`."""
+        """The preallocated size of the file. The process that preallocated it sees only `cache`; a
+        process that opens the file later also sees zeros up to this size.
+        """
         self.durable = bytearray()
         self.cache = bytearray()
         self.pending: list[_Write] = []
@@ -251,7 +253,8 @@ class DiskImage:
         files += [change.file for change in self._name_changes if change.file is not None]
         unique: dict[int, _File] = {}
         for file in files:
-            # `id` only detects duplicates, so the order stays deterministic.
+            # `id` differs between runs, but it only detects duplicates here and never affects the
+            # order, so the simulation stays deterministic.
             unique.setdefault(id(file), file)
         return list(unique.values())
 
@@ -260,10 +263,12 @@ class DiskImage:
 
 
 class SimDisk:
-    """The `Disk` of one process. `latency(operation)` is awaited before each effect.
+    """The simulated `Disk` of one process. Each operation awaits `latency(operation)` before it
+    takes effect.
 
-    Bytes enter the cache when `append` is called; a sync covers what was written before it was
-    called, and takes effect after its latency. A process that dies meanwhile never resumes.
+    Bytes enter the cache as soon as `append` is called. A sync covers the bytes that were written
+    before it was called, but makes them durable only after its latency. If the process dies during
+    that time, the operation never completes.
     """
 
     def __init__(self, image: DiskImage, latency: Callable[[str], Awaitable[None]]) -> None:

@@ -16,10 +16,15 @@ from ssgovern.model import ServiceKey
 
 
 class ConsoleExtension(NamedTuple):
-    """One capability's additions. Prefix text keys, templates and macros with its name."""
+    """What one capability adds to the console.
+
+    The names of its text keys, templates and macros should start with the capability's name.
+    """
 
     menu: str
-    """The text key of its menu entry, and the first segment of its URLs."""
+    """The key of the text for the capability's menu entry. It is also the first path segment of the
+    capability's URLs.
+    """
     pages: str
     """The `module:function` that adds the capability's pages and actions to a `site.Site`."""
     texts: Mapping[str, tuple[str, str]]
@@ -32,7 +37,7 @@ class ConsoleExtension(NamedTuple):
     template_globals: str = ""
     """The `module:function` that takes a `Renderer` and returns extra template globals."""
     form_bytes_max: int = limits.HTTP_BODY_BYTES_MAX
-    """Size limit for its form submissions."""
+    """The size limit for forms that are submitted to the capability's pages."""
     service_link: Callable[[ServiceKey], str] | None = None
     """Returns the URL of the capability's page about a service.
 

@@ -69,7 +69,7 @@ class ClusterSummary:
         self._lines: list[ServiceCounts] | None = []
         self._names: list[str] = []
         self._within: OrderedDict[Reach, list[ServiceCounts]] = OrderedDict()
-        """Cache of the services filtered by each reach."""
+        """A cache of the services that are visible under each set of access patterns (`Reach`)."""
         self.is_whole = True
         """False for a copy filtered by `within`, which must not show cluster-wide totals."""
         self._rows: list[native_pb2.ShardStatus] = []

@@ -328,7 +328,9 @@ class HttpConnection(HttpToolsProtocol):
             return
 
     def _head_without_offer(self) -> bytes:
-        """Replace the parser, and return the request head without its Upgrade header."""
+        """Return the request head without its Upgrade header, and create a new parser to
+        read it.
+        """
         version = self.parser.get_http_version().encode()
         lines = [b"%s %s HTTP/%s" % (self.parser.get_method(), self.url, version)]
         lines += [b"%s: %s" % each for each in self.headers if each[0] != b"upgrade"]
@@ -453,7 +455,10 @@ class HttpConnection(HttpToolsProtocol):
         self._refuse(error, status)
 
     def _client_address(self) -> str:
-        """Return the client address that the request counts against."""
+        """Return the client address under which this request is counted for the connection limits.
+
+        Behind a trusted proxy, this is the address that the proxy forwarded.
+        """
         if not self._is_proxy or self.client is None:
             return self.address
         forwarded = b", ".join(value for name, value in self.headers if name == _FORWARDED)

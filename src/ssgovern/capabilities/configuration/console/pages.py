@@ -353,7 +353,7 @@ class ConfigPages:
     async def _present(self, call: ConsoleCall, key: ServiceKey) -> pb.ConfigVersion:
         """Return the version to edit, or an empty version 0 for a new item.
 
-        Raises RevisionConflictError during a trial, which the edit would silently end.
+        Raises RevisionConflictError if the item has a trial, because an edit would silently end it.
         """
         try:
             found = await read_version(self._backend.gateway, key)

@@ -10,7 +10,9 @@ from typing import NamedTuple
 _SHOWN_CHARS = 200
 _SHOWN_BEFORE = 60
 ITEM_BYTES = 1 << 10
-"""Fixed cost of visiting an item, charged against the page's byte budget."""
+"""Each searched item counts as this many bytes on top of its content, towards the limit on the
+bytes that are searched for one page of results.
+"""
 
 
 class SearchMatch(NamedTuple):

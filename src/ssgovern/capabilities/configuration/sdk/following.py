@@ -57,7 +57,9 @@ returns None.
 
 
 class ItemSource(NamedTuple):
-    """The client's access to items, and the identity that trial audiences are matched against."""
+    """What a follower needs from the client: the means to read items, and the program's identity,
+    which decides whether it is in a trial's audience.
+    """
 
     watches: Watches
     identity: AudienceIdentity
@@ -92,10 +94,10 @@ class ItemFollower:
         self._is_open = False
         self._used: dict[str, ItemState] = {}
         self._absent: dict[str, None] = {}
-        """The names in `_used` whose items do not exist, oldest first.
+        """The names in `_used` whose items do not exist, oldest first; at most `_ABSENT_MAX`.
 
-        The follower remembers up to `_ABSENT_MAX` of them. A release may delete an item, and the
-        follower must know that this deletion has arrived.
+        They are remembered because a release may delete an item, and the follower can apply that
+        release only once it knows that the deletion has arrived.
         """
         self._pending: dict[str, ItemState] = {}
         """Item updates that are held back until the other items of their release arrive."""
@@ -161,10 +163,13 @@ class ItemFollower:
         return 0 if used is None else used.at.revision
 
     async def look_for(self, name: str) -> None:
-        """Ask the primary about an item that was not pushed. Raises SsGovernError."""
+        """Ask the shard's primary for the state of an item that no subscription has delivered.
+
+        Raises SsGovernError.
+        """
         if self._view_of(name) is None and (found := await self._find(name)) is not None:
-            # The item is deleted or this client may not read it, so a prefix subscription will
-            # never deliver it. Use the primary's answer instead.
+            # The primary says that the item is deleted, or that this client may not read it. A
+            # prefix subscription will never deliver such an item, so record the primary's answer.
             self._pending.setdefault(name, found)
             self._apply_pending()
 
@@ -254,7 +259,9 @@ class ItemFollower:
         return None if state is None else state.version
 
     def _select(self, name: str, documents: Iterable[ReceivedDocument]) -> _Pushed | None:
-        """Return the trial version if this program is in its audience, else the present one."""
+        """Choose the version that this program should use: the trial version if the program is in
+        the trial's audience, and otherwise the regular version.
+        """
         present: _Pushed | None = None
         for each in map(_Pushed._make, versions_in(documents)):
             if each.version.audience is None:
@@ -319,7 +326,9 @@ class ItemFollower:
             await asyncio.sleep(_RELEASE_POLL_S)
 
     async def _complete_releases(self) -> None:
-        """Poll for the missing items of releases until nothing is pending."""
+        """Poll for the items that partly received releases still lack, until no update is held
+        back.
+        """
         try:
             while self._pending:
                 await asyncio.sleep(_RELEASE_POLL_S)
@@ -343,8 +352,9 @@ class ItemFollower:
                 # Reread the view, because its log position can advance without a change event.
                 self._receive(view)
             elif (found := await self._find(name)) is not None:
-                # The item is deleted or this client may not read it, so a prefix subscription will
-                # never deliver it. Use the primary's answer instead.
+                # The primary says that the item is deleted, or that this client may not read it. A
+                # prefix subscription will never deliver such an item, so record the primary's
+                # answer.
                 self._pending.setdefault(name, found)
 
     def _view_of(self, name: str) -> ServiceView | None:

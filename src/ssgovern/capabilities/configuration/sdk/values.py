@@ -80,7 +80,7 @@ class ConfigVersion:
     """The release that published this version, if any."""
     id: str = field(default="", repr=False)
     compiled: bytes = field(default=b"", repr=False)
-    """For a rule document, the form that clients read."""
+    """If the item is a rule document, its compiled form, which clients read instead of the text."""
     service_revision: int = field(default=0, repr=False)
     """For a rule document, the revision that the service's instance list had when this version was
     published.

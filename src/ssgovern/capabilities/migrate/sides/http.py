@@ -89,7 +89,9 @@ class OldRegistryHttp:
         self._tls = tls
         self._idle: list[_Stream] = []
         self.secrets: dict[str, str] = {}
-        """Texts to keep out of error messages, by purpose. A server may echo a request."""
+        """Secrets that must not appear in error messages, keyed by their purpose. An error message
+        quotes the server's answer, which may echo a secret from the request.
+        """
 
     def close(self) -> None:
         """Close the idle connections."""
@@ -129,8 +131,8 @@ class OldRegistryHttp:
         if 200 <= answer.status < 300:
             return answer
         text = answer.body[: 64 * _EXCERPT_CHARS].decode(errors="replace")
-        # If the text contains a secret, omit all of it. Masking only the secret would let a reader
-        # guess it from the context if it is a common word.
+        # If the text contains a secret, omit the whole text. If only the secret were masked and it
+        # is a common word, a reader could guess it from the words around it.
         is_shown = not text.lstrip().startswith("<") and not self._has_secret(text)
         excerpt = " ".join(text.split())[:_EXCERPT_CHARS] if is_shown else ""
         message = f"{self._title} answered {answer.status} to {answer.request}"

@@ -1,7 +1,8 @@
-"""One group of a Nacos server as one side of a bridge, through the v1 HTTP interface.
+"""Reads and writes one group of a Nacos server for a migration, through its v1 HTTP interface.
 
-Names and fields map as on our own Nacos port. Nacos identifies an instance by its address and has
-no conditional write, so every write first checks that no original has appeared there.
+Names and fields are translated in the same way as on our own Nacos port. Nacos identifies an
+instance by its address and has no conditional write. So before writing a copy of an instance, this
+module checks that no program has registered that address directly with Nacos.
 """
 
 from __future__ import annotations
@@ -87,7 +88,9 @@ class NacosSide:
         self._token = ""
         self._logging_in = asyncio.Lock()
         self._known: dict[_NacosPlace, None] = {}
-        """The instances seen so far. Lists omit disabled ones, so those are read individually."""
+        """The instances seen so far. Nacos leaves disabled instances out of its lists, so a known
+        instance that is missing from a list is looked up individually.
+        """
 
     async def read(self, wanted: NameFilter) -> list[SideInstance]:
         """List every wanted service, and look up the known instances that the lists omit."""
@@ -100,7 +103,9 @@ class NacosSide:
         return found
 
     async def put(self, copy: SideInstance, previous: SideInstance | None) -> bool:
-        """Register a copy, unless an original has its address."""
+        """Register a copy of an instance, unless an instance that is not a copy has the same
+        address.
+        """
         if await self._is_taken(copy):
             return False
         place = _place(copy)
@@ -117,7 +122,9 @@ class NacosSide:
         return True
 
     async def remove(self, copy: SideInstance) -> None:
-        """Deregister a copy. If an original has its address, leave the copy to expire."""
+        """Deregister a copied instance. If a program has since registered the same address directly
+        with Nacos, do nothing, and let the copy expire.
+        """
         if not await self._is_taken(copy):
             await self._deregister(copy)
 

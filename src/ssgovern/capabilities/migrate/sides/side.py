@@ -1,4 +1,6 @@
-"""The interface that a bridge needs from a registry."""
+"""The interface that each registry in a migration must offer, so that instances can be copied to
+and from it.
+"""
 
 from __future__ import annotations
 
@@ -48,7 +50,10 @@ def _matches(name: str, patterns: Sequence[str]) -> bool:
 
 
 class RegistrySide(Protocol):
-    """One registry. A copy that is not renewed expires there by itself."""
+    """One of the two registries of a migration.
+
+    A copied instance expires in that registry unless it is renewed.
+    """
 
     title: str
     traits: TargetTraits
@@ -57,7 +62,10 @@ class RegistrySide(Protocol):
         """Return all instances of the wanted services, or raise; never a partial list."""
 
     async def put(self, copy: SideInstance, previous: SideInstance | None) -> bool:
-        """Create or replace a copy; return False if an original has taken its place."""
+        """Create or replace the copy of an instance from the other registry.
+
+        Returns False if a program has registered the same instance directly in this registry.
+        """
 
     async def remove(self, copy: SideInstance) -> None:
         """Remove a copy, if it still exists."""
@@ -102,7 +110,10 @@ async def for_each(items: Iterable[T], call: Callable[[T], Awaitable[R]]) -> lis
 async def lost_among(
     copies: Sequence[SideInstance], renew: Callable[[SideInstance], Awaitable[bool]]
 ) -> list[SideInstance]:
-    """Renew each copy; return the lost ones. A rejection is raised only after all were tried."""
+    """Renew each copied instance, and return the ones that the registry no longer has.
+
+    If a renewal is rejected, the error is raised only after all the others have been tried.
+    """
     refusals: list[OldRegistryError] = []
 
     async def is_lost(copy: SideInstance) -> bool:

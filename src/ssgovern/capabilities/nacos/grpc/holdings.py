@@ -245,8 +245,8 @@ class NacosHoldings:
                     model_pb2.Instance.FromString(encoded),
                     _lifetime_of(session),
                     holder=session.id,
-                    # If the instance already exists, join its owners as the oldest one. A newer
-                    # registration of the same instance then remains the one that clients see.
+                    # If the instance already exists, become its oldest owner. Clients see the
+                    # newest owner's registration, so a newer one stays visible.
                     condition=native_pb2.Condition(none=True, or_joins=True),
                 )
 

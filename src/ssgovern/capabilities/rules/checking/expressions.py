@@ -1,9 +1,10 @@
 """Accepts only regular expressions that run quickly and identically in Python and RE2. Pure.
 
 The gateway uses RE2, which lacks look-around and back-references. The SDK uses `re`, which
-backtracks: in the worst case it tries every way in which a prefix of the text fits a prefix of the
-expression. `_most_ways` bounds that number on the expression's position automaton (Glushkov's
-construction). The bound may be too high, but never too low.
+backtracks. In the worst case, `re` tries every way of matching the start of the text to the start
+of the expression. `_most_ways` computes an upper bound on the number of these ways, using the
+expression's position automaton (Glushkov's construction). The bound may be too high, but never too
+low.
 """
 
 from __future__ import annotations
@@ -26,7 +27,9 @@ _WAYS_MAX = 2 * REGEX_INPUT_CHARS_MAX
 This allows two overlapping repetitions, as in `.*word.*`, but not three.
 """
 _PLACES_MAX = 1_000
-"""The maximum length once counted repetitions are expanded. RE2 has the same bound."""
+"""The maximum length of a regular expression after counted repetitions such as `a{10}` have been
+written out. RE2 has the same limit.
+"""
 _STEPS_MAX = 1_000_000
 _TOKENS = re.compile(r"\\.|\[\^?\]?(?:\\.|[^\]\\])*\]|\(\?[^:)]*|\{,[0-9]*\}", re.DOTALL)
 _SHARED_ESCAPE = re.compile(r"\\[dDsSwWafnrtvx0 -/:-@\[-`{-~]")
@@ -44,7 +47,10 @@ class _UnfitError(ValueError):
 
 @lru_cache(maxsize=256)
 def why_unfit(expression: str) -> str:
-    """Return why an expression is not allowed, or "" if it is. It must compile with `re`."""
+    """Return why an expression is not allowed, or "" if it is allowed.
+
+    The caller must already have checked that `re` can compile the expression.
+    """
     if len(expression) > limits.RULE_REGEX_CHARS_MAX:
         return f"it has more than {limits.RULE_REGEX_CHARS_MAX} characters"
     try:
@@ -84,10 +90,11 @@ def _check_spelling(expression: str) -> None:
 
 
 class _Piece(NamedTuple):
-    """A part of an expression.
+    """A part of an expression, described by how a match of it can begin and end.
 
-    `first` and `last` count, for each place, the ways in which a match of the part can start or end
-    there. `empty` counts the ways in which the part can match the empty text.
+    For each place (see `_Automaton`), `first` counts the ways in which a match can begin there, and
+    `last` the ways in which it can end there. `empty` counts the ways in which the part can match
+    the empty text.
     """
 
     first: Counter[int]
@@ -99,12 +106,16 @@ _NOTHING = _Piece(Counter(), Counter(), 1)
 
 
 class _Automaton:
-    """One state for each place in the expression that consumes a character."""
+    """The automaton of a regular expression. It has one state for each *place*, which is a part of
+    the expression that consumes one character.
+    """
 
     def __init__(self) -> None:
         self.places: list[tuple[str, Any]] = []
         self.follow: list[Counter[int]] = []
-        """For each place, the number of ways to reach each next place."""
+        """For each place, the places that can come next, each with the number of ways to
+        get there.
+        """
 
     def sequence(self, nodes: Any) -> _Piece:
         piece = _NOTHING
@@ -188,7 +199,8 @@ def _most_ways(automaton: _Automaton, *, ignores_case: bool) -> int:
 
     Partial matches count too, and texts have at most `REGEX_INPUT_CHARS_MAX` characters.
 
-    Texts that reach the same set of places are merged, keeping the higher count for each place.
+    The search tracks how many ways lead to each place in the expression. If two texts reach the
+    same set of places, it treats them as one, with the higher of their counts for each place.
     """
     kinds = _kinds_of_characters(automaton.places, ignores_case=ignores_case)
     start = len(automaton.places)
@@ -217,7 +229,10 @@ def _most_ways(automaton: _Automaton, *, ignores_case: bool) -> int:
 def _kinds_of_characters(
     places: list[tuple[str, Any]], *, ignores_case: bool
 ) -> set[frozenset[int]]:
-    """Return, for each class of characters that behave alike, the places that accept it."""
+    """Group characters by which of the expression's `places` accept them.
+
+    Returns one set of indexes into `places` for each group.
+    """
     alike: dict[str, list[int]] = {}
     samples = set(range(129))
     for index, (operation, argument) in enumerate(places):

@@ -12,7 +12,10 @@ from ssgovern.errors import InvalidArgumentError
 
 
 def with_switch(text: str, position: int, on: bool) -> CheckedDocument:
-    """Return the document with `on` set in the rule at a position. Raises InvalidArgumentError."""
+    """Return the document with one switch turned on or off. Raises InvalidArgumentError.
+
+    `position` is the switch's place among the document's rules, counted from 1.
+    """
     checked = check_text(text)
     document = checked.document
     rule = document.rules[position - 1]

@@ -1,8 +1,11 @@
-"""Changes rules by a form or as YAML, with a review before publishing, or by a switch's button.
+"""The console's actions that change rules.
 
-Invariants: only the reviewed text is published, and only over the version that it was compared
-with; a form's edit is applied to the document's present version, and is rejected if the edited rule
-has changed since the form was opened.
+A user edits a form or the YAML text, and reviews the change before it is published. A switch can
+also be turned on or off with a button.
+
+Invariants: only the reviewed text is published, and only if the document still has the version that
+the text was compared with. An edit made in a form is applied to the document's present version, and
+is rejected if the edited rule has changed since the form was opened.
 """
 
 from __future__ import annotations
@@ -70,7 +73,9 @@ class RuleReview(NamedTuple):
 
 
 async def editor(site: Site, call: ConsoleCall) -> Response:
-    """Return the page that edits a document as YAML, or with `rule`, one rule in a form."""
+    """Return the editor page. It shows the whole document as YAML or, if the query has the
+    parameter `rule`, a form for that one rule.
+    """
     queries = RuleQueries(site, call, rules_key(**call.names))
     name = _name_in(queries, call.query)
     queries.check(
@@ -96,7 +101,9 @@ async def editor(site: Site, call: ConsoleCall) -> Response:
 
 
 async def review(site: Site, call: ConsoleCall) -> Response:
-    """Show the diff for a submitted form or YAML text, with an error or the publish button."""
+    """Show the changes that a submitted form or YAML text would make, followed by either an error
+    or the publish button.
+    """
     queries = RuleQueries(site, call, rules_key(**call.names))
     opened, texts = _name_in(queries, call.query), await _form(call)
     began, position = (_number(call.query.get(each, "")) for each in ("version", "rule"))
@@ -212,7 +219,10 @@ def _name_in(queries: RuleQueries, query: Mapping[str, str]) -> DocumentName:
 async def _present(
     call: ConsoleCall, store: RuleStore, name: DocumentName
 ) -> StoredDocument | None:
-    """Read a document. Raises RevisionConflictError during a trial, which an edit would end."""
+    """Read the present version of a document that is about to be edited.
+
+    Raises RevisionConflictError if the document has a trial, because an edit would end that trial.
+    """
     listed = [each for each in await store.listed(name.service) if each.name == name]
     if listed and listed[0].trial:
         sentence = call.renderer.say("trial_first", n=listed[0].trial, name=name.title)

@@ -28,9 +28,9 @@ _VERSIONS_FRESH_S = 2.0
 
 
 def rules_key(namespace: str, group: str, service: str) -> ServiceKey:
-    """Return the key of a service, or of `*`.
+    """Return the key of a service, or of `*`, which stands for all services.
 
-    Raises InvalidArgumentError if it cannot have rules.
+    Raises InvalidArgumentError if the name is not one that can have rules.
     """
     check_name("namespace", namespace)
     check_name("group", group)

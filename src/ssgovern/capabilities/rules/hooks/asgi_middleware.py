@@ -1,8 +1,9 @@
-"""Applies limits, context and counts to the requests of an ASGI application.
+"""Governs the requests of an ASGI application: applies limits, sets the request context, and counts
+the requests.
 
-Pure ASGI: the application runs in the server's own task. A request ends with the last byte of its
-response, so background tasks keep its lane and trace but not its deadline, and no longer count
-against concurrency limits.
+This is plain ASGI middleware, so the application runs in the server's own task. A request ends with
+the last byte of its response. Background tasks that run after that still have the request's lane
+and trace, but not its deadline, and they no longer count against concurrency limits.
 """
 
 from __future__ import annotations
@@ -44,7 +45,9 @@ _HANDSHAKES = {"websocket.accept": 101, "websocket.close": 403}
 
 
 class _AsgiRequest(LazyFacts):
-    """One request's properties for matching rules. It also observes the response."""
+    """One incoming request. It provides the properties that rules match on, and watches the
+    response to learn its status and when it ends.
+    """
 
     admission: Admission
 
@@ -98,7 +101,7 @@ class _AsgiRequest(LazyFacts):
 def admit_request(
     guard: ServiceGuard, request: GovernedFacts, headers: Iterable[tuple[bytes, bytes]]
 ) -> Admission:
-    """Start a request that has these ASGI headers."""
+    """Read the caller's context from a request's ASGI headers, and ask the guard to admit it."""
     carried: dict[str, str] = {}
     for raw_name, raw_value in headers:
         if raw_name in CARRIED_RAW:
@@ -108,7 +111,8 @@ def admit_request(
 
 
 class GuardedApplication:
-    """Serves HTTP requests, and websockets, of which only the handshake is limited and counted.
+    """Governs an application's HTTP requests and websockets. For a websocket, only the handshake is
+    limited and counted.
 
     This is a base class and not a wrapper, because a wrapper's extra coroutine would add a tenth to
     the cost of every request.

@@ -31,7 +31,7 @@ from ssgovern.capabilities.rules.sdk.call import AttemptError, GovernedCall
 from ssgovern.errors import DeadlineExceededError, SsGovernError
 
 ROUTE = "ssgovern.route"
-"""The request extension that names the path's template."""
+"""The key of the request extension in which a caller gives the path's template."""
 IDEMPOTENT = "ssgovern.idempotent"
 """The request extension that overrides whether the method is safe to repeat."""
 
@@ -47,10 +47,12 @@ _FAILURES: dict[str, AttemptError | None] = {
     "LocalProtocolError": None,
     "UnsupportedProtocol": None,
 }
-"""Keyed by the error's class name, which is the same in httpcore and httpx."""
+"""The kind of failure that each exception stands for. The keys are the exceptions' class names,
+which are the same in httpcore and httpx.
+"""
 _NO_TIMEOUTS: Mapping[str, float | None] = {}
 _LEAST_S = 0.001
-"""A time-out of zero would make a socket non-blocking."""
+"""The shortest time-out that is set on a socket. Zero would make the socket non-blocking."""
 
 
 class HttpxFamily:
@@ -61,12 +63,13 @@ class HttpxFamily:
         self.core = core = import_module(library.__name__.replace("httpx", "httpcore"))
         self.errors = {getattr(core, name): getattr(library, name) for name in _FAILURES}
         self.core_errors = tuple(self.errors)
-        # The client requires a body to be an instance of its library's stream class.
+        # The client accepts only a body that is an instance of its own library's stream class, so
+        # create subclasses for this library.
         self.async_body = type("Body", (_AsyncBody, library.AsyncByteStream), {})
         self.blocking_body = type("Body", (_BlockingBody, library.SyncByteStream), {})
 
     def mapped(self, error: Exception) -> Exception:
-        """Return httpcore's error as httpx's."""
+        """Convert an httpcore exception to the corresponding httpx exception."""
         kind = next(each for core, each in self.errors.items() if isinstance(error, core))
         mapped: Exception = kind(str(error))
         return mapped
@@ -98,7 +101,10 @@ class HttpxSetup:
 
 
 class _Deadline:
-    """httpcore's time-outs by phase, each cut to the time that the attempt has left."""
+    """Provides httpcore's time-out for each phase of a request, such as connecting or reading.
+
+    No time-out is longer than the time that remains for the whole attempt.
+    """
 
     __slots__ = ("at_s", "chosen")
 
@@ -176,8 +182,9 @@ class _HttpxExchange(Exchange[Any]):
     def _deadline(self, call: GovernedCall) -> _Deadline:
         if call.timeout_s is None:
             return _Deadline(self._timeouts, None)
-        # Override httpx's default time-outs only if a rule sets the time-out. An inherited deadline
-        # must not lengthen them, because any sender can put a long time in `ssg-timeout`.
+        # Drop httpx's default time-outs only if a rule sets the call's time-out. A deadline that
+        # comes from the incoming request must not lengthen them, because any sender can put a long
+        # time in the `ssg-timeout` header.
         chosen = _NO_TIMEOUTS if self._is_unset and call.has_rule_timeout else self._timeouts
         return _Deadline(chosen, monotonic() + call.timeout_s)
 
@@ -404,7 +411,8 @@ class _BlockingBody(_Body):
 
 
 def _leave_cancelled(pools: InstancePools[Any], lease: InstancePool[Any], user: object) -> None:
-    """Replace the pool if the cancellation left a busy connection without a user.
+    """After a call was cancelled, replace its pool if a connection is stuck as busy although no
+    call uses it.
 
     httpcore leaves such a connection behind if a task is cancelled while it waits for one of
     httpcore's locks. Such connections are never freed, so they would fill the pool until every call

@@ -30,7 +30,10 @@ _POLICIES_MAX = 4
 
 
 class InstancePool(Generic[Pool]):
-    """A library's pool and the requests that use it. A request removes itself from `users`."""
+    """A connection pool of an HTTP or gRPC library, and the requests that are using it.
+
+    Each request must remove itself from `users` when it ends.
+    """
 
     __slots__ = ("policy", "pool", "users")
 
@@ -63,7 +66,11 @@ class InstancePools(Generic[Pool]):
         *,
         is_async: bool = False,
     ) -> None:
-        """If `is_async`, the result of `close` is awaited on the loop that made the last pool."""
+        """`make` creates a pool, and `close` closes one.
+
+        If `is_async`, the result of `close` is awaited on the event loop on which the most recent
+        pool was created.
+        """
         self._make = make
         self._close = close
         self._is_async = is_async

@@ -32,14 +32,14 @@ from ssgovern.capabilities.rules.sdk.call import AttemptError, GovernedCall
 from ssgovern.errors import DeadlineExceededError, SsGovernError
 
 _LEAST_S = 0.001
-"""urllib3 rejects a time-out of zero."""
+"""The shortest time-out that is passed to urllib3, which rejects a time-out of zero."""
 
 
 class GoverningAdapter(HTTPAdapter):
     """Sends a service's requests to its instances; for other hosts, acts as an `HTTPAdapter`."""
 
     __attrs__ = [*HTTPAdapter.__attrs__, "_registry", "_services"]  # noqa: RUF012
-    """The attributes that requests keeps when a session is pickled or copied."""
+    """The attributes that the `requests` library keeps when a session is pickled or copied."""
 
     def __init__(
         self, registry: AnyRegistry | None, services: Mapping[str, str] | None, **options: Any
@@ -173,7 +173,8 @@ class _RequestsExchange(BlockingExchange[requests.Response]):
         raw: Any = response.raw
         if raw.closed:
             return False
-        # The attempt's time-out is still on the socket, and would cut a slow stream.
+        # The socket still has the attempt's time-out, which would cut off a slow stream. Replace it
+        # with the caller's read time-out.
         raw._fp.fp.raw._sock.settimeout(self._read_s)
         raw.release_conn = _Releasing(raw, call)
         return True

@@ -1,7 +1,8 @@
-"""Applies limits, context and counts to the requests of a WSGI application.
+"""Governs the requests of a WSGI application: applies limits, sets the request context, and counts
+the requests.
 
-A request ends when the server closes its body. The context is current only while the application's
-code runs, because the server's thread is shared.
+A request ends when the server closes the response body. The request context is set only while the
+application's code runs, because the server uses the same thread for other requests.
 """
 
 from __future__ import annotations
@@ -29,7 +30,9 @@ _CARRIED = [(name, _variable(name)) for name in sorted(CARRIED)]
 
 
 class _WsgiRequest(LazyFacts):
-    """One request's properties for matching rules. It also observes the response."""
+    """One incoming request. It provides the properties that rules match on, and watches the
+    response to learn its status.
+    """
 
     admission: Admission
     status = 0
@@ -61,7 +64,9 @@ class _WsgiRequest(LazyFacts):
 
 
 class _WsgiBody:
-    """A body that the application produces while the server iterates."""
+    """Wraps a streamed response body, for which the application's code runs each time the server
+    asks for the next chunk.
+    """
 
     def __init__(self, request: _WsgiRequest, body: Iterable[bytes]) -> None:
         self._request = request
@@ -143,5 +148,5 @@ def _refuse(refusal: CallRefusal, request: _WsgiRequest) -> list[bytes]:
 
 
 def _decoded(value: str) -> str:
-    """Undo the Latin-1 in which WSGI passes on bytes."""
+    """Decode a value from WSGI, which passes raw bytes as if they were Latin-1 text."""
     return value if value.isascii() else header_text(value.encode("latin-1", "replace"))

@@ -29,9 +29,13 @@ _logger = logging.getLogger("ssgovern.wsgi")
 
 _POLL_S = 0.2
 _LOOK_S = 60.0
-"""How long to wait for a listening socket. A request restarts the wait."""
+"""How long to keep looking for the socket on which the server listens. An incoming request starts
+this time again.
+"""
 _ECHO_S = 1.0
-"""Stop signals within this time count as one: systemd and the master may both send SIGTERM."""
+"""Stop signals that arrive within this time of each other count as one signal, because systemd and
+the server's master process may both send SIGTERM.
+"""
 _EXIT_S = 3.0
 _NUDGE = signal.SIGURG
 """A signal that makes a worker's main thread run our code.
@@ -62,14 +66,16 @@ class WsgiPresence:
         self._grace_s = grace_s
         self._is_master = False
         self._reset()
-        # Report a wrong argument now, not from the thread.
+        # Create a presence only to validate the arguments, so that an error is raised here instead
+        # of later in the background thread.
         self._presence("")
         os.register_at_fork(before=self._before_fork, after_in_child=self._after_fork)
         atexit.register(self.close)
         self._start()
         if listening_at(listen) is not None:
-            # The socket is already listening, so this may be a worker that loads the application
-            # after the fork. Such a worker has already set its signal handler.
+            # The socket is already listening, so this process may be a worker that loads the
+            # application after the fork. Such a worker has already set its own stop signal handler,
+            # so we can intercept the signal now.
             self._maybe_hold_signal()
 
     def on_request(self) -> None:
@@ -144,8 +150,8 @@ class WsgiPresence:
         address: str | None = None
         until_s = time.monotonic() + _LOOK_S
         while time.monotonic() < until_s:
-            # Register only if two polls in a row find the socket. A master, which must not
-            # register, forks just after it starts listening.
+            # Register only if two polls in a row find the socket. The server's master process must
+            # not register, and it is recognized only when it forks, just after it starts listening.
             before, address = address, listening_at(self._listen)
             if before is not None and address is not None:
                 self._is_serving = True

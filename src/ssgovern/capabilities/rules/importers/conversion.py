@@ -32,13 +32,13 @@ _STRING_OR_COMMENT = re.compile(
 
 
 class NotCarriedError(ValueError):
-    """A foreign rule has no counterpart, or is malformed."""
+    """Another tool's rule cannot be converted, because we have no equivalent or it is malformed."""
 
 
 class ForeignFields:
-    """A foreign mapping that remembers which fields were read.
+    """A mapping from another tool's rule file, which remembers which of its fields were read.
 
-    Names are compared without case, `_` and `-`, because exports spell them in several ways.
+    Field names are compared ignoring case, `_` and `-`, because exports spell them in several ways.
     """
 
     def __init__(self, value: object, path: str = "") -> None:
@@ -64,7 +64,10 @@ class ForeignFields:
         return self.raw.get(spelled)
 
     def ignore(self, names: str) -> None:
-        """Mark fields (separated by spaces) as read, because they have no effect on traffic."""
+        """Mark fields that have no effect on traffic as read, so that no note reports them.
+
+        `names` holds the field names, separated by spaces.
+        """
         for name in names.split():
             self.take(name)
 
@@ -182,7 +185,9 @@ class Conversion:
         self.notes[f"{self._origin}: {sentence}"] = None
 
     def add(self, service: str, kind: str, rule: Plain) -> None:
-        """Append a rule to a service's document, or note why the language rejects it."""
+        """Append a rule to a service's document. If the rule is not valid in our rule language,
+        record the reason in the notes instead.
+        """
         head = {"kind": kind, "service": service}
         rules = self.documents.get((service, kind), {}).get("rules", [])
         rule, names = _without_empty(rule), {each.get("name") for each in rules}
@@ -260,7 +265,7 @@ def _blank_comment(found: re.Match[str]) -> str:
 
 
 class _RuleDumper(yaml.SafeDumper):  # type: ignore[misc]
-    """Writes `on` without quotes, as people do, and no aliases."""
+    """A YAML writer that uses no aliases, and leaves the key `on` unquoted, as a person would."""
 
     def ignore_aliases(self, data: Any) -> bool:
         return True
@@ -310,7 +315,7 @@ def starting_with(text: str) -> str:
 
 
 def path_pattern(template: str) -> str:
-    """Convert a path that may contain `{name}`, `*` and `**`."""
+    """Convert a path template with `{name}`, `*` or `**` to a path pattern of our rules."""
     pieces = re.split(r"(\{[^}]*\}|\*\*|\*)", template)
     if len(pieces) == 1 or pieces[1:] == ["**", ""]:
         return template.removesuffix("*")
@@ -347,7 +352,9 @@ def percent(amount: float) -> str:
 
 
 def calls_per(count: float, period_s: float = 1) -> str:
-    """Format a rate. Use a longer period if the count would be fractional."""
+    """Format a rate, such as `5/s`. A fractional count is scaled up together with the period, so
+    that 0.5 calls per second become `5/10s`.
+    """
     scale = next((each for each in (1, 10, 100) if round(count * each, 6).is_integer()), 1000)
     period = seconds(float(period_s * scale))
     return f"{round(count * scale)}/{'s' if period == '1s' else period}"

@@ -173,7 +173,8 @@ def _authority(fields: ForeignFields, resource: _Resource, conversion: Conversio
     if not callers:
         raise NotCarriedError("it has neither a count nor callers")
     is_allow_list = fields.number("strategy") == 0
-    # Sentinel lets requests without an origin pass an allow list.
+    # For an allow list, reject every named caller that is not listed. As in Sentinel, a request
+    # that names no caller is let through.
     match = {"caller": ["*", *(f"!{each}" for each in callers)] if is_allow_list else callers}
     rule = {"name": resource.name, "on": True, "match": resource.match | match}
     conversion.add(resource.service, "switch", rule | {"answer": {"status": 403}})

@@ -62,7 +62,9 @@ class SentinelRule(NamedTuple):
 
 
 class Callee:
-    """The rules for the callers of one service, translated once for all of them."""
+    """The Sentinel rules for calls to one service. They are translated once, and then used for
+    every application that calls the service.
+    """
 
     def __init__(self, service: str, rules: RuleSet) -> None:
         self._all = [
@@ -85,7 +87,7 @@ class Callee:
 def render(
     application: str, type_: SentinelType, own: RuleSet, callees: Iterable[Callee]
 ) -> bytes | None:
-    """Return an application's list of one type, or None if it is empty."""
+    """Return an application's Sentinel rules of one type, encoded, or None if it has none."""
     found = [express(rule, _at_callee).translation for rule in own.limits if rule.at == "callee"]
     caller = PlainRequest(caller=application)
     for callee in callees:
@@ -95,7 +97,9 @@ def render(
 
 
 def obstacles(rules: RuleSet) -> Iterator[tuple[Rule, str]]:
-    """Yield the limits, switches and breakers of one service that are left out, with reasons."""
+    """Yield the limits, switches and breakers of one service that cannot be translated for
+    Sentinel, each with the reason.
+    """
     found: list[Expression[Any, SentinelRule]] = [
         *(express(rule, _at_callee) for rule in rules.limits if rule.at == "callee"),
         *_for_callers("", rules),
@@ -184,8 +188,8 @@ def _limit(rule: LimitRule, resource: str) -> SentinelRule:
 def _per_key(rule: LimitRule, resource: str) -> SentinelRule:
     require(len(rule.by) == 1, "it counts by one key only")
     require(not rule.wait_s, "it cannot 'wait' in a limit with 'by'")
-    # Give the rule a separate resource name. On the shared resource, Sentinel would count by the
-    # first argument of the call, which is unrelated to the rule's key.
+    # Give the rule a resource name of its own. If it used the same resource as the other rules,
+    # Sentinel would count by the call's first argument, which is not the rule's key.
     named = {"resource": f"{resource} by {rule.by[0]}".lstrip(), "paramIdx": 0}
     if rule.rate is None:
         return SentinelRule("param-flow", {**named, "grade": _THREADS, "count": rule.concurrency})
@@ -230,7 +234,8 @@ def _breaker(rule: BreakerRule, service: str) -> SentinelRule:
         "minRequestAmount": when.of_at_least,
         "statIntervalMs": milliseconds(when.within_s),
     }
-    # Sentinel opens only above its threshold, whereas our breaker opens on reaching it.
+    # Lower the threshold very slightly. Sentinel's breaker opens only above its threshold, whereas
+    # ours opens on reaching it.
     threshold = max(0.0, round(when.ratio - 1e-9, 9))
     failure = rule.failure
     if failure.slower_than_s is None:

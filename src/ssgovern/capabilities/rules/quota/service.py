@@ -1,4 +1,6 @@
-"""Shared limits on a node: checks requests, and answers them for the shards that it holds."""
+"""The node's side of shared limits: validates clients' requests, and answers them for the shards
+that the node holds.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +18,9 @@ from ssgovern.service.registry import RegistryService
 from ssgovern.wire.pb import model_pb2, quota_pb2
 
 LimitSide = Literal["callee", "caller"]
-"""Where a limit is enforced. Sides need different rights, so they share no state."""
+"""The side of a call on which a limit is enforced. The two sides require different access rights,
+so a node keeps their counters separate.
+"""
 
 _DIGEST_BYTES_MAX = 32
 _NUMBER_MAX = 1e15

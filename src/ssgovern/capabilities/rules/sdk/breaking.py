@@ -83,7 +83,9 @@ class Circuit:
         self.window = SlidingCount(group.rule.open_when.within_s)
         self._issued = 1
         self.permit = 1
-        """While the circuit is closed, every call gets this permit. Otherwise it is `NO_PERMIT`."""
+        """The number that an admitted call receives, and hands back with its outcome. It is the
+        same for all calls while the circuit stays closed, and `NO_PERMIT` while it is not closed.
+        """
         self.opened_at_s = self._closed_at_s = -inf
         self._in_a_row = self._openings = self._passed = 0
         self._probes: dict[int, float] = {}
@@ -214,7 +216,8 @@ class BreakerGroup:
         self.rule = rule
         self.matches = compile_match(rule.match)
         self.statuses = statuses_of(rule.failure.status)
-        # If a rule counts `connect` errors as failures, count refused streams too.
+        # If the rule counts `connect` errors as failures, also count `refused` errors, in which the
+        # instance refused a stream.
         errors = rule.failure.errors
         self.errors = frozenset((*errors, "refused") if "connect" in errors else errors)
         self.slow_s = inf if rule.failure.slower_than_s is None else rule.failure.slower_than_s
@@ -233,7 +236,9 @@ class BreakerGroup:
         return circuit
 
     def keep_only(self, keys: Iterable[str], now_s: float) -> None:
-        """Forget the instances that are no longer available, and enforce `never-more-than`."""
+        """Drop the circuits of instances that are not in `keys`. Then close circuits if more are
+        open than the rule's `never-more-than` allows.
+        """
         available = dict.fromkeys(keys)
         self.population = len(available)
         self.circuits = {k: c for k, c in self.circuits.items() if k in available}

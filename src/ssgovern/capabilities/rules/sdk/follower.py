@@ -1,8 +1,9 @@
 """Keeps one target or guard supplied with instances and rules, on the client's loop.
 
-Invariants: a list reaches the target before the client acknowledges it, so a drain ends only when
-calls avoid the instance; a host name is treated as a service only once its rules have been loaded;
-`ready` is always set within a few seconds, even if no node responds.
+Invariants: the target receives a new instance list before the client acknowledges that list, so a
+drain completes only once calls avoid the drained instance; a host name is treated as a service only
+once its rules have been loaded; `ready` is always set within a few seconds, even if no node
+responds.
 """
 
 from __future__ import annotations
@@ -59,11 +60,15 @@ class ServiceFollower:
         subject: CallTarget | ServiceGuard,
         labels: Mapping[str, str],
     ) -> None:
-        """Any thread may create, start and stop a follower. `labels` select trials of rules."""
+        """Any thread may create, start and stop a follower.
+
+        `labels` are this program's labels, which decide whether it gets the trial version of a rule
+        document.
+        """
         self.key = key
         self.subject = subject
         self.ready: Future[None] = Future()
-        """Done when calls need not wait any longer, with or without a list."""
+        """Done once calls can stop waiting for the instance list, whether or not it has arrived."""
         # Mark the future as running, so that a call that waits for it cannot cancel it.
         self.ready.set_running_or_notify_cancel()
         self._link = link
@@ -120,8 +125,8 @@ class ServiceFollower:
 
     def _on_rules(self, rules: RuleSet) -> None:
         subject = self.subject
-        # Hold the lock across both changes, so that no call in another thread sees only one of
-        # them.
+        # Set the rules and pass on the instance list under one lock, so that no call in another
+        # thread sees only one of the two changes.
         with subject.surroundings.lock:
             subject.set_rules(rules, self._limiter_for)
             if self._pairing is not None:
@@ -181,8 +186,8 @@ class ServiceFollower:
                 return
         while not watch.settled.is_set():
             if self._registry._watches.obstacle:
-                # A name without a dot waits longer, so that the client can try its next node
-                # address.
+                # Wait a little longer if the host name has no dot, and so is probably a service.
+                # This gives the client time to try the address of its next node.
                 patience_s = 0.0 if is_dotted or watch.is_loaded else CACHE_GRACE_S
             elif watch.is_loaded:
                 patience_s = CACHE_GRACE_S
@@ -199,9 +204,10 @@ class ServiceFollower:
                 continue
 
     async def _next_change(self, watch: Watch, target: CallTarget, feed: RuleFeed) -> Watch:
-        """Wait for a change.
+        """Wait for a change, and return the watch to use from now on.
 
-        Retry a rejected subscription, because the right may be granted later.
+        If the subscription was rejected, try it again, because the client may be granted the
+        missing right later.
         """
         if watch.error is None:
             await self._changed.wait()
@@ -237,7 +243,9 @@ class ServiceFollower:
             self._pairing.step()
 
     def on_change(self, _change: Change) -> None:
-        """Pass the new list to the target, or hold it unacknowledged until its rules arrive."""
+        """Pass the new instance list to the target. If the list needs rules that have not arrived
+        yet, hold it back, and do not acknowledge it until they arrive.
+        """
         self._step()
         self._changed.set()
 

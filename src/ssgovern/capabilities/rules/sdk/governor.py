@@ -48,7 +48,9 @@ class Governor:
     """The governed calls that one client makes and serves."""
 
     def __init__(self, registry: Registry | blocking.Registry | None = None) -> None:
-        """Use `governor_of`: two governors of one client would each apply the limits."""
+        """Call `governor_of` instead of this constructor. If a client had two governors, each would
+        count calls against the limits separately.
+        """
         self.counts = CallCounts()
         self.places: dict[str, ServedPlace] = {}
         """The registration of each served service, which identifies the instance in reports."""
@@ -74,9 +76,13 @@ class Governor:
     def _start_afresh(self) -> None:
         self._link = RegistryLink(self._registry, self._options)
         self.targets: dict[str, CallTarget] = {}
-        """The hosts whose first lookup was answered or timed out. Calls to them no longer wait."""
+        """The target of each host whose first lookup has been answered or has timed out. Calls to
+        these hosts no longer wait for a lookup.
+        """
         self._followers: dict[str, ServiceFollower | None] = {}
-        """By host, oldest first; None for a host that cannot be a service."""
+        """The follower of each host, oldest first; None if the host cannot be the name of a
+        service.
+        """
         self.guards: dict[tuple[str, str], ServiceGuard] = {}
         """By service and group."""
         self._guard_followers: dict[tuple[str, str], ServiceFollower] = {}
@@ -114,7 +120,10 @@ class Governor:
                 target.selections.clear()
 
     def close(self) -> None:
-        """Stop following, and close the client if the governor made it. It may be used again."""
+        """Stop following services, and close the client if the governor created it.
+
+        The governor can be used again afterwards.
+        """
         with self._surroundings.lock:
             link, followers = (
                 self._link,
@@ -132,7 +141,9 @@ class Governor:
         return self.targets.get(host)
 
     async def find(self, host: str) -> CallTarget:
-        """Look a host up. It counts as external unless a node or the disk cache lists it."""
+        """Look up a host and return its target. The host is treated as external, not as a service,
+        unless a node or the disk cache lists it.
+        """
         target, follower = self._follow(host)
         if follower is not None:
             await _ready(follower)
@@ -248,7 +259,9 @@ class Governor:
             return loads_of(self.guards.values())
 
     def identity(self, service: str = "") -> CallerIdentity:
-        """Return the identity of a served service, or else of the process."""
+        """Return the identity of a service that this process serves. For any other name, return the
+        identity of the process itself.
+        """
         return self._identities.get(service) or self._surroundings.identity
 
     def _open(self, link: RegistryLink) -> Registry:
@@ -272,7 +285,8 @@ class Governor:
     def _restart_in_child(self) -> None:
         self.counts.restart_in_child()
         self._surroundings.lock = self.counts.lock
-        # Otherwise all workers would make the same choices, and the same trace ids.
+        # Reseed after the fork. Otherwise all worker processes would make the same random choices
+        # and generate the same trace ids.
         self._surroundings.rng.seed()
         self._surroundings.loop_lag_s = LoopLag().read
         # Keep a reference to the parent's tasks. If they were garbage-collected, their clean-up

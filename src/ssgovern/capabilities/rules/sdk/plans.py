@@ -81,10 +81,10 @@ def lane_entered(
     facts: RequestFacts,
     random: Callable[[], float] | None,
 ) -> str:
-    """Return the lane that a request enters at a service, or "".
+    """Return the lane into which a request is put when it arrives at a service, or "" for none.
 
-    Without `random`, entrances with a share are skipped: the random choice was already made for
-    this request.
+    If `random` is None, the entrances that take only a fraction of the requests are skipped,
+    because the random choice was already made for this request.
     """
     for lane, at, matches, share, sticky in entrances:
         if not (at(service or None) and matches(facts)):
@@ -111,9 +111,10 @@ class Destination:
     ) -> None:
         self.accepts = compile_labels(labels)
         self.crosses_lanes = crosses_lanes
-        """Whether instances of any lane qualify.
+        """Whether an instance may be chosen whatever lane it is in.
 
-        True for a mirror, whose instances often have a lane of their own.
+        This is true for the destination of mirrored calls, whose instances often have their own
+        lane.
         """
         self.refusal = refusal
         """The refusal to give a call if none of these instances is available.
@@ -150,8 +151,8 @@ class RoutePlan:
         self._sides = [Destination(portion.to, refusal) for portion in rule.split]
         self._sums = list(accumulate(portion.weight for portion in rule.split))
         self._sticky = compile_key(rule.sticky) if rule.sticky else None
-        # Give the mirror's destination a refusal. Without one, the copies would fall back to the
-        # instances that serve real calls when the mirror has no instance.
+        # Give the mirror's destination a refusal. Otherwise, when it has no instance, mirrored
+        # calls would fall back to the instances that serve real calls.
         self.mirror = (
             Destination(rule.mirror.to, CallRefusal("route", service), crosses_lanes=True)
             if rule.mirror
@@ -280,7 +281,10 @@ def _key_reader(keys: Sequence[model.Key]) -> Callable[[RequestFacts], str]:
 
 
 def labels_read_by_callee(rules: Sequence[model.LimitRule]) -> tuple[str, ...]:
-    """Return the caller's labels that the callee's limits match on. Only these are sent."""
+    """Return the names of the caller's labels that the callee's limits match on.
+
+    A caller sends only these labels with its calls.
+    """
 
     def names(match: model.Match) -> Iterator[str]:
         yield from (name for name, _ in match.caller_labels)

@@ -49,9 +49,13 @@ _logger = logging.getLogger("ssgovern.rules")
 M = TypeVar("M", bound=Message)
 
 DIVIDED_PER_S = 100.0
-"""The lowest rate of a divided limit. Below it, too few calls fall between two reports."""
+"""The lowest rate at which a limit is divided into shares for the clients. At a lower rate, too few
+calls are made between two reports to measure a client's demand.
+"""
 ASKED_PER_S_MAX = 1000.0
-"""Above this rate, a request for each call would cost the primary too much."""
+"""The highest rate at which a client may ask the primary about every single call. At a higher rate,
+these requests would overload the primary.
+"""
 _ASK_S = limits.QUOTA_ASK_MS / 1000.0
 _SWITCH_S = limits.QUOTA_SWITCH_MS / 1000.0
 _PATIENT_S = 5.0
@@ -69,7 +73,10 @@ _REJECTED_S = 5.0
 
 
 def _kind_of(rule: LimitRule) -> type[Allowance | Estimates | RateLimiter]:
-    """Return how a limit is shared. This depends only on the rule, so all clients agree."""
+    """Return the class of the state with which a client enforces a shared limit.
+
+    The choice depends only on the rule, so all clients make the same one.
+    """
     assert rule.rate is not None, "only rate limits are shared"
     calls, per_s = rule.rate
     if not calls:
@@ -78,7 +85,9 @@ def _kind_of(rule: LimitRule) -> type[Allowance | Estimates | RateLimiter]:
 
 
 class _Crowd(NamedTuple):
-    """The state of a divided limit that has so many clients that each call is sent to a node."""
+    """Extra state for a call under a divided limit that has too many clients to work with shares
+    alone, so that each call is also put to a node.
+    """
 
     allowance: Allowance
     verdict: CallVerdict
@@ -140,7 +149,9 @@ class SharedLimits:
         self._questions = 0
         self._primary_silence, self._stand_in_silence = _Silence(), _Silence()
         self._last_asked = NOBODY
-        """The primary that was last asked about a call. A silent primary is no longer asked."""
+        """The primary that was most recently asked to decide a call. While a primary is silent, no
+        calls are sent to it, so this keeps its value.
+        """
         self._is_probing = False
         self._patient_until_s = 0.0
         """Until this time the primary counts as slow, so calls wait for it instead of switching."""
@@ -173,7 +184,8 @@ class SharedLimits:
                 self._tasks[task] = None
                 task.add_done_callback(self._tasks.pop)
 
-        # Calls may outlive the registry's loop. The rule's `alone` setting then applies.
+        # A call may be made after the client's event loop has closed. No task can start then, and
+        # the rule's `alone` setting decides the call.
         with suppress(RuntimeError):
             # Use a fresh context. Otherwise the task would inherit the trace of the call that
             # started it.
@@ -207,7 +219,10 @@ class SharedLimits:
     # --- divided limits --------------------------------------------------------------------
 
     def activate(self, name: bytes, allowance: Allowance) -> None:
-        """Report an allowance's demand until it is idle. The caller holds the lock."""
+        """Start reporting the demand for a divided limit, until its allowance becomes idle.
+
+        The caller must hold the lock.
+        """
         self._active[name] = allowance
         if not self._is_reporting:
             self._is_reporting = True
@@ -228,7 +243,10 @@ class SharedLimits:
             await asyncio.sleep(max(next_s, self._paused_until_s) - self.now_s())
 
     async def _report(self, batch: list[tuple[bytes, Allowance]]) -> bool:
-        """Exchange demands for shares; return whether the next report is urgent."""
+        """Report the demand for each limit in `batch`, and apply the shares that the node grants.
+
+        Returns whether the next report should be sent sooner than usual.
+        """
         request = quota_pb2.SharesRequest(service=key_to_wire(self.service))
         with self.lock:
             sent_s = self.now_s()
@@ -287,7 +305,9 @@ class SharedLimits:
         )
 
     def _stand_in(self) -> NodeId:
-        """Return the node that counts in place of the silent primary, or 0 if there is none."""
+        """Choose the stand-in: another node that holds the shard, and that counts calls while the
+        primary does not answer. Return 0 if there is no such node.
+        """
         copies = self._client.copies_of(self._home)
         return next((node for node in copies if node != self._last_asked), NOBODY)
 
@@ -312,7 +332,11 @@ class SharedLimits:
             self._settle(ticket, verdict)
 
     async def _ask_primary(self, question: _Question) -> CallVerdict | None:
-        """Return the verdict on a call, or None if the stand-in should be asked instead."""
+        """Ask the shard's primary whether a call may proceed.
+
+        Returns None if the primary is silent, and the stand-in (see `_stand_in`) should be asked
+        instead.
+        """
         node = self._last_asked = self._client.primary_of(self._home)
         with self.lock:
             now_s = self.now_s()
@@ -322,8 +346,9 @@ class SharedLimits:
             self._primary_silence.on_sent(now_s)
             may_switch = (
                 now_s >= self._patient_until_s
-                # Switch only if the limit allows at least one call during the wait. A lower limit
-                # loses nothing by waiting for the primary.
+                # Turning to another node helps only if the limit allows at least one call in the
+                # time for which we would wait for the primary. With a lower limit, waiting loses
+                # nothing.
                 and question.request.calls_per_s * _ASK_S >= 1.0
                 and self._may_stand_in(question.estimates, now_s)
                 and bool(self._stand_in())
@@ -366,9 +391,10 @@ class SharedLimits:
             return self._verdict(question, node, response)
 
     def _address(self, question: _Question, node: NodeId, now_s: float) -> Estimate:
-        """Prepare the request for `node`, and return the counter's estimate.
+        """Prepare the request for `node`, and return this client's estimate of the counter.
 
-        If another node answered last, add the state that `node` needs to continue that counter.
+        If the previous answer came from a different node, the request also carries the counter's
+        state, so that `node` can continue counting from there.
         """
         request = question.request
         estimate = question.estimates.of(request.counter, now_s)
@@ -385,7 +411,7 @@ class SharedLimits:
         return CallVerdict(response.admitted, question.estimates.bucket.delay_s(response.used))
 
     async def _probe(self) -> None:
-        """Find out whether a primary answers again, with a request that counts nothing."""
+        """Find out whether a silent primary answers again, by sending it an empty report."""
         request = quota_pb2.SharesRequest(service=key_to_wire(self.service))
         with self.lock:
             self._primary_silence.on_sent(self.now_s())
@@ -407,7 +433,9 @@ class SharedLimits:
 def _request_for(
     estimates: Estimates, counter: bytes, estimate: Estimate, crowd: _Crowd | None
 ) -> quota_pb2.TakeRequest:
-    """Build a request. It describes the counter fully, so that a node can restore a lost one."""
+    """Build a request to count a call. It includes all the settings of the counter, so that a node
+    that has lost the counter can create it again.
+    """
     bucket = estimates.bucket
     request = quota_pb2.TakeRequest(
         counter=counter,
@@ -432,7 +460,11 @@ def _request_for(
 
 
 def _crowd_estimates(rule: LimitRule, state: object) -> Estimates | None:
-    """Return estimates for a divided limit whose rate is low enough to ask per call, else None."""
+    """Return the state that a divided limit needs for asking a node about every call.
+
+    Returns None if the limit is not divided, or if its rate is too high for asking about every
+    call.
+    """
     assert rule.rate is not None, "only rate limits are shared"
     calls, per_s = rule.rate
     if isinstance(state, Allowance) and calls <= ASKED_PER_S_MAX * per_s:
@@ -453,7 +485,11 @@ class SharedLimiter:
         return f"<SharedLimiter {self._state!r}>"
 
     def take(self, key: str, now_s: float, /) -> Ticket | float | None:
-        """Return None to admit, a ticket to wait, or the seconds after which to try again."""
+        """Decide whether a call may proceed.
+
+        Returns None if it may proceed now, and a ticket if it must wait. If the call is rejected,
+        returns the number of seconds after which it may be tried again.
+        """
         shared = self._shared
         with shared.lock:
             state = self._state
@@ -475,8 +511,8 @@ class SharedLimiter:
         return Ticket(found.delay_s, granted=True) if found.delay_s else None
 
     def _take_divided(self, allowance: Allowance) -> CallVerdict | Ticket:
-        # Count every call against the local share too, so that the share can take over from the
-        # primary's counter at any moment.
+        # Count the call against the local share even if a node decides it. The share is then up to
+        # date whenever the client has to decide calls by itself again.
         now_s = self._shared.now_s()
         verdict, estimates = allowance.take(now_s), self._estimates
         if estimates is None:
@@ -487,13 +523,17 @@ class SharedLimiter:
         return self._shared.ask(estimates, self._name, _Crowd(allowance, verdict))
 
     def give_back(self, _key: str, /) -> None:
-        """Undo an admission. A call that the primary has counted stays counted."""
+        """Undo the admission of a call. This works only for the local allowance: if the shard's
+        primary counted the call, it stays counted.
+        """
         with self._shared.lock:
             if isinstance(self._state, Allowance):
                 self._state.give_back()
 
     def configure(self, rule: LimitRule, /) -> None:
-        """Apply new settings. The counts stay, unless `_kind_of` the rule has changed."""
+        """Apply new settings. The counts are kept, unless the new rule needs another kind of state
+        (see `_kind_of`).
+        """
         with self._shared.lock:
             kind = _kind_of(rule)
             if isinstance(self._state, kind):

@@ -1,4 +1,4 @@
-"""The `AlarmCluster` of a real collector: its client of the nodes, and its queries."""
+"""Implements `AlarmCluster` for a real collector, using its SDK client and its queries."""
 
 from __future__ import annotations
 
@@ -107,7 +107,10 @@ class RealAlarmCluster:
     # --- switches --------------------------------------------------------------------------
 
     async def set_switch(self, hold: SwitchHold, *, on: bool) -> str:
-        """Turn a switch on, or off if an alarm turned it on. Describe the change, if any."""
+        """Turn a switch on or off, and return a description of the change, if there was one.
+
+        A switch is turned off only if an alarm had turned it on.
+        """
         store = RuleStore(self._in(hold.namespace), hold.group, author=_AUTHOR)
         title, _, name = hold.rule_id.partition("#")
         document = DocumentName.from_title(title)

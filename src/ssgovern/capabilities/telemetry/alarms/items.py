@@ -1,4 +1,7 @@
-"""Reads and conditionally writes the items of alarms, in collectors and in nodes."""
+"""Reads and conditionally writes the configuration items in which alarms keep their data.
+
+Both collectors and nodes use this module.
+"""
 
 from __future__ import annotations
 

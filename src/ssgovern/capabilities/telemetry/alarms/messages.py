@@ -102,7 +102,8 @@ def _chat_text(receiver: AlarmReceiver, events: Sequence[AlarmEvent]) -> str:
     room = _TEXT_BYTES_MAX[receiver.type] - 100
     shown: list[str] = []
     for line in _lines(events):
-        # Even in plain text, `<at ...>` and `<@...>` mention people.
+        # Replace `<`, because chat services treat `<at ...>` and `<@...>` as mentions of people,
+        # even in plain text.
         encoded = line.replace("<", "\N{FULLWIDTH LESS-THAN SIGN}").encode()
         if shown and len(encoded) >= room:
             shown.append(f"and {len(events) - len(shown)} more: see `ss-govern alarms history`")
@@ -152,7 +153,10 @@ def mail_for(receiver: AlarmReceiver, events: Sequence[AlarmEvent], now_ms: int)
 
 
 def result_of(receiver: AlarmReceiver, status: int, body: bytes) -> SendResult:
-    """Judge an HTTP answer. Chat services report their errors with the status 200."""
+    """Decide from an HTTP response whether a message was delivered.
+
+    The status alone is not enough, because chat services report their errors with status 200.
+    """
     shown = shown_text(receiver, body.decode(errors="replace"))
     error = f"status {status}: {shown}" if shown else f"status {status}"
     if receiver.type in _BUSY_CODES:

@@ -1,4 +1,6 @@
-"""Native operations: list the rule documents for the evaluator, and serve the command line."""
+"""The native protocol's operations for alarms. One lists the rule documents for the evaluator, and
+the others serve the command line.
+"""
 
 from __future__ import annotations
 

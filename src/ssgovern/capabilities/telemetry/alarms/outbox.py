@@ -24,7 +24,10 @@ _PAUSE_MS_MIN, _PAUSE_MS_MAX = 10_000, 600_000
 
 
 class SendResult(NamedTuple):
-    """The result of an attempt. After `retry` and `failed`, the message has not arrived."""
+    """The result of one attempt to send a message.
+
+    The verdicts `retry` and `failed` both mean that the message certainly did not arrive.
+    """
 
     verdict: Literal["sent", "retry", "failed", "unknown"]
     error: str = ""
@@ -95,7 +98,9 @@ def settle(
 
 
 def still_open(ledger: AlarmLedger, receiver: str) -> list[AlarmEvent]:
-    """Return the `firing` events of the open alarms that were meant to reach a receiver."""
+    """Return the `firing` events that were addressed to a receiver and whose alarms are
+    still open.
+    """
     open_episodes = {each.episode for each in ledger.alarms}
     return [
         event

@@ -20,15 +20,19 @@ from ssgovern.errors import OverloadedError, SsGovernError
 
 _MAINTAIN_S = 2.0
 _LOADED_RECORDS = 1_000
-"""A commit with at least this many spans and logs means that the collector is under load."""
+"""A commit with at least this many spans and log lines means that the collector is under load."""
 _SILENCE_S = 0.06
-"""Gathering ends when no request arrives for this long."""
+"""The collector stops gathering requests for a commit when none has arrived for this long."""
 _GATHER_PAUSE_S = 1.0
-"""How long gathering is suspended after it has failed to fill a row group."""
+"""How long the collector stops gathering requests into larger commits, after gathering has failed
+to fill one of DuckDB's row groups.
+"""
 
 
 class Intake:
-    """Used from the collector's loop only. `thread` is the writer's one thread."""
+    """Queues incoming requests and hands them to the writer, which runs in the single thread of the
+    executor `thread`. Use this object only from the collector's event loop.
+    """
 
     def __init__(
         self, writer: TelemetryWriter, thread: Executor, wall_ms: Callable[[], int]
@@ -127,8 +131,9 @@ class Intake:
                 async with asyncio.timeout_at(min(due_s, loop.time() + _SILENCE_S)):
                     await self._arrived.wait()
         except TimeoutError:
-            # Gathering did not help, so suspend it. Either the load is too low, or the senders wait
-            # for their answers before they send more.
+            # Waiting did not bring enough requests for a large commit, so stop gathering for a
+            # while. Either the load is too low, or the senders wait for their answers before they
+            # send more.
             self._gather_from_s = loop.time() + _GATHER_PAUSE_S
 
     def _maintain(self, refused: int) -> None:

@@ -59,7 +59,7 @@ _QUERY_THREADS = 2
 
 @dataclass(frozen=True, slots=True)
 class CollectorPlan:
-    """How a collector runs. `settings` names its host and its directory."""
+    """The options with which a collector runs. Its host and directory are in `settings`."""
 
     settings: TelemetrySettings
     tls: TlsConfig
@@ -74,7 +74,11 @@ class CollectorPlan:
 
 
 class Collector:
-    """One collector. `registry` is an unopened client; `tls` also verifies other collectors."""
+    """One collector process.
+
+    `registry` is a client that has not been opened yet. `tls` is also used to verify the
+    certificates of other collectors.
+    """
 
     def __init__(
         self, plan: CollectorPlan, registry: Registry, runtime: Runtime, tls: NodeTls | None

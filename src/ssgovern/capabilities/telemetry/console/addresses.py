@@ -53,7 +53,10 @@ def of_service(key: ServiceKey) -> str:
 
 @dataclass(frozen=True, slots=True)
 class PageAddress:
-    """A page's path and parameters. `ranges` lists its ranges of time, the default first."""
+    """A page's path and parameters.
+
+    `ranges` lists the time ranges that the page offers. The first one is the default.
+    """
 
     path: str
     parameters: tuple[tuple[str, str], ...]
@@ -64,7 +67,7 @@ class PageAddress:
     def of(
         cls, path: str, names: Mapping[str, str], query: Mapping[str, str], ranges: Sequence[str]
     ) -> PageAddress:
-        """Read a request's path, the names in it, and its query."""
+        """Build the address of a page from a request's path, path parameters and query."""
         kept = {
             name: value.strip()[: limits.NAME_CHARS_MAX]
             for name, value in sorted(query.items())

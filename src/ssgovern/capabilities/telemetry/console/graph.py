@@ -18,8 +18,8 @@ SLOW_MS = 250
 _EXPLAINING_SHARE = 0.5
 """A callee explains its caller's latency if its p99 is at least this share of the caller's."""
 _KEPT_RANK = 1.3
-"""Keeps the picture stable: an edge that is already shown stays until its rank is beyond this
-factor times the number of edges to show.
+"""An edge that is already shown is kept as long as its rank is within this factor times the number
+of edges to show. This keeps edges from appearing and disappearing all the time.
 """
 
 
@@ -43,7 +43,9 @@ def is_slow(figures: CallFigures) -> bool:
 
 
 def condition_of(figures: CallFigures) -> Condition:
-    """Judge calls by their own figures, ignoring callees."""
+    """Classify calls by their own figures. The condition of the services that are called in turn is
+    not considered.
+    """
     if not figures.calls:
         return "idle"
     if is_failing(figures):
@@ -52,7 +54,11 @@ def condition_of(figures: CallFigures) -> Condition:
 
 
 def judged(graph: CallGraph) -> dict[str, JudgedService]:
-    """Judge each service. One that is slow only because of a callee is `waiting`."""
+    """Determine the condition of each service.
+
+    A service that is slow only because a service that it calls is slow gets the condition
+    `waiting`.
+    """
     received = {each.service: each for each in graph.services}
     waits: dict[str, str] = {}
     for edge in sorted(graph.edges, key=lambda each: each.p99_ms):
@@ -86,7 +92,10 @@ def failing(services: Iterable[JudgedService]) -> list[JudgedService]:
 
 
 def near(pairs: Collection[Pair], start: str, depth: int) -> dict[Pair, int]:
-    """Return the edges that lead to or from a service within `depth` hops, with their hop."""
+    """Return the edges that lead to or from the service `start` within `depth` hops.
+
+    Each edge maps to its distance from that service.
+    """
     hops: dict[Pair, int] = {}
     for side in (0, 1):
         reached = {start}
@@ -108,15 +117,16 @@ def chosen(
     `shown` are the pairs of the previous picture.
     """
     busiest = sorted(hops, key=lambda p: (hops[p], -edges[p].calls if p in edges else 0, p))
-    # An arrow from unknown callers does not compete for a place if its service calls other
-    # services. Such an arrow is added below whenever that service is shown.
+    # Leave an arrow from unknown callers out of the ranking if the service that it points to calls
+    # other services. The code below adds such an arrow whenever that service is shown.
     callers = {caller for caller, _ in hops}
     busiest = [pair for pair in busiest if pair[0] or pair[1] not in callers]
     troubled = [p for p in busiest if p in edges and condition_of(edges[p]) != "ok"][: top // 3]
     ranked = list(dict.fromkeys([*troubled, *busiest]))
     kept = [pair for pair in ranked[: int(top * _KEPT_RANK)] if pair in shown]
     pairs = list(dict.fromkeys([*troubled, *kept, *ranked]))[:top]
-    # Very long names must not make the page too large.
+    # Keep only as many pairs as fit the size limit, so that very long service names cannot make the
+    # page too large.
     sizes = accumulate(len("".join(pair).encode()) for pair in pairs)
     pairs = pairs[: sum(size <= limits.TELEMETRY_PAGE_TEXT_BYTES_MAX // 2 for size in sizes)]
     entries = [("", name) for pair in pairs for name in pair if ("", name) in hops]

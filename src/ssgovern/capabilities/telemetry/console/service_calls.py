@@ -37,7 +37,10 @@ _QUIET_MS = 60_000
 
 
 def key_of(call: ConsoleCall) -> ServiceKey:
-    """Return the service that the URL names. The group applies only to rules and instances."""
+    """Return the key of the service that the URL names.
+
+    The key's group is used only to look up rules and instances, not telemetry.
+    """
     group = call.query.get("group", "")[: limits.NAME_CHARS_MAX] or DEFAULT_GROUP
     service = call.names["service"][: limits.NAME_CHARS_MAX]
     return ServiceKey(call.names["namespace"], group, service)
@@ -91,7 +94,7 @@ async def fill(visit: PageVisit) -> None:
 
 
 async def _series(visit: PageVisit, service: str) -> tuple[TimeWindow, CallSeriesList]:
-    """Return the range and its calls.
+    """Return the page's time range, and the service's calls in that range.
 
     The default range begins at the first call, so that a new service's rate is not understated.
     """
@@ -111,7 +114,10 @@ async def _series(visit: PageVisit, service: str) -> tuple[TimeWindow, CallSerie
 
 
 def _worst_version(versions: Sequence[NamedCalls]) -> str:
-    """Return a version that is in trouble, provided that another version is fine; else ""."""
+    """Return a version whose calls are failing or slow, but only if another version is fine.
+
+    Otherwise return "".
+    """
     by_health = {graph.condition_of(each) == "ok": each.name for each in versions if each.name}
     return by_health[False] if len(by_health) == 2 else ""
 
@@ -119,8 +125,11 @@ def _worst_version(versions: Sequence[NamedCalls]) -> str:
 async def _marks(
     visit: PageVisit, key: ServiceKey, settled: TimeWindow, shown: TimeWindow
 ) -> tuple[list[ChartMark], str]:
-    """Return the latest marks, and the reason if rule changes could not be loaded."""
-    # Imported here, so that nodes start without the rule language.
+    """Return the chart marks for the latest deployments and rule changes.
+
+    The second value is an error message if the rule changes could not be loaded.
+    """
+    # Imported here, so that a node does not have to load the rule language at startup.
     from ssgovern.capabilities.telemetry.console import marks
 
     found, fault = await marks.deployments(visit, key.service, settled), ""

@@ -30,7 +30,9 @@ _DEPTHS = ("1", "2", "3")
 _WIDER = ("15m", "24h")
 _EDGES_MAX = 2_000
 _LAID_OUT_HERE_MAX = 100
-"""With more edges, the layout would stall the event loop, so it runs in the helper process."""
+"""The most edges for which the layout is computed in this process. A larger layout would stall the
+event loop, so it runs in the helper process.
+"""
 _PICTURES_MAX = 16
 _LAYERS_MAX = 8
 _FINDINGS = 3
@@ -45,7 +47,7 @@ _ORDERS: dict[str, Callable[[JudgedService], float]] = {
 
 
 class TopologyScene(NamedTuple):
-    """The values of the picture's template, limited to the chosen lane and version."""
+    """The values for the template that draws the graph, filtered by the chosen lane and version."""
 
     picture: TopologyPicture
     services: Mapping[str, JudgedService]
@@ -56,7 +58,9 @@ class TopologyScene(NamedTuple):
 
 
 class TopologyPage:
-    """Remembers recent pictures, so that the next one moves as little as possible."""
+    """The page with the graph of services. It remembers its recent layouts, so that services move
+    as little as possible when the graph is drawn again.
+    """
 
     def __init__(self, worker_queue: WorkerQueue) -> None:
         self._worker_queue = worker_queue
@@ -81,8 +85,9 @@ class TopologyPage:
         lane, version = at.text("lane"), at.text("version")
         layer = await _graph(visit, window, focus, lane, version) if lane or version else whole
         services, measured = graph.judged(layer), _by_pair(whole)
-        # If the graph was truncated, show no subscriptions. A subscription would seem to have no
-        # calls if its edge was among those omitted.
+        # Subscriptions without calls are drawn as dotted edges. Draw none if the graph was
+        # truncated, because a subscription would wrongly seem unused if its calls were among those
+        # left out.
         subscribed, is_certain = (set(), False) if whole.more else await _subscribed(visit, known)
         dotted = subscribed - measured.keys()
         pairs = [*measured, *dotted]

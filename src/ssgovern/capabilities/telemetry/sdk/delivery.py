@@ -38,7 +38,7 @@ class Courier:
         self._failing_since_s: float | None = None
         self._has_warned = False
         self.is_accepted = True
-        """False while the last answer was a rejection."""
+        """False if a collector rejected the most recent request that was answered."""
 
     def deliver(
         self, outbox: ReportOutbox, sender: Mapping[str, str], *, is_last: bool = False

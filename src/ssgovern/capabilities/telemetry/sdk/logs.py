@@ -1,7 +1,7 @@
 """Copies the records of `logging`, with their trace and lane.
 
-A handler on the root logger would change the application: `basicConfig` would do nothing, warnings
-would no longer reach stderr, and Flask would omit its own handler. So the tap wraps
+Adding a handler to the root logger would change the application: `basicConfig` would do nothing,
+warnings would no longer reach stderr, and Flask would omit its own handler. So this module wraps
 `Logger.callHandlers` instead, and sees each record after the application's filters and handlers.
 """
 
@@ -31,7 +31,10 @@ _TRACE_DIGITS = 8
 
 
 class LogTap:
-    """The tap of this process. It changes nothing until `configure` gives it a level."""
+    """Copies this process's log records, so that they can be sent to a collector.
+
+    It has no effect on logging until `configure` sets a level.
+    """
 
     def __init__(self) -> None:
         self.inbox = BoundedInbox[LoggedLine](limits.REPORT_INBOX_MAX)
@@ -47,7 +50,10 @@ class LogTap:
         """
 
     def configure(self, level: int, share: float) -> None:
-        """Copy records from this level on. Below WARNING, lower the root logger's level too."""
+        """Start copying the log records of `level` and above.
+
+        If `level` is below WARNING, the root logger's level is lowered to it too.
+        """
         self._share = share
         if level == self._level:
             return

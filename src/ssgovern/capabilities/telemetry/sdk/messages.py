@@ -20,7 +20,7 @@ _TURNED_AWAY = 4
 
 
 class CallKind(NamedTuple):
-    """The fields that the calls of one histogram share, as one service sees them."""
+    """A kind of call, as seen by one service. Calls of one kind are counted in one histogram."""
 
     is_incoming: bool
     peer: str
@@ -61,9 +61,9 @@ def kind_of(series: CallSeries) -> CallKind:
     """Return the kind under which a series is reported."""
     is_incoming, status_class = series.side == CALLEE_SIDE, series.status_class
     if status_class == REFUSED:
-        # If the callee refused the call, report a 4xx, because the callee answers 429. If the
-        # caller itself refused it, report it as unanswered, so that an edge behind an open breaker
-        # does not look healthy.
+        # A refusal by the callee is reported as a 4xx, because the callee answers 429. A refusal by
+        # the caller itself is reported as unanswered, so that calls stopped by an open breaker do
+        # not look healthy.
         status_class = _TURNED_AWAY if is_incoming else NO_ANSWER
     elif status_class == SWITCHED:
         # Do not count a switch's answer as an error. Otherwise an error alarm that turned the

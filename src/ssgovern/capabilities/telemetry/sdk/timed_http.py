@@ -16,7 +16,10 @@ from typing import Any, cast
 
 
 class TimedSocket(io.RawIOBase):
-    """The part of a socket that `http.client` uses. Closing it leaves the socket open."""
+    """Wraps a socket for `http.client`, and applies one deadline to the whole exchange.
+
+    Closing this object leaves the socket open.
+    """
 
     def __init__(self, connection: socket.socket, timeout_s: float) -> None:
         self._connection = connection
@@ -56,7 +59,8 @@ def posted(
     """
     exchange = http.client.HTTPConnection("unused")
     exchange.sock = cast("socket.socket", TimedSocket(connection, timeout_s))
-    # A peer that refuses a request may answer and close before it has read the body.
+    # A server that rejects the request may respond and close the connection before it has read the
+    # body. So ignore a failure to send, and try to read the response.
     with suppress(ConnectionError):
         exchange.request("POST", path, body, dict(headers))
     with exchange.getresponse() as response:

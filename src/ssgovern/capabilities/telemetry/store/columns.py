@@ -24,7 +24,7 @@ _STRUCT = b"+s"
 
 
 class ArrowSchema(ctypes.Structure):
-    """The interface's description of a column, or of a batch of columns."""
+    """The struct with which the Arrow C data interface describes a column or a batch of columns."""
 
     _fields_ = (
         *((name, c_char_p) for name in ("format", "name", "metadata")),
@@ -34,7 +34,9 @@ class ArrowSchema(ctypes.Structure):
 
 
 class ArrowArray(ctypes.Structure):
-    """The interface's values of a column, or of a batch of columns."""
+    """The struct in which the Arrow C data interface passes the values of a column or a batch of
+    columns.
+    """
 
     _fields_ = (
         *((name, c_int64) for name in ("length", "null_count", "offset", "n_buffers")),
@@ -59,7 +61,9 @@ def _release_array(array: Any) -> None:
 
 _RELEASE_SCHEMA = ctypes.cast(CFUNCTYPE(None, POINTER(ArrowSchema))(_release_schema), c_void_p)
 _RELEASE_ARRAY = ctypes.cast(CFUNCTYPE(None, POINTER(ArrowArray))(_release_array), c_void_p)
-"""The result of `ctypes.cast` holds a reference to the callback, so the callback stays alive."""
+"""Pointers to the callbacks that release a schema and an array. Each pointer keeps its callback
+alive, because the result of `ctypes.cast` holds a reference to its argument.
+"""
 _capsule = ctypes.PYFUNCTYPE(ctypes.py_object, c_void_p, c_char_p, c_void_p)(
     ("PyCapsule_New", ctypes.pythonapi)
 )

@@ -1,8 +1,10 @@
-"""A DuckDB instance with one writer and several readers, which can be opened again after a failure.
+"""A DuckDB instance with one writer and several readers.
 
-DuckDB refuses all work after some failures, such as a checkpoint on a full disk. Invariants: text
-from senders and callers reaches it only as parameters; it loads no extension and spills nothing to
-disk; every read ends within `TELEMETRY_QUERY_MS`.
+The database can be reopened, because DuckDB refuses all work after some failures, such as a
+checkpoint on a full disk.
+
+Invariants: text from senders and callers reaches DuckDB only as query parameters; DuckDB loads no
+extension and spills nothing to disk; every read ends within `TELEMETRY_QUERY_MS`.
 """
 
 from __future__ import annotations
@@ -31,7 +33,11 @@ _INTERRUPT_S = 0.05
 
 
 class Database:
-    """`prepare` runs after each opening. Only one thread may call `writing` and `close`."""
+    """A collector's DuckDB database.
+
+    `prepare` is called each time the database has been opened. Only one thread may call `writing`
+    and `close`.
+    """
 
     def __init__(
         self, path: str, memory_bytes: int, prepare: Callable[[Connection], None], wal_bytes: int
@@ -104,7 +110,7 @@ class Database:
 
     @contextmanager
     def reading(self) -> Iterator[Connection]:
-        """Yield a connection that sees one state of the database.
+        """Yield a connection whose queries all see the same snapshot of the database.
 
         Raises DeadlineExceededError, LimitExceededError, or UnavailableError after a failure.
         """
@@ -207,15 +213,17 @@ class Conditions:
         self.values += values
 
     def equal(self, **columns: str) -> None:
-        """Require each column to have its value, unless that is empty."""
+        """Add the condition `column = value` for each argument whose value is not empty."""
         for column, value in columns.items():
             if value:
                 self.add(f"{column} = ?", value)
 
     def within(self, scope: QueryScope, *services: str, shared: str = "false") -> None:
-        """Require the scope's namespace, and that one of the columns names a visible service.
+        """Restrict the query to the rows that `scope` may see.
 
-        Rows that meet the clause `shared` are visible to everybody who sees any service.
+        A row must be in the scope's namespace, and one of the columns named in `services` must hold
+        a visible service. Rows that meet the SQL condition `shared` are visible to every user who
+        may see at least one service.
         """
         self.add("namespace = ?", scope.namespace)
         if scope.visible is None:

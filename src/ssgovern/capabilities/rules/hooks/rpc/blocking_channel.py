@@ -66,7 +66,8 @@ class GovernedChannel(grpc.Channel):
     def subscribe(self, callback: Callable[[Any], None], try_to_connect: bool = False) -> None:
         state = grpc.ChannelConnectivity
         now = state.SHUTDOWN if self._channels.is_closed else state.READY
-        # Call back from a thread, as grpcio does: `channel_ready_future` subscribes under a lock.
+        # Call back from another thread, as grpcio does. `channel_ready_future` holds a lock while
+        # it subscribes, so a direct call would deadlock.
         threading.Thread(target=callback, args=(now,), name="ssgovern rpc", daemon=True).start()
 
     def unsubscribe(self, callback: Callable[[Any], None]) -> None:
@@ -91,7 +92,7 @@ class GovernedChannel(grpc.Channel):
 
 
 class _RpcCallable:
-    """The library's "multi-callable", for unary and streaming methods."""
+    """Calls one RPC method, unary or streaming. grpcio calls such an object a "multi-callable"."""
 
     def __init__(
         self,
@@ -146,8 +147,8 @@ class _RpcCallable:
         try:
             return self._attempts.run(self._channels.service, exchange)
         except grpc.RpcError as error:
-            # Return the error as the call object. A gRPC error is also a call object, and raises
-            # when the application reads its result.
+            # Return the error instead of raising it. A gRPC error also acts as a call object, which
+            # raises the error when the application reads its result.
             return error
 
 
@@ -202,7 +203,9 @@ class _BlockingRpcExchange(RpcExchange, BlockingExchange[Any]):
         return self.is_streaming
 
     def _start(self, channel: Any, arguments: dict[str, Any]) -> Any:
-        """Return a stream that has started, or a unary RPC that has ended."""
+        """Send the RPC. A streaming RPC returns as soon as it has started, and a unary RPC returns
+        when it has ended.
+        """
         method = self._method.on(channel)
         if self.is_streaming:
             start = method.future if self._method.shape == "stream_unary" else method
