@@ -16,7 +16,8 @@ from waiting import wait_until
 from ssgovern import limits
 from ssgovern.capabilities.telemetry import queries as q
 from ssgovern.capabilities.telemetry.ingest.batch import TRACE_ID
-from ssgovern.capabilities.telemetry.store.database import Database
+from ssgovern.capabilities.telemetry.store import trace_filter
+from ssgovern.capabilities.telemetry.store.database import Database, QueryScope
 from ssgovern.capabilities.telemetry.store.segments import DuckRecords
 from ssgovern.errors import (
     DeadlineExceededError,
@@ -261,8 +262,28 @@ def test_a_trace_is_found_in_finished_files(stores: Stores) -> None:
     first, _, newest = (each.traces for each in records._files)
     assert first is not None
     assert newest is None
-    assert all(first.may_hold(*TRACE_ID.unpack(each)) for each in ids)
-    assert sum(first.may_hold(*TRACE_ID.unpack(rng.randbytes(16))) for _ in range(1000)) < 50
+    assert all(first.ranges_of(*TRACE_ID.unpack(each)) for each in ids)
+    assert sum(bool(first.ranges_of(*TRACE_ID.unpack(rng.randbytes(16)))) for _ in range(1000)) < 50
+
+
+def test_a_trace_is_found_in_every_stretch(stores: Stores, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each of a trace's rows is in one of few ranges, and a scattered trace is read once, whole."""
+    monkeypatch.setattr(trace_filter, "_STRETCH_ROWS", 16)
+    rng, records = random.Random(6), stores.writer.records
+    ids = [rng.randbytes(16) for _ in range(1000)]
+    ids[::50], ids[1::400] = [ids[0]] * 20, [ids[1]] * 3
+    stores.send("traces", spans_of("a", *(span(trace_id=each) for each in ids)))
+    stores.maintain(later_s=2 * 3600)
+    stores.send("traces", spans_of("a", span()))
+    stores.maintain()
+    assert isinstance(records, DuckRecords)
+    traces = records._files[0].traces
+    assert traces is not None
+    found = [traces.ranges_of(*TRACE_ID.unpack(each)) for each in ids]
+    assert all(sum(row in each for each in ranges) == 1 for row, ranges in enumerate(found))
+    assert sum(map(len, found)) < 6 * len(ids)
+    scope = QueryScope("default", 0, stores.now_ms)
+    assert [len(records.trace(scope, ids[n].hex(), 99)) for n in (0, 1, 999)] == [20, 3, 1]
 
 
 def test_filters_are_saved_and_built_again_if_wrong(tmp_path: Path) -> None:

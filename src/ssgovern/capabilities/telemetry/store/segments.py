@@ -53,7 +53,8 @@ create table if not exists logs (
 """
 _EMITTER = 5
 """The column of the emitter's id, in spans and in logs."""
-_FILES_BY_TIME, _FILES_BY_SIZE = 48, 8
+_FILES = 48
+"""A file holds this share of the retention's time or size. Searches scan the whole newest file."""
 _EMITTERS_MAX = 100_000
 _WAL_BYTES = 32 << 20
 
@@ -195,7 +196,7 @@ class DuckRecords:
         self._files, self._emitters, self._is_full = (*self._files, file), set(), False
 
     def maintain(self, now_s: int, kept_s: int, bytes_max: int) -> None:
-        period_s = max(min(HOUR_S, kept_s // 4), kept_s // _FILES_BY_TIME)
+        period_s = max(min(HOUR_S, kept_s // 4), kept_s // _FILES)
         with self.database.writing() as connection:
             files = self._on_disk()
             sizes = [each.size_bytes for each in files]
@@ -209,7 +210,7 @@ class DuckRecords:
                 not self._files
                 or self._is_full
                 or now_s >= self._files[-1].begun_s + period_s
-                or self._files[-1].size_bytes > max(bytes_max // _FILES_BY_SIZE, 1 << 20)
+                or self._files[-1].size_bytes > max(bytes_max // _FILES, 1 << 20)
             )
         for file in self._files[:-1]:
             if file.needs_filter:
@@ -329,15 +330,22 @@ class DuckRecords:
             for file in reversed(files):
                 if file.last_us < since_us or file.first_us >= until_us:
                     continue
-                if trace and file.traces and not file.traces.may_hold(*trace):
-                    continue
+                scans = [f"select {source.format(file=file.alias)} where {where}"]
+                if trace and file.traces:
+                    # DuckDB skips row groups for one range of `rowid`, but not for several.
+                    scans = [
+                        f"{scans[0]} and rowid >= {each.start} and rowid < {each.stop}"
+                        for each in file.traces.ranges_of(*trace)
+                    ]
+                    if not scans:
+                        continue
                 sql = (
-                    f"with hits as {hint} (select {source.format(file=file.alias)} where {where})"
+                    f"with hits as {hint} ({' union all '.join(scans)})"
                     " select * from hits where emitter in"
                     f" (select id from {file.alias}.emitters where {own})"
                     f" order by {order[0]} limit {limit}"
                 )
-                found = fetch(reader, sql, [*where.values, *own.values])
+                found = fetch(reader, sql, [*where.values * len(scans), *own.values])
                 if unknown := {row[_EMITTER] for row in found} - emitters.keys():
                     ids = ", ".join(map(str, unknown))
                     sql = f"select * from {file.alias}.emitters where id in ({ids})"

@@ -1,12 +1,14 @@
-"""A Bloom filter of the trace ids in a file that is no longer written.
+"""Bloom filters of the trace ids in a file that is no longer written.
 
-A statement costs milliseconds for each file, so a search by id asks only the files that may hold
-the trace. DuckDB builds the filter in one scan. A saved filter is only a cache: one that is
-missing, damaged or made from another number of rows is built again.
+A statement costs milliseconds for each file, and DuckDB reads a block of 256 KiB for each row group
+that it scans. So a search by id first tests the whole file, and then its *stretches* of rows.
+DuckDB builds the filters in one scan. Saved filters are only a cache: they are built again if they
+are missing, damaged or made from another number of rows.
 """
 
 from __future__ import annotations
 
+import re
 import struct
 import zlib
 from pathlib import Path
@@ -15,32 +17,43 @@ from ssgovern import limits
 from ssgovern.capabilities.telemetry.store.database import Connection
 
 _BITS_PER_ROW = 4
-"""Bits per row in each of the two bitmaps.
+"""Bits per row in each bitmap.
 
-This gives at most 5 % false positives, unless the bitmaps reach their maximum size.
+A pair of bitmaps gives at most 5 % false positives, unless the bitmaps reach their maximum size.
 """
+_BITMAPS = 4
+_STRETCH_ROWS = 8_192
+_RANGES_MAX = 16
 _POSITIVE = (1 << 63) - 1
 _HEAD = struct.Struct(">8sQI")
 """The format's name, the number of rows and the CRC-32 of the bitmaps, which follow."""
-_FORMAT = b"ssgtrac1"
+_FORMAT = b"ssgtrac2"
 
 
 class TraceFilter:
-    """Two bitmaps of one size, indexed by the trace id modulo two coprime numbers."""
+    """A pair of bitmaps for the file, and a pair with one bit for each stretch in every position.
+
+    A trace's positions in a pair are its id modulo two coprime numbers.
+    """
 
     def __init__(self, rows: int, bitmaps: bytes) -> None:
         self._rows = rows
         self._bitmaps = bitmaps
+        self._layout = _layout_for(rows)
 
     @classmethod
     def build(cls, reader: Connection, alias: str, rows: int) -> TraceFilter:
         """Scan an attached file that has this many spans and logs."""
         ids = " union all ".join(
-            f"select xor(trace_hi, trace_lo) & {_POSITIVE} as id from {alias}.{table}"
+            f"select xor(trace_hi, trace_lo) & {_POSITIVE} as id, rowid as row from {alias}.{table}"
             for table in ("spans", "logs")
         )
         bits = _bits_for(rows)
-        columns = (f"bitstring_agg(id % {each}, 0, {bits - 1})::blob" for each in _divisors(bits))
+        columns = (
+            f"bitstring_agg(id % {positions} * {width}"
+            f" + least(row // {_STRETCH_ROWS}, {width - 1}), 0, {bits - 1})::blob"
+            for positions, width in _layout_for(rows)
+        )
         [bitmaps] = reader.execute(f"select {', '.join(columns)} from ({ids})").fetchall()
         return cls(rows, b"".join(each or bytes(bits // 8) for each in bitmaps))
 
@@ -49,7 +62,7 @@ class TraceFilter:
         """Return the saved filter of a file with this many rows, or None if it is unusable."""
         try:
             with path.open("rb") as file:
-                head, bitmaps = file.read(_HEAD.size), file.read(2 * _bits_for(rows) // 8)
+                head, bitmaps = file.read(_HEAD.size), file.read(_BITMAPS * _bits_for(rows) // 8)
         except OSError:
             return None
         found = cls(rows, bitmaps)
@@ -62,17 +75,41 @@ class TraceFilter:
     def _head(self) -> bytes:
         return _HEAD.pack(_FORMAT, self._rows, zlib.crc32(self._bitmaps))
 
-    def may_hold(self, hi: int, lo: int) -> bool:
-        """Whether the file may have spans or logs of a trace, given the two halves of its id."""
-        id_, bits = (hi ^ lo) & _POSITIVE, 8 * len(self._bitmaps) // 2
-        first, second = _divisors(bits)
-        wanted = id_ % first, bits + id_ % second
-        return all(self._bitmaps[bit >> 3] & 0x80 >> (bit & 7) for bit in wanted)
+    def ranges_of(self, hi: int, lo: int) -> list[range]:
+        """Return the ranges of `rowid` that may hold a trace, given the two halves of its id.
+
+        The ranges do not overlap, and apply to both spans and logs.
+        """
+        id_ = (hi ^ lo) & _POSITIVE
+        if not (self._bits(0, id_) and self._bits(1, id_)):
+            return []
+        marks = f"{self._bits(2, id_) & self._bits(3, id_):0{self._layout[-1][1]}b}"
+        ranges = [
+            range(
+                each.start() * _STRETCH_ROWS,
+                # The last stretch has all remaining rows.
+                each.end() * _STRETCH_ROWS if each.end() < len(marks) else _POSITIVE,
+            )
+            for each in re.finditer("1+", marks)
+        ]
+        return ranges if len(ranges) <= _RANGES_MAX else [range(ranges[0].start, ranges[-1].stop)]
+
+    def _bits(self, bitmap: int, id_: int) -> int:
+        """Return the bits at a trace's position in a bitmap. The first stretch has the highest."""
+        positions, width = self._layout[bitmap]
+        first = bitmap * 8 * len(self._bitmaps) // _BITMAPS + id_ % positions * width
+        end = first + width
+        found = int.from_bytes(self._bitmaps[first // 8 : (end + 7) // 8])
+        return found >> (-end % 8) & ((1 << width) - 1)
 
 
 def _bits_for(rows: int) -> int:
-    return 8 * min(rows * _BITS_PER_ROW // 8 + 64, limits.TELEMETRY_FILTER_BYTES_MAX // 2)
+    """Return the size of one bitmap."""
+    return 8 * min(rows * _BITS_PER_ROW // 8 + 64, limits.TELEMETRY_FILTER_BYTES_MAX // _BITMAPS)
 
 
-def _divisors(bits: int) -> tuple[int, int]:
-    return bits - 1, bits - 3
+def _layout_for(rows: int) -> list[tuple[int, int]]:
+    """Return, for each bitmap, its number of positions and the bits at each position."""
+    bits = _bits_for(rows)
+    stretches = min(rows // _STRETCH_ROWS + 1, bits // 64)
+    return [(bits // width - less, width) for width in (1, stretches) for less in (1, 2)]
