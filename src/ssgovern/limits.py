@@ -578,7 +578,9 @@ WAL_RESERVE_BYTES = 4 << 20
 """Preallocation step of the WAL."""
 WAL_RECORD_BYTES_MAX = 1 << 20
 EPOCH_MAX = (1 << 32) - 2
-"""The highest epoch or Raft term. Both have 32 bits on disk, and this value plus one must fit."""
+"""The highest epoch or Raft term. Both are stored in 32 bits, and one more than this value must
+still fit.
+"""
 REVISION_MAX = (1 << 63) - 1
 """The highest revision, index or offset accepted, so that none overflows the disk format."""
 SNAPSHOT_CHUNK_BYTES = 256 << 10
@@ -766,9 +768,10 @@ largest number of results that it may require.
 """
 CHECK_OUTPUT_EVERY_MS = 60_000
 CHECK_OUTPUT_BURST = 5
-"""The rate limit for check results that change the output but not the state.
+"""The rate limit for logging check results that change the output but not the state.
 
-This many are written to the log in a burst; after that, one per `CHECK_OUTPUT_EVERY_MS`.
+`CHECK_OUTPUT_BURST` such results are written to the log without delay. After that, one is written
+per `CHECK_OUTPUT_EVERY_MS`.
 """
 CHECK_TAKEOVER_MS = 35_000
 """A new primary waits at least this long before it lets a TTL check expire, because clients need
@@ -797,7 +800,9 @@ speak another registry's protocol.
 At the limit, the least recently used copy is dropped.
 """
 FOREIGN_GROUPS_MAX = 256
-"""Whole groups that one node copies. Each costs a subscription on every node."""
+"""The most groups of which a node keeps a complete local copy. Each such group needs a subscription
+on every node.
+"""
 FOREIGN_UNUSED_MS = 240_000
 """How long a node keeps its local copy of a service or group that nobody reads."""
 FOREIGN_LOAD_MS = 4_000
@@ -934,14 +939,17 @@ CALLER_HEADER_CHARS_MAX = 2_048
 TELEMETRY_BODY_BYTES_MAX = 16 << 20
 """Size of one request to a collector, both before and after decompression."""
 TELEMETRY_QUEUE_BYTES_MAX = 64 << 20
-"""Total size of requests being received or waiting to be stored. OTLP may use three quarters."""
+"""The total size of the requests that are being received or are waiting to be stored. OTLP requests
+may use only three quarters of it.
+"""
 TELEMETRY_REQUESTS_MAX = 4_096
 TELEMETRY_ITEMS_MAX = 200_000
 """Spans, log lines, samples or histogram cells in one request."""
 TELEMETRY_ATTRIBUTES_MAX = 1_000_000
-"""Attributes, events and nested values in one request.
+"""The most attributes, events and nested values in one request.
 
-If they average 17 bytes or more, a request reaches `TELEMETRY_BODY_BYTES_MAX` first.
+This limit matters only if they are very small. If they average 17 bytes or more, the request
+reaches `TELEMETRY_BODY_BYTES_MAX` first.
 """
 TELEMETRY_COMMIT_MS = 20
 """The least time between two commits, so that small requests share one."""
@@ -980,7 +988,9 @@ TELEMETRY_RECEIPTS_MAX = 200_000
 It also remembers this many OTLP requests, for the same purpose.
 """
 TELEMETRY_JOINED_SPANS_MAX = 100_000
-"""Recent spans that are remembered to find out which service is behind an address."""
+"""How many recent spans a collector remembers in order to find out which service is behind an
+address.
+"""
 TELEMETRY_QUERY_MS = 10_000
 TELEMETRY_QUERIES_MAX = 32
 """The most queries that may be running or waiting in one collector, or in one node."""
@@ -992,7 +1002,9 @@ TELEMETRY_STREAM_KEYS_MAX = 10_000
 """The latest results that a streamed search remembers, so as not to repeat them."""
 TELEMETRY_TRACE_SPANS_MAX = 2_000
 TELEMETRY_FILTER_BYTES_MAX = 2 << 20
-"""Size of the filter that tells which trace ids a file may contain. About 50 files are kept."""
+"""The size of one file's filter, which tells whether that file may contain a given trace id. There
+is one filter for each file, and about 50 files are kept.
+"""
 TELEMETRY_ANSWER_BYTES_MAX = 32 << 20
 TELEMETRY_ANSWERS_BYTES_MAX = 128 << 20
 """Total size of the answers that one node or collector is reading from collectors.
@@ -1020,7 +1032,9 @@ The rest goes to the next page.
 """
 TELEMETRY_CONNECT_MS = 2_000
 TELEMETRY_RIGHTS_MS = 5_000
-"""How often a collector renews its admission, and how long it caches the rights of a token."""
+"""How often a collector asks a node to admit it again, and also how long it caches the rights of a
+token.
+"""
 TELEMETRY_STALE_RIGHTS_MS = 600_000
 """How long cached rights stay valid while no node answers."""
 TELEMETRY_TOKENS_MAX = 10_000
@@ -1030,9 +1044,10 @@ ALARMS_ROUND_MS = 3_000
 ALARMS_LAG_MS = 15_000
 """An interval is evaluated this long after its end, so that its reports have time to arrive."""
 ALARMS_CATCH_UP_MS = 300_000
-"""The longest backlog that an evaluator catches up on.
+"""How far back an evaluator goes to evaluate the intervals that were missed.
 
-After a longer gap, the time that a condition must last (an alarm's `for`) is counted afresh.
+After a longer gap, the time for which a condition must hold (an alarm's `for`) is counted from zero
+again.
 """
 ALARMS_CHECKPOINT_MS = 30_000
 """The minimum time between ledger writes, unless there is an urgent change such as an event."""
@@ -1119,7 +1134,9 @@ QUOTA_RECOVERY_MS = 5_000
 is long enough to cover a client's pause between two attempts to connect.
 """
 QUOTA_ASK_MS = 20
-"""How long a call waits for the primary under a limit that is too small to divide."""
+"""How long a call waits for the primary's decision. This applies to a shared limit that is too low
+to be divided into shares, so that the primary decides each call.
+"""
 QUOTA_SWITCH_MS = 10
 """If the primary has not answered after this long, the client asks another node that holds the
 shard. That node, the stand-in, counts calls in the primary's place.
@@ -1132,11 +1149,11 @@ QUOTA_HOLDERS_MAX = 100_000
 A client that gets no share follows the rule's `alone` setting.
 """
 QUOTA_SESSION_HOLDERS_MAX = 4_096
-"""Shares of one session on one node."""
+"""The most shares of shared limits that one client session may hold on one node."""
 QUOTA_COUNTERS_MAX = 200_000
-"""Counters on one node for the limits that are too small to divide into shares.
+"""The most counters on one node for shared limits that are too low to be divided into shares.
 
-Beyond it, the service with the most counters loses its oldest one.
+Beyond it, the service that has the most counters loses its oldest counter.
 """
 QUOTA_CEILINGS_MAX = 256
 """The most counters per node that remember the times of recent calls, which they need to enforce a
@@ -1149,6 +1166,6 @@ QUOTA_CEILING_CALLS_MAX = 1_024
 QUOTA_CLIENT_KEYS_MAX = 10_000
 """Keys per rule for which a client remembers counters. The least recently used key is dropped."""
 QUOTA_CLIENT_REQUESTS_MAX = 256
-"""Unanswered requests of one client for one service. Further calls are decided by the rule's
-`alone` field.
+"""The most requests about one service's shared limits that a client may have waiting for an answer.
+Further calls are decided as the rule's `alone` field says.
 """

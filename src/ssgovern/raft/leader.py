@@ -82,7 +82,8 @@ class Leader:
         if config == log.config:
             return Refusal.NO_CHANGE
         if self._ticks_agreed(config) <= 0:
-            # If no majority of the new config is alive, not even this change could commit.
+            # Refuse the change if no majority of the new config is alive, because then nothing
+            # could commit, not even the change itself.
             return Refusal.SILENT_MAJORITY
         if not config.has_majority(filter(self._has_responded, config.members())):
             return Refusal.NOT_HEARD
@@ -190,7 +191,10 @@ class Leader:
         return self._ticks_agreed(self._state.log.config)
 
     def _ticks_agreed(self, config: RaftConfig) -> int:
-        """Return the ticks left until a majority has been silent for an election timeout."""
+        """Return for how many more ticks a majority of `config` counts as responsive.
+
+        A node counts as responsive until it has been silent for an election timeout.
+        """
         state = self._state
 
         def acked_tick(node: NodeId) -> int:

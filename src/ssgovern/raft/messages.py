@@ -182,7 +182,7 @@ class NewerTerm(NamedTuple):
 
 
 class TimeoutNow(NamedTuple):
-    """Makes the target start an election immediately (thesis 3.10)."""
+    """Makes the target start an election immediately (Ongaro's thesis, section 3.10)."""
 
     cluster: bytes
     source: NodeId

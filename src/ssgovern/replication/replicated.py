@@ -161,7 +161,9 @@ class ReplicatedPrimary:
         """The reason why this node stepped down, or an empty string if it is still primary."""
         self.lease_until_ms = 0
         self._proposed: list[tuple[Member, ...]] = []
-        """In-sync sets proposed at this row version; the controller may have accepted one."""
+        """The in-sync sets that this primary has proposed at the current row version. The
+        controller may already have accepted any one of them.
+        """
         self._pending_change: ProposeInSync | None = None
         self._counted: list[ReplicaProgress | None] | None = None
         """Cache of the replicas that a commit waits for; None when invalidated."""
@@ -191,7 +193,9 @@ class ReplicatedPrimary:
 
     @property
     def serving(self) -> bool:
-        """Whether the commit position covers every entry committed in earlier epochs."""
+        """Whether this primary may serve: it has not stepped down, and the first entry of its epoch
+        has committed. Its commit position then covers every entry committed in earlier epochs.
+        """
         return not self.deposed and self.committed >= self.epoch_start
 
     @property
@@ -298,8 +302,8 @@ class ReplicatedPrimary:
     def next_run(self) -> tuple[Run | None, Sequence[NodeId], bool]:
         """A faster form of `replicate`, for the replicas that are in step.
 
-        A replica is in step if it has been sent every entry that was sent to any replica. This
-        method creates no effect objects. It returns a run, the replicas to send it to, and whether
+        A replica is in step if no other replica has been sent more entries than it has. This method
+        creates no effect objects. It returns a run, the replicas to send it to, and whether
         `replicate` must still be called for the other replicas.
         """
         after, tail, committed, settings = self._sent, self.tail, self.committed, self._settings

@@ -23,4 +23,4 @@ _NAMES = """
     varint why_uncallable without_brackets
 """
 BYPASSED = frozenset(_NAMES.split())
-"""Qualified names, without their modules."""
+"""The qualified names of the bypassed functions, without their modules."""

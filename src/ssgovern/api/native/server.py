@@ -109,7 +109,9 @@ class NativeServer:
         self._hello = hello
         self.observing = activity.ActivityRequests(registry, life, NodeId(hello.node_id))
         self.quiet_ms = registry.sessions.quiet_ms
-        """The heartbeat interval of quiet sessions. The C twin of `handle` reads it here."""
+        """The heartbeat interval of quiet sessions. It is copied to this attribute because the C
+        version of `handle` reads it from here.
+        """
         self.set_map_version(hello.map_version)
         self._cluster_status = cluster_status
         self._cluster_command = cluster_command

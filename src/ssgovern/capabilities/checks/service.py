@@ -162,7 +162,11 @@ class CheckService:
     def report(
         self, key: ServiceKey, request: native_pb2.ReportCheckRequest
     ) -> tuple[bytes, CheckChange | None]:
-        """Restart a TTL check's timer; return the encoded instance and the change to propose."""
+        """Handle a client's report for a TTL check, and restart that check's timer.
+
+        Returns the encoded instance, and the change to propose, or None if the report needs no log
+        entry.
+        """
         instance_id, check_id = request.instance_id, request.check_id
         check_instance_id(instance_id)
         check_state(request.state)

@@ -250,10 +250,11 @@ def _list(call: NativeRequest[pb.ListConfigRequest]) -> None:
 
 
 def _claimed_prefix(request: pb.ListConfigRequest) -> model_pb2.ServiceKey | None:
-    """Return a listing's prefix if the listed items belong to another capability, else None.
+    """Return the key of a listing's prefix if another capability owns the items with that prefix,
+    and otherwise None.
 
-    Traffic rules are such items. A caller's rights to a service may imply the right to list them
-    (see `Capability.implied_rights`).
+    For example, traffic rules are stored as such items. A caller who has rights to a service may
+    thereby have the right to list those items (see `Capability.implied_rights`).
     """
     if claim_on(request.prefix) is None:
         return None

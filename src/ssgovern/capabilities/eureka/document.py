@@ -117,8 +117,9 @@ def read_registration(app: str, info: object) -> EurekaRegistration:
     vip = extras.texts.get("vipAddress", "")
     overridden = info.get("overriddenStatus") or info.get("overriddenstatus")
     return EurekaRegistration(
-        # Eureka upper-cases application names. Spring clients send the original spelling as the VIP
-        # address, so use that as the service name if it matches.
+        # Eureka upper-cases application names, but Spring clients also send the original spelling,
+        # as the VIP address. So use the VIP address as the service name if the two differ only in
+        # case.
         vip if vip.upper() == named.upper() else named.lower(),
         instance,
         # Add one renewal interval, so that a client that renews just in time never expires.
@@ -140,7 +141,11 @@ def extras_of(instance: model_pb2.Instance) -> Extras | None:
 
 
 def status_of(instance: model_pb2.Instance, extras: Extras | None) -> str:
-    """Return the status that Eureka clients see. As in Eureka, an override cannot hide DOWN."""
+    """Return the status that Eureka clients see.
+
+    As in Eureka, an instance that is DOWN is shown as DOWN even if an operator has overridden its
+    status.
+    """
     if instance.unhealthy:
         return DOWN
     if instance.status != model_pb2.STATUS_UP:

@@ -17,9 +17,10 @@ from ssgovern.errors import (
 
 _TEXT = "text"
 _ADOPTED = "ssg-adopted"
-"""The label that `ItemStep.ADOPT` sets.
+"""The label that `ItemStep.ADOPT` sets on an item.
 
-Without a changed label, publishing the same content would create no new version.
+Adopting an item publishes its content unchanged. That creates a new version only if something else
+changes, such as a label.
 """
 
 

@@ -1,4 +1,6 @@
-"""Reads and changes services for both ports. `grpc.holdings` handles connection-bound instances.
+"""Reads and changes services for Nacos clients, on both the HTTP and the gRPC port.
+
+Instances that live only as long as a gRPC connection are handled in `grpc.holdings`.
 
 Invariant: a request finds an instance by its address, as in Nacos. It therefore also finds
 instances that were registered through other protocols, whatever their ids.

@@ -289,7 +289,11 @@ class Watches:
             entry.cluster_id = cluster_id
 
     def on_map(self, changed: Container[ShardId] | None) -> None:
-        """Move feeds after a map change; `changed` is None if the nodes changed."""
+        """Move feeds to suitable nodes after the shard map has changed.
+
+        `changed` holds the shards whose rows changed. It is None if the list of nodes changed,
+        which may affect every shard.
+        """
         self._place(
             watch
             for watch in self._watches.values()
@@ -422,7 +426,9 @@ class Watches:
         self._refresh(watch, self._runtime.wall_ms())
 
     def on_moved(self, feed: Feed) -> None:
-        """Refresh the map: the node does not hold all shards of the feed."""
+        """Handle a node's reply that it does not hold all shards of a feed, by refreshing
+        the map.
+        """
         self._refresh(feed.watch, self._runtime.wall_ms())
         if self._host is not None:
             self._host.want_map()

@@ -84,7 +84,9 @@ class ShardClaims:
         marker changes while a claim is in progress, the shard needs a further claim.
         """
         self._conflicts: dict[ShardId, float] = {}
-        """Shards in which another session owns one of our instances, and when to stop claiming."""
+        """The shards in which another session owns one of our instances, each with the time at
+        which we give up claiming it.
+        """
         self._restored_in = b""
         """The id of the cluster in which the registrations were last restored."""
 
@@ -110,7 +112,9 @@ class ShardClaims:
         self._due.update(dict.fromkeys(shards, object()))
 
     def holds_at(self, link: NodeLink) -> bool:
-        """Return whether this client has instances in any shard of which a node is primary."""
+        """Return whether the node of `link` is the primary of any shard in which this client has
+        instances.
+        """
         shards = self._holdings.shards()
         if self._map.is_single:
             return bool(shards) and (link.node_id in self._map.nodes or not self._map.nodes)
@@ -326,10 +330,10 @@ class ShardClaims:
         return again + await self._register_once(channel, held[half:])
 
     def _on_conflict(self, shard: ShardId) -> None:
-        """Schedule another claim after a conflict, for up to `CONFLICT_RETRY_S`.
+        """Schedule another claim for a shard in which an instance's id was already taken.
 
-        The conflicting instance may belong to this session, to a dead process whose session will
-        expire, or to the process that replaced this one.
+        The id may be taken by this session itself, by a dead process whose session will expire, or
+        by the process that replaced this one. Claims are repeated for up to `CONFLICT_RETRY_S`.
         """
         now_s = asyncio.get_running_loop().time()
         if now_s < self._conflicts.setdefault(shard, now_s + CONFLICT_RETRY_S):

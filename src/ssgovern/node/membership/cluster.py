@@ -79,7 +79,9 @@ class ClusterMembership:
         stop: asyncio.Event,
         is_supervised: bool = False,
     ) -> None:
-        """`brought` holds the users, tokens and roles from when this node ran as a single node."""
+        """`brought` holds the users, tokens and roles that this node had while it was a single
+        node.
+        """
         self.identity = identity
         self.metadata = shards.metadata
         self.candidate: Candidate | None = None
@@ -334,7 +336,8 @@ class ClusterMembership:
 
     def _check_voted_out(self) -> None:
         mine = self.metadata.state.nodes.get(self.identity.node_id)
-        # The metadata may be stale until it contains this node's current session.
+        # The local metadata is known to be up to date only if it contains this node's current
+        # session.
         is_current = mine is not None and 0 < self.member.session == mine.session
         if self._voted_out or not self._data_loss.votes:
             return

@@ -65,7 +65,9 @@ class Recovery:
     term: int
     index: int
     waiting: tuple[ShardId, ...]
-    """The shards of which no copy is known to be complete. They need `cluster unclean`."""
+    """The shards that have no copy that is known to be complete. An operator must choose their
+    primaries with `cluster unclean`.
+    """
 
 
 async def inspect_candidate(open_disk: OpenDisk, data_dir: str) -> CandidateState:

@@ -341,7 +341,9 @@ class ClusterRun:
             self._stage.addresses = stay or self._stage.addresses
 
     def _settle(self) -> bool:
-        """L1: after healing, every shard is served and fully replicated within a bound."""
+        """Check that once the faults are healed, every shard is served and fully replicated within
+        a time limit (property L1).
+        """
         if not self._run(1.0):
             return False
         healed = self._world.now
@@ -481,7 +483,9 @@ class ClusterRun:
     # --- liveness mode -----------------------------------------------------------------------
 
     def _check_liveness(self) -> None:
-        """L1: despite one permanent fault, calls succeed and elections stop."""
+        """Check that calls succeed and elections stop, despite one permanent fault
+        (property L1).
+        """
         self._stage.is_calm = True
         term = self.checker.term
         for recorder in self._recorders.values():

@@ -99,7 +99,9 @@ def _check_owners(
     living: Sequence[Process],
     hold_s: float,
 ) -> None:
-    """S2: no ephemeral instance belongs to a dead session or an abandoned lease."""
+    """Check that no ephemeral instance belongs to a dead session or an abandoned lease (property
+    S2).
+    """
     sessions: dict[bytes, str] = {}
     for client in living:
         if client.name in raw:

@@ -130,7 +130,9 @@ class World(Scheduler):
 
     @contextmanager
     def _exclusive(self) -> Iterator[None]:
-        """Reject nested runs and loops, and disable the nondeterministic garbage collector."""
+        """Guard a run of the simulation: raise if it starts inside another run or an event loop,
+        and turn off the garbage collector, whose timing is not deterministic.
+        """
         if self._running or events._get_running_loop() is not None:
             raise RuntimeError("a world is run from outside of any event loop")
         self._running = True

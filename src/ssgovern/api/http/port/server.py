@@ -51,7 +51,9 @@ log = logging.getLogger("ssgovern.http")
 _SWEEP_S = 0.25
 _HEALTH = b"/healthz/"
 _OK = 200
-"""The status with which event streams are rejected, so that browsers retry (see `sse.not_now`)."""
+"""The HTTP status with which a request for an event stream is rejected. It is 200 rather than an
+error status, so that browsers retry (see `sse.not_now`).
+"""
 _NO_ROOM = "this node has reached its connection limit: try again, or ask another node"
 _FORWARDED = b"x-forwarded-for"
 _REASONS = {200: "OK", 400: "Bad Request", 408: "Request Timeout", 413: "Content Too Large"} | {

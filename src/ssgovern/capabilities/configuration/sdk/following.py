@@ -271,7 +271,9 @@ class ItemFollower:
         return present
 
     def _apply_pending(self) -> None:
-        """Start using the pending states, except those of incomplete releases."""
+        """Start using the pending item updates, except those of a release that has only partly
+        arrived.
+        """
         changed: dict[str, ConfigVersion | None] = {}
         states = usable(self._used, self._pending, self._is_followed)
         for name, state in states.items():
@@ -380,7 +382,7 @@ class ItemFollower:
             self._fetching = None
 
     async def _fetch_one(self, name: str) -> None:
-        """Read the newest version of an item."""
+        """Fetch the content of an item's newest version, which was pushed without its content."""
         view = self._unfetched[name]
         pushed = self._select(name, cast("tuple[ReceivedDocument, ...]", view.instances))
         assert pushed is not None, "a deleted item is removed from _unfetched"

@@ -115,9 +115,10 @@ class NacosSide:
         form = self._names(place) | nacos_fields(copy, self._ttl_ms)
         self._http.checked(await self._send("POST", _INSTANCE, form=form))
         if previous is not None and previous.digest == copy.digest and previous.instance.healthy:
-            # The original is unchanged, so an operator must have changed the copy. Only Nacos's
-            # update operation could undo that change. But Nacos remembers an update after the copy
-            # is gone, and would apply it to an original that later registers at this address.
+            # The source instance is unchanged, so the copy differs because an operator changed it
+            # in Nacos. We do not undo that. It would take Nacos's update operation, and Nacos
+            # remembers an update even after the copy is gone. It would then apply the update to a
+            # program that later registers at this address.
             raise OldRegistryError("an operator has changed this copy in Nacos; undo that there")
         return True
 

@@ -35,7 +35,10 @@ FAILURES = (OldRegistryError, SsGovernError)
 
 @dataclass(frozen=True, slots=True)
 class NameFilter:
-    """Shell patterns, matched case-insensitively because Eureka ignores case."""
+    """Selects the names that match one of `patterns` and none of `skipped`.
+
+    Both hold shell patterns. Case is ignored, because Eureka ignores it.
+    """
 
     patterns: tuple[str, ...] = ("*",)
     skipped: tuple[str, ...] = ()

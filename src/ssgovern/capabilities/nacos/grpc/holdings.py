@@ -40,7 +40,9 @@ T = TypeVar("T")
 GRACE_S, PYTHON_GRACE_S = 5.0, 35.0
 """How long the instances of a lost connection stay registered."""
 _LIFETIME, _PYTHON_LIFETIME = Lifetime(0, 40_000), Lifetime(0, 60_000)
-"""Lease times: the grace period plus the time a client needs to notice a dead node."""
+"""How long an instance's lease lasts without renewal. It covers the time that a client needs to
+notice that its node is dead, plus the grace period.
+"""
 _WRITES_AT_ONCE = 64
 _RENEWALS_AT_ONCE = 500
 

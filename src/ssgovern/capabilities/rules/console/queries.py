@@ -1,6 +1,7 @@
-"""The queries of the rule pages (see `QueryCache`), and the user's rights to their results.
+"""Fetches the data for the rule pages, and checks the user's rights to it.
 
-Invariant: results are cached once for all users, so each is filtered by rights afterwards.
+Invariant: all users share one cache of results (see `QueryCache`), so each result is filtered by
+the user's rights after it is taken from the cache.
 """
 
 from __future__ import annotations

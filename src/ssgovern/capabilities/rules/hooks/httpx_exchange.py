@@ -56,7 +56,7 @@ _LEAST_S = 0.001
 
 
 class HttpxFamily:
-    """httpx with httpcore, or httpx2 with httpcore2."""
+    """The pair of libraries that a client uses: httpx with httpcore, or httpx2 with httpcore2."""
 
     def __init__(self, library: ModuleType) -> None:
         self.library = library
@@ -79,10 +79,11 @@ family_of = functools.cache(HttpxFamily)
 
 
 class HttpxSetup:
-    """The shared state of one client's requests. `plain` handles hosts that are not services.
+    """The state that all requests of one client share.
 
-    If the user set no time-outs, `unset` holds httpx's defaults. A rule may lengthen these
-    defaults.
+    `plain` is the transport for hosts that are not services. `unset` holds httpx's default
+    time-outs if the user has set none. Unlike time-outs that the user chose, these defaults may be
+    lengthened by a rule.
     """
 
     def __init__(

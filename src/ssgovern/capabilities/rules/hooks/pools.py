@@ -1,8 +1,9 @@
 """A client's connection pools, one for each instance. Thread-safe.
 
-Invariant: a pool is handed out for closing only after it was retired and its last user has
-finished, so a drained instance completes the calls it has. A pool is retired when its instance
-leaves, and closed within `SWEEP_S` after its last user has finished, even if the client makes no
+When an instance leaves, its pool is *retired*: new requests no longer use it.
+
+Invariants: a pool is closed only after it was retired and its last user has finished, so calls to a
+drained instance can complete. It is then closed within `SWEEP_S`, even if the client makes no
 further call.
 """
 
@@ -85,7 +86,10 @@ class InstancePools(Generic[Pool]):
         policy: ConnectionPolicy,
         user: object,
     ) -> InstancePool[Pool]:
-        """Return the pool for an instance of the service at `origin`, with `user` added."""
+        """Return the connection pool for one instance, and record that `user` is using it.
+
+        `origin` identifies the service to which the instance belongs.
+        """
         with self._lock:
             service = self._services.get(origin)
             if service is None or service.target is not target:
@@ -170,7 +174,7 @@ class InstancePools(Generic[Pool]):
             task.add_done_callback(self._closing.discard)
 
     def retire(self, lease: InstancePool[Pool]) -> None:
-        """Stop leasing a pool. Later requests to its instance get a new pool."""
+        """Stop giving a pool to new requests. Later requests to its instance get a new pool."""
         with self._lock:
             for service in self._services.values():
                 for pools in service.by_address.values():

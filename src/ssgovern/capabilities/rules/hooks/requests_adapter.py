@@ -201,7 +201,8 @@ class _RequestsExchange(BlockingExchange[requests.Response]):
             options: dict[str, Any] = {**self._options, "timeout": timeout, "proxies": None}
             response = lease.pool.send(outgoing, **options)
             if not stream:
-                # Read within the attempt, so that a broken body is retried.
+                # Read the body as part of this attempt, so that the request can be retried if the
+                # body breaks off.
                 response.content  # noqa: B018
         finally:
             # Release the pool even if the body is still streaming. Closing the pool does not break

@@ -38,11 +38,11 @@ the server's master process may both send SIGTERM.
 """
 _EXIT_S = 3.0
 _NUDGE = signal.SIGURG
-"""A signal that makes a worker's main thread run our code.
+"""The signal that we send to a worker's main thread, to make that thread run our code.
 
-Only the main thread may set the SIGTERM handler, and a worker with a preloaded application may
-never run our code in that thread. SIGURG is ignored by default. It is sent once the worker has set
-its own handlers.
+Only the main thread may set the SIGTERM handler, and a worker with a preloaded application might
+otherwise never run our code in that thread. The signal is sent once the worker has set its own
+handlers. SIGURG is a safe choice, because it is ignored by default.
 """
 
 

@@ -25,7 +25,8 @@ from ssgovern.errors import InvalidArgumentError, SsGovernError
 
 Plain = dict[str, Any]
 
-# Sentinel's JSON parser accepts the comments of Java, so its users write them.
+# Matches strings and Java-style comments. Sentinel's JSON parser accepts such comments, so its
+# users' rule files contain them.
 _STRING_OR_COMMENT = re.compile(
     r""""(?:[^"\\\n]|\\.)*+"?|'[^'\n]*+'?|(?<![^\s,\[\]{}"\d])(?://.*|/\*(?s:.*?)(?:\*/|\Z))"""
 )

@@ -35,7 +35,7 @@ class _Resource(NamedTuple):
     service: str
     match: Plain
     at: str = ""
-    """`caller` if the resource is an outgoing call."""
+    """Where its rules apply: `caller` if the resource is an outgoing call, otherwise empty."""
 
 
 def carry_over(values: list[Any], conversion: Conversion) -> None:

@@ -39,7 +39,8 @@ from ssgovern.capabilities.rules.language.request import PlainRequest
 GROUP = "SENTINEL_GROUP"
 SentinelType = Literal["flow", "degrade", "param-flow", "system"]
 SUFFIXES: Mapping[str, SentinelType] = {
-    # Longer suffixes come first. Sentinel's dashboard samples write `-param-rules`.
+    # Longer suffixes come first, so that they are matched first. `-param-rules` is the spelling
+    # that the samples of Sentinel's dashboard use.
     "-param-flow-rules": "param-flow",
     "-param-rules": "param-flow",
     "-flow-rules": "flow",
@@ -206,9 +207,9 @@ def _per_key(rule: LimitRule, resource: str) -> SentinelRule:
 
 def _breakers(service: str, rules: RuleSet) -> Iterator[Expression[BreakerRule, SentinelRule]]:
     def conflict(earlier: Expression[BreakerRule, SentinelRule], *_: object) -> str:
-        # An earlier breaker does not conflict if its level is not `service`. Nor does it conflict
-        # if the caller's name is its only condition, because `Callee.rules_for` gives each caller
-        # only the first such breaker.
+        # An earlier breaker conflicts only if its level is `service` and it matches on more than
+        # the caller's name. Breakers that match only on the caller's name cannot conflict, because
+        # `Callee.rules_for` gives each caller just the first one that matches.
         if earlier.rule.level != "service" or depends_only_on_caller(earlier.rule.match):
             return ""
         return "which comes first"

@@ -27,14 +27,16 @@ _logger = logging.getLogger("ssgovern.rules")
 _CONFIG = "config"
 _RETRY_S = 1.0
 _CLOCK_CHECK_S = 60.0
-"""The longest timer for a rule's end time.
+"""The longest that a timer waits for a rule's end time before the clock is checked again.
 
-The timer is kept short because the wall clock may be adjusted while it runs.
+End times refer to the wall clock, which may be adjusted while the timer runs.
 """
 
 
 class _SourceView(ServiceView):
-    """A separate class, so that these subscriptions get their own gateway client."""
+    """The same as `ServiceView`. It exists because the gateway keeps one client for each view
+    class, and these subscriptions need a client of their own.
+    """
 
     __slots__ = ()
 

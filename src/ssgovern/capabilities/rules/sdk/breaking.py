@@ -38,7 +38,7 @@ class SlidingCount:
     def __init__(self, within_s: float) -> None:
         self.within_s = within_s
         self.calls = self.marked = 0
-        """The calls in the current slice."""
+        """The number of calls, and of marked calls, in the current time slice of the window."""
         self._slice_starts_s = self.slice_ends_s = -inf
         self._past: deque[tuple[float, int, int]] = deque(maxlen=SLICES)
 
@@ -96,7 +96,9 @@ class Circuit:
 
     @property
     def open_for_s(self) -> float:
-        """The length of the present pause, which doubles with each opening."""
+        """How long the circuit stays open this time. The duration doubles each time it
+        opens again.
+        """
         rule = self.group.rule
         doubled_s = rule.open_for_s * 2.0 ** min(self._openings - 1, 32)
         return max(rule.open_for_s, min(rule.longest_s, doubled_s))

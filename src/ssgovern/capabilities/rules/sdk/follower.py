@@ -39,7 +39,8 @@ FIRST_LIST_S = 5.0
 FIRST_LIST_DOTTED_S = 1.0
 """Replaces `FIRST_LIST_S` for a name with a dot, which is most likely a host on the internet."""
 SILENCE_S = 10.0
-"""For this long after a lookup has timed out, calls to dotted names skip the wait for a node.
+"""For this long after a lookup has timed out, calls to host names with a dot do not wait for a
+node's answer at all.
 
 The period ends early if that lookup is answered.
 """

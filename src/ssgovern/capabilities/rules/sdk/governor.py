@@ -39,7 +39,9 @@ from ssgovern.model import DEFAULT_GROUP, ServiceKey, check_name
 _logger = logging.getLogger("ssgovern.calls")
 
 READY_S = 10.0
-"""The longest wait for a follower. It is reached only if the client's loop is stuck."""
+"""The longest that a call waits for the first lookup of a service. Followers give up sooner, so
+this limit is reached only if the client's event loop is stuck.
+"""
 _GROUP_SEPARATOR = "@@"
 _DEFAULT_CLIENT_NAME = "ssgovern-python/"
 
@@ -99,7 +101,9 @@ class Governor:
     def identify(
         self, service: str, labels: Mapping[str, str] = NO_LABELS, *, group: str = DEFAULT_GROUP
     ) -> None:
-        """Name the service of this process, and its instance's `version`, `zone` and metadata."""
+        """Declare which service this process is. `labels` holds the `version`, `zone` and metadata
+        of its instance.
+        """
         check_name("service", service)
         identity = CallerIdentity(service, MappingProxyType({k: v for k, v in labels.items() if v}))
         self._identities[service] = identity
@@ -254,7 +258,9 @@ class Governor:
             return state_of(self.targets.values(), self.guards.values(), monotonic_s())
 
     def loads(self) -> dict[str, float]:
-        """Return the utilization of the concurrency limit of each served service that has one."""
+        """Return, for each served service that has a concurrency limit, the fraction of it
+        in use.
+        """
         with self._surroundings.lock:
             return loads_of(self.guards.values())
 

@@ -1,7 +1,10 @@
-"""Rules compiled into the form that a call reads: predicates, defaults filled in, refusals built.
+"""Compiles rules into *plans*, the form that is read for each call.
 
-Pure. Plans are built when rules change. The counters behind them (limiters, breakers) belong to the
-target or guard, and outlive the plans.
+In a plan, conditions have become predicates, defaults are filled in, and refusals are already
+built.
+
+Pure. Plans are built when rules change. The counters that they use (limiters, breakers) belong to
+the target or guard, and outlive the plans.
 """
 
 from __future__ import annotations
@@ -98,7 +101,7 @@ def lane_entered(
 
 
 class Destination:
-    """The instances that one side of a route names."""
+    """A set of instances, selected by their labels, to which a route sends some or all calls."""
 
     __slots__ = ("accepts", "crosses_lanes", "refusal")
 
@@ -147,7 +150,9 @@ class RoutePlan:
         refusal = refusal_by("route", service, rule, None) if rule.otherwise == "fail" else None
         self.only = None if rule.split else Destination(rule.to, refusal)
         self.plain = None if rule.fault or rule.mirror else self.only
-        """The destination of a route that makes no random choice. The twin of `begin` reads it."""
+        """The route's only destination, or None if the route has a split, a fault or a mirror. The
+        C version of `begin` reads this field.
+        """
         self._sides = [Destination(portion.to, refusal) for portion in rule.split]
         self._sums = list(accumulate(portion.weight for portion in rule.split))
         self._sticky = compile_key(rule.sticky) if rule.sticky else None
@@ -262,10 +267,10 @@ def _counter_identity(rule: model.LimitRule) -> tuple[object, ...]:
 
 
 def _key_reader(keys: Sequence[model.Key]) -> Callable[[RequestFacts], str]:
-    """Return a function that computes the key of a request's counter.
+    """Return a function that computes which counter of a limit a request is counted in.
 
-    All requests that lack a key use the same counter, so omitting a header does not evade the
-    limit.
+    All requests that lack the value to count by share one counter, so that a caller cannot evade
+    the limit by omitting a header.
     """
     first, *others = map(compile_key, keys)
 

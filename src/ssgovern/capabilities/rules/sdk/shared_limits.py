@@ -69,7 +69,9 @@ _HURRIED_S = 0.025
 _SILENT_S = 0.1
 """After this long without an answer from a node, calls stop waiting for it."""
 _REJECTED_S = 5.0
-"""The pause after an error that a retry does not cure, such as a missing right or operation."""
+"""How long to pause after an error that an immediate retry would not fix, such as a missing access
+right or a node that does not know the operation.
+"""
 
 
 def _kind_of(rule: LimitRule) -> type[Allowance | Estimates | RateLimiter]:
@@ -122,9 +124,9 @@ class _Silence:
         self._since_s = min(self._since_s, now_s)
 
     def on_ended(self, now_s: float, *, is_silent: bool) -> None:
-        """Record the end of a request.
+        """Record the end of a request. `is_silent` means that it got no answer.
 
-        With `is_silent`, `is_long` returns True until another request ends without that flag.
+        After such a request, `is_long` returns True until a later request is answered.
         """
         self._unanswered -= 1
         self._since_s = -inf if is_silent else now_s if self._unanswered else inf
@@ -154,7 +156,9 @@ class SharedLimits:
         """
         self._is_probing = False
         self._patient_until_s = 0.0
-        """Until this time the primary counts as slow, so calls wait for it instead of switching."""
+        """Until this time the primary is considered slow rather than dead, so calls wait for it
+        instead of asking another node.
+        """
         self._no_stand_in_until_s = 0.0
         self._paused_until_s = 0.0
         self._fault = ""
@@ -275,7 +279,11 @@ class SharedLimits:
     def ask(
         self, estimates: Estimates, counter: bytes, crowd: _Crowd | None = None
     ) -> CallVerdict | Ticket:
-        """Decide on one call under a small limit. The caller holds the lock."""
+        """Decide one call under a limit that the primary counts call by call.
+
+        Returns the verdict, or a ticket on which the call waits for it. The caller must hold the
+        lock.
+        """
         now_s = self.now_s()
         estimate = estimates.of(counter, now_s)
         may_send = now_s >= self._paused_until_s
@@ -313,8 +321,8 @@ class SharedLimits:
 
     async def _decide(self, question: _Question) -> None:
         ticket = question.ticket
-        # The ticket's time-out includes the rule's `wait`, so it is too long for a node's answer.
-        # Limit the wait for that answer with a separate timer.
+        # If the rule lets calls `wait`, the ticket's time-out includes that time, and is longer
+        # than we want to wait for a node's answer. So set a separate timer for the answer.
         timer = None
         if question.request.wait_s:
             timer = self._loop.call_later(_ASK_S, self._settle, ticket, question.alone)

@@ -73,7 +73,9 @@ class RealAlarmCluster:
     # --- rules -----------------------------------------------------------------------------
 
     async def rules(self) -> AlarmRules:
-        """List the documents of all namespaces, and read the changed ones."""
+        """Return the alarm rules of all namespaces. Only documents that have changed are read
+        again.
+        """
         listed = await self._registry.capability("telemetry").ask_for_all(
             "alarm_documents",
             lambda token, shards: pb.AlarmDocumentsRequest(page_token=token, shards=shards),

@@ -41,7 +41,8 @@ def _messages(ledger: AlarmLedger) -> Iterator[tuple[AlarmEvent, AlarmMessage]]:
 
 
 def apply_silences(ledger: AlarmLedger, silences: Sequence[AlarmSilence], now_ms: int) -> None:
-    """Hold back silenced messages; release them if their alarm is still open when the silence ends.
+    """Hold back the messages that a silence covers. When the silence ends, a message is released if
+    its alarm is still open.
 
     If a receiver never got an episode's `firing` message because of a silence, it does not get the
     message that ends the episode either.
@@ -83,7 +84,11 @@ def claim(ledger: AlarmLedger, now_ms: int) -> dict[str, list[AlarmEvent]]:
 def settle(
     ledger: AlarmLedger, results: Mapping[str, SendResult], repeatable: Container[str], now_ms: int
 ) -> None:
-    """Record the result of every claimed message. A missing result means that its sender died."""
+    """Record the result of every message that is marked as `sending`.
+
+    `results` is keyed by receiver. A missing result means that the collector that was sending the
+    message has died.
+    """
     for _, message in _messages(ledger):
         if message.status != "sending":
             continue
@@ -112,9 +117,10 @@ def still_open(ledger: AlarmLedger, receiver: str) -> list[AlarmEvent]:
 
 
 def trim(ledger: AlarmLedger, events_max: int) -> None:
-    """Drop the oldest events, beginning with the events that have no unsent message.
+    """Drop old events from the ledger to keep it within `events_max`.
 
-    The first event of an open episode is never dropped.
+    Events without an unsent message are dropped first, oldest first. The first event of an open
+    episode is never dropped.
     """
     open_episodes = {each.episode for each in ledger.alarms}
     droppable = sorted(

@@ -86,8 +86,8 @@ class Intake:
         try:
             outcome = await future
         except asyncio.CancelledError:
-            # Remove the request from the queue, because the cancellation releases the bytes that
-            # were reserved for its body.
+            # The cancellation releases the bytes that were reserved for this request, so the
+            # request must not stay in the queue.
             with suppress(ValueError):
                 self._queue.remove(entry)
             raise

@@ -16,7 +16,9 @@ FAILING_SHARE = 0.02
 SLOW_MS = 250
 """The p99 at or above which calls count as slow."""
 _EXPLAINING_SHARE = 0.5
-"""A callee explains its caller's latency if its p99 is at least this share of the caller's."""
+"""A service counts as waiting for a callee if the callee's p99 is at least this fraction of the
+service's own p99.
+"""
 _KEPT_RANK = 1.3
 """An edge that is already shown is kept as long as its rank is within this factor times the number
 of edges to show. This keeps edges from appearing and disappearing all the time.

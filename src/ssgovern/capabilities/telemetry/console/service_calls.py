@@ -164,7 +164,9 @@ def _charts(axis: TimeAxis, found: CallSeriesList, *, is_split: bool) -> list[Li
 
 
 async def _refused(visit: PageVisit, service: str, window: TimeWindow) -> Points:
-    """Return a service's rate of refused calls, counting the rules of both callers and callee."""
+    """Return the rate at which calls to a service were refused, by its callers' rules or
+    its own.
+    """
     query = SampleSeriesQuery(**visit.scope(window), name="process.calls.refused")
     rates: dict[int, float] = {}
     for series in (await visit.ask(query)).series:

@@ -139,7 +139,11 @@ class TopologyPage:
 
 
 async def _latest_graph(visit: PageVisit) -> tuple[TimeWindow, str, CallGraph]:
-    """Return the graph and its range. If the default range is empty, use and show a wider one."""
+    """Return the call graph and the time range that it covers.
+
+    If the user chose no range and the default range has no calls, wider ranges are tried, and the
+    page shows which one was used.
+    """
     at = visit.address
     ranges = [("", True)]
     if not (at.text("range") or at.text("until")):
@@ -196,7 +200,7 @@ async def _subscribed(visit: PageVisit, known: Collection[str]) -> tuple[set[Pai
 
 
 def _layers(found: CallGraph) -> tuple[list[str], list[str]]:
-    """Return the busiest lanes and versions, by name."""
+    """Return the names of the busiest lanes, and the names of the busiest versions."""
     lanes, versions = Counter[str](), Counter[str]()
     for layer in (layer for edge in found.edges for layer in edge.layers):
         lanes[layer.lane] += layer.calls

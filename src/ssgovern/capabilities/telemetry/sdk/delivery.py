@@ -23,7 +23,9 @@ _logger = logging.getLogger("ssgovern.reporter")
 
 _PAUSE_S_MIN, _PAUSE_S_MAX = 0.5, 30.0
 _WARN_AFTER_S = 60.0
-"""The delay before a warning, so that a collector's restart does not cause one."""
+"""How long deliveries must keep failing before a warning is logged. The delay avoids a warning when
+a collector merely restarts.
+"""
 
 
 class Courier:
@@ -43,11 +45,13 @@ class Courier:
     def deliver(
         self, outbox: ReportOutbox, sender: Mapping[str, str], *, is_last: bool = False
     ) -> bool:
-        """Send the outbox's items; return whether none is left to retry.
+        """Send the outbox's items. Return True if nothing is left to retry.
 
-        `sender` holds the report fields that identify the sender. The last delivery (`is_last`)
-        cannot wait, so it ignores the pauses after failures. If no collector is listed as
-        available, it also tries those that were down.
+        `sender` holds the report fields that identify the sender.
+
+        `is_last` marks the final delivery, which cannot be retried later. It therefore also tries
+        collectors that are paused after a failure and, if no collector is listed as available,
+        those that were down.
         """
         now_s, endpoints = time.monotonic(), self._finder.endpoints
         if is_last and not endpoints:

@@ -33,7 +33,10 @@ class TimedSocket(io.RawIOBase):
         return self._connection
 
     def sendall(self, content: bytes) -> None:
-        """Send bytes. A TLS socket's own `sendall` starts its time-out anew for each piece."""
+        """Send all bytes before the deadline.
+
+        A TLS socket's own `sendall` is not used, because it restarts its time-out for each piece.
+        """
         left = memoryview(content)
         while left:
             left = left[self._timed().send(left) :]

@@ -75,7 +75,10 @@ def _pointers(structures: Sequence[ctypes.Structure]) -> ctypes.Array[c_void_p]:
 
 @cache
 def _field(position: int, kind: type, *, is_indexed: bool = False) -> ArrowSchema:
-    """Return the description of a column. The cache keeps every description alive."""
+    """Return the Arrow description of a column.
+
+    The `cache` decorator also keeps the result alive, because C structs point to it.
+    """
     field = ArrowSchema(_FORMATS[int if is_indexed else kind], b"c%d" % position)
     field.release = _RELEASE_SCHEMA
     if is_indexed:
