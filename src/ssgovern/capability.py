@@ -65,9 +65,10 @@ class Capability:
     The section has the capability's name.
     """
     serve: str = ""
-    """An asynchronous context manager that serves the protocol of another registry on the port in
-    `settings` (`node.config.keys.ProtocolSection`). It receives an
-    `api.foreign.context.ProtocolContext` and the settings.
+    """An asynchronous context manager that serves the protocol of another registry.
+
+    It is called with an `api.foreign.context.ProtocolContext` and the capability's settings. Those
+    settings are a `node.config.keys.ProtocolSection`, which names the port to listen on.
     """
     derived_items: str = ""
     """The class of the read-only configuration items that the capability shows to Nacos clients
@@ -104,7 +105,10 @@ class Capability:
     metrics: str = ""
     """A function that receives the service and yields `prometheus_client` metric families."""
     item_mark: str = ""
-    """Configuration items `@SERVICE/...` whose names contain this text belong to the capability."""
+    """The text that marks a configuration item as belonging to this capability.
+
+    It is searched for in item names of the form `@SERVICE/...`.
+    """
     item_format: str = ""
     """The format that checks and compiles the items selected by `item_mark`.
 

@@ -45,7 +45,7 @@ class Gateway:
         self._opening = asyncio.Lock()
         self._closed = False
         self.drains: Shares[str] = Shares(limits.HTTP_DRAINS_MAX)
-        """Drains in progress per HTTP caller.
+        """Counts the drains in progress for each HTTP caller, in order to limit them.
 
         The limit is enforced here, because the nodes see only the gateway, not its HTTP callers.
         """
@@ -83,9 +83,10 @@ class Gateway:
         return RemoteChanges(await self.watches(PositionView), target, reach)
 
     async def watches(self, view: type[ServiceView]) -> Watches:
-        """Return the `Watches` that store each service as a `view`.
+        """Return the subscription manager that keeps each service in an object of the class `view`.
 
-        Raises the same errors as `registry`.
+        Each view class gets its own client, which is opened on first use. Raises the same errors as
+        `registry`.
         """
         async with self._opening:
             self._check_open()

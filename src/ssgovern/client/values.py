@@ -97,7 +97,10 @@ class NodeStatus:
     durability: str
     data_dir: str
     hot_path: str = ""
-    """`compiled`, or `pure Python` with the reason. Empty from older nodes."""
+    """Whether the node runs the C version of its hot path: `compiled`, or else `pure Python`.
+
+    `pure Python` is followed by the reason. Older nodes leave this field empty.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -172,7 +175,10 @@ class ClusterStatus:
     node_id_next: int = 0
     """The lowest id above all current and retired node ids, or 0 if it was not reported."""
     moves_max: int = 0
-    """Maximum concurrent moves. This field and the next two are 0 on a single node."""
+    """The maximum number of concurrent shard moves.
+
+    On a single node, `moves_max`, `fence_after_ms` and `lost_after_ms` are all 0.
+    """
     fence_after_ms: int = 0
     """A node that is silent for this long is replaced."""
     lost_after_ms: int = 0

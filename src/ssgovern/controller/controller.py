@@ -129,7 +129,10 @@ class Controller:
         return f"<Controller {self.state!r} unavailable={len(unavailable(self.state))}>"
 
     def notice(self, record: Record, now_ms: float) -> None:
-        """Update soft state after a record was replayed into `state`."""
+        """Update the controller's unlogged state, such as heartbeat timers, for a committed record.
+
+        The record must already have been replayed into `state`.
+        """
         change = record.change
         if isinstance(change, NodeRegistered):
             self.soft.note_session(change.node.id, change.node.session, now_ms)
@@ -207,9 +210,9 @@ class Controller:
         to log. Cheap when nothing changed.
         """
         draft = Draft(self.state)
-        # Mark nodes as lost before fencing any. A node's timer for becoming lost restarts only when
-        # its fencing record is replayed. If fencing came first, the old timer would still apply,
-        # and a node fenced in this pass could be marked as lost immediately.
+        # Mark nodes as lost before fencing any. The time after which a node counts as lost is
+        # measured from the replay of its fencing record. A node that is fenced in this pass still
+        # has an older start time, so in the opposite order it could be marked as lost immediately.
         mark_lost_nodes(draft, self.soft, now_ms)
         fence_silent_nodes(draft, self.soft, self.rules, now_ms)
         remove_exited_replicas(draft, self.soft, self.rules)
@@ -226,7 +229,8 @@ class Controller:
             add_progress(draft, self.soft, self.rules, now_ms)
             add_moves(draft, self.soft, self.rules, now_ms)
             remove_emptied_nodes(draft)
-        # The append may fail, so plan again after any pass that produced records.
+        # If this pass produced records, appending them to the log may still fail. So forget that
+        # this state was planned for, which makes the next pass plan again.
         self._planned_for = None if draft.records else key
         return self._with_alarm(draft.decision(), draft.state)
 

@@ -238,7 +238,10 @@ def _empty_leaving_primaries(draft: Draft, attempts: MoveAttempts, rules: Rules)
 
 
 def _departing_holder(state: ClusterState, row: PlacementRow) -> NodeId:
-    """Return the holder to replace, preferring a lost node to a leaving one, or NOBODY if none."""
+    """Return a node whose copy of the shard must be replaced, or NOBODY if there is none.
+
+    A lost node is chosen before a node that is leaving.
+    """
     going = [node for node in row.holders if not state.nodes[node].stays]
     return min(going, key=lambda node: (not state.nodes[node].lost, node), default=NOBODY)
 
@@ -339,7 +342,8 @@ def _balance_primaries(draft: Draft, attempts: MoveAttempts, rules: Rules) -> No
     begun: list[Move] = []
     while len(begun) < room and (move := primaries.next_move()) is not None:
         primaries.apply(move)
-        # Mark the row in flight now, so that the next move cannot pick the same shard.
+        # Record the hand-over in the shard's row at once, so that the next move cannot pick the
+        # same shard.
         begun.append(move)
         state.rows[move.shard] = rows.handover_begun(state.rows[move.shard], move.target)
     draft.change_rows(

@@ -115,8 +115,9 @@ def decide_resigned(
     version is stale.
 
     Raises FencedError if the row is stale or the successor is fenced. Raises OverloadedError if the
-    shard and all possible successors are in backoff. In that case another change of primary would
-    not help, and each change is broadcast to all nodes and clients.
+    shard and all possible successors are in backoff after recent failures. Another change of
+    primary would not help then, and it is costly: each change is broadcast to all nodes and
+    clients.
     """
     row = _row_of(state, rules, request)
     successor = row.successor

@@ -1,4 +1,4 @@
-"""Normalise web origins, which consist of a scheme, a host and any non-default port. Pure."""
+"""Normalises web origins. An origin is a scheme, a host and any non-default port. No I/O."""
 
 from __future__ import annotations
 

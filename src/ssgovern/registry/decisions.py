@@ -45,7 +45,7 @@ OUT_OF_SERVICE = OperatorDecision(out_of_service=True)
 
 
 def apply_decision(document: model_pb2.Instance, decision: OperatorDecision | None) -> None:
-    """Apply a decision to an owner's document."""
+    """Apply an operator's overrides, in place, to the instance as its owner registered it."""
     if decision is None:
         return
     document.out_of_service = decision.out_of_service

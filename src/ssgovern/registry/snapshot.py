@@ -214,9 +214,10 @@ def _restored(
 
 
 def digest_chunks(state: ShardState) -> list[bytes]:
-    """Return bytes that are equal for two replicas with equal states, whatever their history.
+    """Encode a shard's state for comparison: replicas with equal states yield equal bytes.
 
-    Instances are re-encoded, because equal metadata may be encoded in a different key order.
+    The result does not depend on how the state was reached. Instances are encoded anew, because
+    equal metadata may have been encoded with its keys in a different order.
     """
     captured = capture(state)
     ordered = sorted(

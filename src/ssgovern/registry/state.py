@@ -88,7 +88,7 @@ class ShardState(Topics[Service]):
         self.events: RecentEvents | None = None
         """Optional buffer that records changes for operators."""
         self._rules = 0
-        """The version of the state machine rules under which the current entry was written."""
+        """Which version of the logic applies the current entry, as recorded in that entry."""
 
     def __repr__(self) -> str:
         return (
@@ -241,8 +241,9 @@ class ShardState(Topics[Service]):
         # second write that expects the same old revision then fails.
         always = condition is not None and not comes_back
         if mine is not None and not always and repeats(entry, mine):
-            # Ignore an unchanged renewal. Otherwise each renewal would make its owner the newest,
-            # and subscribers would see the owners' registrations alternate.
+            # Ignore a registration that repeats this owner's previous one. Otherwise every repeat
+            # would make its sender the newest owner, and subscribers would see the instance switch
+            # back and forth between the owners' registrations.
             return Outcome(before=old.encoded, instance_revision=revision_in(old))
         # If the instance already has the maximum number of owners, a new one evicts the oldest.
         others = tuple(each for each in before if each is not mine)
@@ -311,9 +312,10 @@ class ShardState(Topics[Service]):
             operators.out_of_service = wanted.out_of_service
         has_owner = any(each.session_id for each in owners) or has_lost_owner(own_document(entry))
         if mine is None and change.any_owner and self._rules and has_owner:
-            # Store an operator's change as a decision, so that it survives re-registration. Only a
-            # request with `any_owner` comes from an operator. `mine is None` alone does not show
-            # that, because it is also true for an owner whose session has just ended.
+            # Store an operator's change as a decision, so that it survives re-registration. An
+            # operator's request is recognized by `any_owner`. It is not enough that the sender is
+            # no owner (`mine is None`), because that is also true of a former owner whose session
+            # has just ended.
             own, operators = native_pb2.InstanceChange(), wanted
             if wanted.HasField("status"):
                 own.status = wanted.status
@@ -341,7 +343,8 @@ class ShardState(Topics[Service]):
         if self.events is not None and shown.encoded is not entry.encoded:
             self.events.note(time_ms, self.position, entry, shown, change.session_id, UPDATED)
         if mine is not None and shown.session_id != mine.session_id:
-            # Subscribers see another owner's registration; return the requester's own.
+            # This instance has several owners, and subscribers see another owner's registration.
+            # Return the requester's own registration instead.
             return Outcome(encoded=changed[mine].encoded, before=mine.encoded)
         return Outcome(encoded=shown.encoded, before=entry.encoded)
 
@@ -597,7 +600,8 @@ class ShardState(Topics[Service]):
     def changed_since(self, topics: Topics[Any], known: LogPosition) -> list[Any] | None:
         """Return the topics changed after `known`, or None if the history does not cover it.
 
-        A position ahead of this state came from a more current node, and yields no changes.
+        If `known` is ahead of this state, the caller got it from a node that is more up to date.
+        The result is then empty.
         """
         if known >= self.position:
             return []
@@ -661,7 +665,10 @@ class ShardState(Topics[Service]):
 def _with_checks(
     entry: StoredInstance, old: StoredInstance | None, revision: int, time_ms: int
 ) -> StoredInstance:
-    """Split off a new registration's check definitions, and carry over results from `old`."""
+    """Return a new registration with its health check definitions stored apart from its document.
+
+    The results of the checks are carried over from `old`, the registration that it replaces.
+    """
     document = model_pb2.Instance.FromString(entry.encoded)
     definitions = split_definitions(document)
     before = model_pb2.Instance.FromString(b"" if old is None else old.encoded)

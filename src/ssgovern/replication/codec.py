@@ -81,7 +81,10 @@ def encode_batch(
 
 
 def encode_short_batch(node_epoch: int, runs: bytes, held: bytes) -> bytes:
-    """Encode a batch of encoded runs and acknowledgements, for a node that accepts runs."""
+    """Encode a batch in the short form, which only nodes that support runs can read.
+
+    `runs` holds the encoded runs of entries, and `held` the encoded acknowledgements.
+    """
     batch = peer_pb2.ReplicationBatch(node_epoch=node_epoch, runs=runs, held=held)
     return batch.SerializeToString()
 

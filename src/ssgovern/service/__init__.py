@@ -1,1 +1,1 @@
-"""Use cases of the registry, independent of the protocol that calls them."""
+"""The registry's operations, shared by the native protocol and the HTTP API."""

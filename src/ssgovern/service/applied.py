@@ -5,9 +5,9 @@ None for those that never report). This module finds the subscribers that lag an
 report. It runs no task: the push driver calls `check_wait` and `request_reports`. All state is
 local and in memory.
 
-Invariants: a wait succeeds only if the position has been applied by every subscriber of this node
-that sends reports, including those that disconnected recently but still have a live session; a wait
-is answered exactly once, by its deadline; memory is bounded per subscriber and in total, and if a
+Invariants: a wait succeeds only if every reporting subscriber of this node has applied the
+position. That includes a subscriber that disconnected recently but still has a live session. A wait
+is answered exactly once, by its deadline. Memory is bounded per subscriber and in total; if a
 needed report was evicted, the service is pushed again.
 """
 
@@ -114,14 +114,15 @@ class Wait:
         self.lagging_since_s = math.inf
         """When a check first found lagging subscribers."""
         self.asked: dict[PushReceiver, float] = {}
-        """When each subscriber was asked to report.
+        """For each subscriber, when this wait asked it to report its position.
 
-        The time is set to infinity once the service has been pushed to that subscriber again.
+        The time is replaced by infinity once the service has been pushed to that subscriber again.
         """
         self.reported: dict[PushReceiver, None] = {}
-        """The subscribers that reported reaching `target`.
+        """The subscribers that have reported applying the position `target`.
 
-        The wait keeps its own record, because their reports may be evicted before it ends.
+        The wait keeps this record itself, because the node may evict a subscriber's report from
+        memory before the wait ends.
         """
         self.is_over = False
 
@@ -147,7 +148,7 @@ class AppliedPositions:
         self._recent: OrderedDict[ServiceKey, list[tuple[LogPosition, float]]] = OrderedDict()
         """Recently pushed positions of each service, with the time each was queued."""
         self.wake: Callable[[], None] = _nothing
-        """Called to have pending waits rechecked, or subscribers asked for their positions."""
+        """Wakes the task that rechecks pending waits and asks subscribers for their positions."""
         self.on_delay: Callable[[float], None] = _ignore
         """Called with the number of seconds between a commit and a subscriber's applying it."""
 
@@ -392,8 +393,8 @@ class AppliedPositions:
     def _forget_gone(self, key: ServiceKey, laggards: _Laggards) -> None:
         for subscriber in [each for each in laggards.connected if not self._follows(each, key)]:
             del laggards.connected[subscriber]
-            # The wait still counts a disconnected subscriber, because `_lacking` finds it in
-            # `_departed`.
+            # This does not stop the wait from counting a subscriber that has disconnected:
+            # `_lacking` finds such a subscriber in `_departed`.
 
     def _audience(self, key: ServiceKey) -> list[PushReceiver]:
         return self._push.subscriptions.audience(key)
@@ -422,7 +423,11 @@ class AppliedPositions:
             self._asking[subscriber] = None
 
     def _rouse(self, wait: Wait, laggards: _Laggards, now_s: float) -> None:
-        """Ask lagging quiet subscribers for a heartbeat, so that dead ones expire within a TTL."""
+        """Request a heartbeat from each lagging subscriber whose session is quiet.
+
+        A quiet session sends heartbeats rarely. Asking for one makes a dead subscriber expire
+        within a normal TTL.
+        """
         wait.lagging_since_s = min(wait.lagging_since_s, now_s)
         if now_s - wait.lagging_since_s < _ROUSE_S:
             return
@@ -453,9 +458,9 @@ class AppliedPositions:
         audience = self._audience(key)
         silent = [each for each in audience if each.applied is None]
         laggards = self._lacking(wait, now_s)
-        # Count only the subscribers that rejected the awaited revision or a later one. A rejection
-        # of an earlier version may still be on record, because the corrected version may have been
-        # delivered to only some subscribers.
+        # Count only the subscribers that rejected the awaited revision or a later one. A subscriber
+        # may still report that it rejected an earlier version, because the version that corrects it
+        # may have been published to only some subscribers.
         awaited = max(1, (wait.target or wait.position).revision)
         rejected = [
             each for each in audience if self._usage(each, key).rejected_revision >= awaited
@@ -555,7 +560,10 @@ class AppliedPositions:
 
 @lru_cache(maxsize=4096)
 def _shared_position(epoch: int, revision: int) -> LogPosition:
-    """Return one object for all subscribers that report a position, to save memory."""
+    """Return a cached position object, so that subscribers at the same position share one.
+
+    This saves memory.
+    """
     return LogPosition(epoch, revision)
 
 

@@ -1,8 +1,8 @@
 """Rejects new instances whose host cannot be connected to, such as 0.0.0.0.
 
-Older versions accepted any host, and some services work despite such a host. So an existing
-instance only causes a warning, also when its client registers it again after a failover or a
-reconnect. Invariant: only new registrations are rejected.
+Older versions accepted any host, and some services work despite such a host. An instance that
+already exists therefore only causes a warning, even when its client registers it again after a
+failover or a reconnect. Invariant: only new registrations are rejected.
 """
 
 from __future__ import annotations
@@ -22,7 +22,11 @@ log = logging.getLogger("ssgovern.service")
 
 
 class Hosts:
-    """Checks the hosts of registrations, and warns once per instance about a tolerated bad host."""
+    """Checks the host of each registration.
+
+    If an unusable host is tolerated because the instance already exists, it logs one warning for
+    that instance.
+    """
 
     def __init__(self) -> None:
         self._warned: dict[tuple[str, str], None] = {}
@@ -78,9 +82,10 @@ def _host_of(entry: StoredInstance) -> str:
 
 
 def _is_restored(record: InstanceToRegister) -> bool:
-    """Whether a client is restoring a lost registration.
+    """Whether a client is registering an instance again because the node has lost it.
 
-    Client sessions send the `none` condition (the instance must not exist) only in that case.
+    Only in that case does a client session make its registration conditional on the instance not
+    existing (`condition.none`).
     """
     condition = record.condition
     return (

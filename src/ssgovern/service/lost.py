@@ -37,7 +37,10 @@ class RetentionRule(NamedTuple):
 
 
 class LostInstances:
-    """Finds ownerless instances past their retention time. The first matching rule applies."""
+    """Finds persistent instances that have had no owner for longer than their retention time.
+
+    If several retention rules match a service, the first one applies.
+    """
 
     def __init__(
         self, registry: RegistryService, rules: Sequence[RetentionRule], now_ms: int
@@ -47,19 +50,21 @@ class LostInstances:
         self._began_ms = now_ms
         """The time at which this object was created.
 
-        It is used for instances without `unhealthy_since_ms`, because older versions did not record
-        when an instance became unhealthy.
+        An instance without `unhealthy_since_ms` counts as unhealthy since this time. Older versions
+        did not record when an instance became unhealthy.
         """
         self._scan: Iterator[StoredInstance] | None = None
-        """The rest of the current pass, if one is under way."""
+        """The instances that the current pass has yet to check; None between passes."""
         self._next_removal_ms = math.inf
-        """The earliest deadline among the instances that the latest pass has kept."""
+        """The earliest removal time among the instances that the latest pass did not remove."""
         self._due_ms = math.inf
 
     def is_due(self, now_ms: int) -> bool:
-        """Whether to call `remove` now: its pass is unfinished, or a known deadline has passed.
+        """Whether `remove` should be called now.
 
-        The caller must also call `remove` periodically, to find instances that became unhealthy.
+        That is so if its last call left a pass over the shards unfinished, or if an instance's
+        known removal time has passed. The caller must also call `remove` periodically, to find
+        instances that became unhealthy.
         """
         return now_ms >= self._due_ms
 

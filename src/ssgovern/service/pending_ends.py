@@ -1,10 +1,13 @@
-"""Queues the log records that end sessions until their shard accepts writes. Pure.
+"""Queues the log records that end sessions, until their shard accepts writes. Pure.
 
-A shard rejects writes while its primary has no lease or too few replicas are in sync. Sessions that
-end meanwhile leave the session table, so their ends are queued here. The end of a large session
-(one with many instances) is also queued if too many instances of other large sessions are already
-being removed. A shard's queue holds at most one entry for each session that owned instances there,
-and is dropped when the shard moves away.
+A shard rejects writes while its primary has no lease or too few replicas are in sync. A session
+that ends meanwhile is removed from the session table, so the record of its end waits here.
+
+The queue also paces large removals. The end of a session with many instances waits here while too
+many instances of other such sessions are still being removed.
+
+A shard's queue holds at most one entry for each session that owned instances there, and is dropped
+when the shard moves away.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
 """Notifies a client when another client removes one of its instances.
 
-Without this notice, the owner would register the instance again as soon as it finds the instance
-missing, which happens by the next change of primary. The notice is best effort. A client that is
-not connected to the primary at the time of the removal gets no notice, and registers the instance
-again when it reconnects.
+Without this notice, the owner would register the instance again as soon as it found the instance
+missing, at the latest when the shard's primary next changes. The notice is best effort. A client
+that is not connected to the primary at the time of the removal gets no notice, and registers the
+instance again when it reconnects.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Parts of a scenario that all simulations share: plans of clients, and changed limits."""
+"""Client plans and overridden limits, which the scenarios of all simulations use."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ class ClientPlan:
 
 
 def lease_keepers(seed: int, where: str = "a node") -> tuple[ClientPlan, ...]:
-    """Return the plan of a lease-keeping client, if the seed draws one.
+    """Return a plan for a client that keeps leases alive, for some seeds; otherwise no plan.
 
-    Uses a separate random stream, so that the seed's other draws are unaffected.
+    The choice uses a separate random stream, so that the seed's other draws are unaffected.
     """
     rng = random.Random(f"{seed}/keeper of {where}")
     if rng.random() >= 0.4:

@@ -131,7 +131,10 @@ class SegmentReader:
         return 0
 
     def next_piece(self) -> Piece | None:
-        """Read the next chunk. A piece may be empty in the middle of a long record."""
+        """Read the next chunk of the segment and return its records, or None at the end.
+
+        If the chunk lies in the middle of a long record, the returned piece may be empty.
+        """
         wanted = min(self._chunk_bytes, self._end_offset - self._read_offset)
         if self._stopped or wanted <= 0:
             return None
@@ -148,8 +151,9 @@ class SegmentReader:
     def check_end(self, proven_lsn: int) -> None:
         """Check the bytes after the last valid record, once all records have been read.
 
-        `proven_lsn` is the highest synced LSN seen. Raises CorruptionError if durable bytes are
-        damaged or missing. A clean or torn end is accepted.
+        `proven_lsn` is the LSN up to which the log is known to have been synced. Raises
+        CorruptionError if durable bytes are damaged or missing. A clean end is accepted, and so is
+        a write that a crash left incomplete.
         """
         if self._end_lsn is not None:
             if self.lsn != self._end_lsn:
@@ -185,9 +189,9 @@ class SegmentReader:
         checksum_bytes_left = _CHECKSUM_BYTES_MAX
         for start in range(first, end, self._chunk_bytes):
             seen = self._disk.read(self._name, start, self._chunk_bytes + _LSN_BYTES - 1)
-            # Cut off the preallocated zeros at the end. Low LSNs start with zeros, so the pattern
-            # would match at every byte there. Keep a few zeros, because an LSN may also end with
-            # zeros.
+            # Cut off the preallocated zeros at the end of the segment. A low LSN is encoded with
+            # leading zeros, so the pattern would match at every one of those bytes. Keep a few of
+            # the zeros, because they may be the last bytes of a real LSN.
             seen = seen[: _written_bytes(seen) + _LSN_BYTES - 1]
             for match in may_be_proof.finditer(seen):
                 at = match.start()
@@ -224,7 +228,10 @@ def _written_bytes(chunk: bytes) -> int:
 
 
 def _above(lsn: int, *, upto: int) -> re.Pattern[bytes]:
-    """Return a pattern that matches a superset of the encoded LSNs in `(lsn, upto]`."""
+    """Return a pattern that matches every encoded LSN above `lsn`, up to and including `upto`.
+
+    The pattern may also match some LSNs outside that range.
+    """
     low = (lsn + 1).to_bytes(_LSN_BYTES, "big")
     high = upto.to_bytes(_LSN_BYTES, "big")
     same = 0

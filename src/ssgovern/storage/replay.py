@@ -46,7 +46,7 @@ class ShardReplay:
         self._epochs: list[int] = []
         """The epoch of each entry after `_base`."""
         self._kept: list[WalRecord] = []
-        """The replayed entries whose revisions are above both `_base` and the snapshot's."""
+        """The replayed entries that come after both revision `_base` and the snapshot."""
         self._last: WalRecord | None = None
         self._committed = ORIGIN
 
@@ -109,7 +109,8 @@ class ShardReplay:
 
     def _truncate(self, keep: int) -> None:
         if keep < self._base:
-            # The first of the overwritten entries was in a segment that has been removed.
+            # The truncation reaches back into a segment that has already been removed, so none of
+            # the entries replayed so far survives.
             self._restart(keep, None)
             return
         del self._epochs[keep - self._base :]
@@ -138,9 +139,10 @@ class ShardReplay:
         return max(revision, self.snapshot.revision) if is_here else self.snapshot.revision
 
     def missing_cut(self) -> LogEntry | None:
-        """Return the cut record of an installed snapshot if a crash kept it from being written.
+        """Return the cut record that a crash left unwritten after a snapshot was installed.
 
-        The record must precede any other write for the shard, because new entries follow the
+        Return None if no record is missing. The record says that the log now continues from the
+        snapshot. It must precede any other write for the shard, because new entries follow the
         snapshot, not the old log.
         """
         if not self._begun or self._has_snapshot():
@@ -148,7 +150,10 @@ class ShardReplay:
         return cut_record(self.shard, *self.snapshot)
 
     def _has_snapshot(self) -> bool:
-        """Return True if the snapshot belongs to this log, False if it replaced the log."""
+        """Whether the replayed log agrees with the snapshot, so that its later entries are valid.
+
+        False means that the snapshot is ahead of this log or conflicts with it, and replaces it.
+        """
         snapshot, tail = self.snapshot, self.tail
         if snapshot.revision > tail.revision:
             return False
@@ -161,8 +166,9 @@ class ShardReplay:
             )
         epoch = self._epoch_at(snapshot.revision)
         if epoch is None:
-            # The epoch at the snapshot's revision is unknown, so look at the next entry instead.
-            # That entry can follow the snapshot only if its epoch is not older than the snapshot's.
+            # The log does not show which epoch it had at the snapshot's revision, so check the next
+            # entry instead. That entry continues the snapshot only if its epoch is at least the
+            # snapshot's.
             return bool(self._kept) and self._kept[0].epoch >= snapshot.epoch
         return epoch == snapshot.epoch
 

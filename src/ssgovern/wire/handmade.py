@@ -66,7 +66,7 @@ _SHORT = tuple(map(_digits, range(1 << 14)))
 """Lookup table of all one- and two-byte varints, which covers nearly all lengths."""
 _SHORT_END = len(_SHORT)
 _LOW = tuple(bytes((number & 127 | 128, number >> 7 | 128)) for number in range(1 << 14))
-"""Lookup table of the first two bytes of longer varints."""
+"""The first two bytes of any varint longer than two bytes, indexed by the number's low 14 bits."""
 
 
 def varint(number: int) -> bytes:

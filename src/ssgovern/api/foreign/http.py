@@ -150,9 +150,10 @@ class Request:
         """Whether `answer_together` has responded; if so, the handler's response is dropped."""
 
     def waiting(self, time_ms: int, check: Callable[[], None]) -> AbstractAsyncContextManager[None]:
-        """Let a block wait `time_ms`; cancel it if the client disconnects or the node stops.
+        """Return a context manager in which a handler may wait for up to `time_ms`.
 
-        `check` is called when rights change, and raises if the caller has lost its right.
+        The wait is cancelled if the client disconnects or the node stops. `check` is called when
+        rights change, and must raise if the caller has lost its right.
         """
         if self.is_answered:
             raise ListenerLeft
@@ -206,7 +207,7 @@ def _answer_empty(request: Request, response: Response) -> bool:
 
 
 def _writable_cycle(request: Request) -> RequestResponseCycle | None:
-    """Return uvicorn's state of a request, if a plain write can answer it."""
+    """Return uvicorn's object for a request, or None if the response cannot be written directly."""
     cycle = getattr(request._receive, "__self__", None)
     if not isinstance(cycle, RequestResponseCycle):
         return None

@@ -122,9 +122,9 @@ class NativeRequest(Generic[R]):
     def reach(
         self, requested: list[model_pb2.ServiceKey], group: str, under: tuple[str, str] = ("", "")
     ) -> Reach | None:
-        """Return the part of a group that the caller may read, or None if it may read all of it.
+        """Return the names in a group that the caller may read, or None if it may read all of them.
 
-        `requested` narrows the result further.
+        If `requested` holds name patterns, the result is limited to those as well.
         """
         return self._connection.reach(requested, like=f"{self.capability}@@{group}", under=under)
 
@@ -174,9 +174,9 @@ class NativeRequest(Generic[R]):
     ) -> None:
         """Propose a log entry, and reply once it is applied.
 
-        On success, `answer` builds the response and writes the audit entry. If the entry is
-        rejected, this method writes the audit entry, and names the request `action`. The default
-        for `action` is the operation's name.
+        On success, `answer` builds the response and writes the audit entry. If the log entry is
+        rejected, this method writes the audit entry itself. It records the request there under the
+        name `action`, which defaults to the operation's name.
         """
         self._connection.take_slot()
         propose(_OutcomeReply(self, answer, target, action or self.operation))

@@ -309,7 +309,8 @@ class PeerAcceptor:
     def take_over(self, stranger: FrameConnection, request_id: int, body: bytes) -> None:
         """Turn a connection that sent a peer hello into a `PeerConnection`.
 
-        If this raises, `stranger` keeps its transport and must send the error.
+        `stranger` is that connection. If this method raises, `stranger` keeps its transport and
+        must send the error to the peer itself.
         """
         if self._stopping:
             raise UnavailableError("this node is stopping")

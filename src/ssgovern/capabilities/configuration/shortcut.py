@@ -25,7 +25,11 @@ _ACTION = f"publish_{CONFIG}"
 
 
 def publish_plain(connection: NativeConnection, request_id: int, body: bytes) -> bool:
-    """Propose a publish if it is of plain text and is allowed; return whether it was proposed."""
+    """Try the fast path for a publish request; return whether it proposed the new version.
+
+    The fast path handles only plain text that the caller may publish. If the result is False, the
+    general path must handle the request.
+    """
     host, principal = connection.host, connection.principal
     service: ConfigService = host.services[CONFIG]
     try:

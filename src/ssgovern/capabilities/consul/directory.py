@@ -22,7 +22,10 @@ T = TypeVar("T")
 
 
 class NodeDirectory:
-    """The instances of the default group. Await `current` before using the lookup methods."""
+    """An index of the default group's instances, by Consul node and service ID.
+
+    Await `current` before using the lookup methods.
+    """
 
     def __init__(self, catalogue: Catalogue, namespace: str, datacenter: str) -> None:
         self._catalogue = catalogue
@@ -32,21 +35,24 @@ class NodeDirectory:
         self._entries: dict[tuple[str, str], ConsulEntry] = {}
         """All entries, by (service, instance id)."""
         self._nodes: dict[str, dict[str, dict[tuple[str, str], ConsulEntry]]] = {}
-        """The same entries by node, then by Consul service ID, then by their key in `_entries`.
+        """The same entries, indexed by node, then by Consul service ID, then by `_entries` key.
 
-        The last level is needed because other protocols may use one ID in several services.
+        The third level is needed because instances registered through other protocols may use the
+        same ID in several services.
         """
         self._expected: OrderedDict[tuple[str, str], None] = OrderedDict()
-        """The nodes and IDs of new registrations that the copy does not show yet."""
+        """The (node, service ID) of each new registration that this index does not show yet."""
         self.registered_at = 0
-        """The `ChangeClock` number at which an instance was last added, removed or given other
-        tags.
+        """When an instance was last added, removed or given other tags, as a `ChangeClock` number.
         """
         self.rendered: dict[object, bytes] = {}
-        """Encoded responses, emptied by every change."""
+        """A cache of encoded responses. It is cleared whenever an entry changes."""
 
     async def current(self) -> Followed:
-        """Wait until the copy includes this node's writes. Raises as `Catalogue.group`."""
+        """Return this node's copy of the services, once it includes the node's own writes.
+
+        Raises the same errors as `Catalogue.group`.
+        """
         followed = await self._catalogue.group(self._namespace, DEFAULT_GROUP)
         if followed is not self._followed:
             self._followed, self._entries, self._nodes = followed, {}, {}
@@ -60,9 +66,9 @@ class NodeDirectory:
     async def before_registering(self, node: str, service_id: str) -> ConsulEntry | None:
         """Return the entry that a registration replaces, or None if the ID is new.
 
-        The first call waits for the copy to load. A later call does not wait if the ID is new, that
-        is, neither in the copy nor in `_expected`. For any other ID, it waits until the copy
-        includes this node's recent writes.
+        The answer comes from this node's copy of the services. The first call waits for that copy
+        to load. Later calls wait until the copy includes this node's recent writes, but only if the
+        ID is already in the copy or in `_expected`.
         """
         name = node, service_id
         if self._followed is None or name in self._expected or self.registered(*name):
@@ -75,7 +81,10 @@ class NodeDirectory:
         return found
 
     async def awaited(self, find: Callable[[], T | None]) -> T | None:
-        """Return the result of `find`; while it is None, wait briefly in case the copy lags."""
+        """Return the result of `find`. If it is None, keep trying briefly.
+
+        This node's copy of the services may not show the wanted entry yet.
+        """
         followed = await self.current()
         found = find()
         if found is None:
@@ -90,7 +99,7 @@ class NodeDirectory:
         return [self._entries[name] for name in sorted(self._entries)]
 
     def with_instance_id(self, instance_id: str) -> list[ConsulEntry]:
-        """Return the entries of all nodes that have this ss-govern instance id."""
+        """Return the entries with this ss-govern instance id, whichever Consul node they are on."""
         return [each for name, each in self._entries.items() if name[1] == instance_id]
 
     def on_node(self, node: str) -> Iterator[ConsulEntry]:
@@ -99,7 +108,7 @@ class NodeDirectory:
         return (each for name in sorted(by_id) for _, each in sorted(by_id[name].items()))
 
     def named(self, node: str, service_id: str) -> list[ConsulEntry]:
-        """Return a node's entries with this ID, of any protocol."""
+        """Return a node's entries with this service ID, whichever protocol registered them."""
         return list(self._nodes.get(node, {}).get(service_id, {}).values())
 
     def registered(self, node: str, service_id: str) -> ConsulEntry | None:

@@ -53,7 +53,7 @@ def _lifetime(ttl: str) -> Lifetime:
 
 
 def holder_of(session: model_pb2.Instance) -> LockHolder:
-    """Return a session's settings for locks."""
+    """Return a session as the holder of a lock: its id, its lock delay and its `behavior`."""
     delay_ms = parse_duration_ms(session.metadata.get("lock_delay", "")) or 0
     behavior = DELETE if session.metadata.get("behavior") == DELETE else RELEASE
     return LockHolder(session.id, min(delay_ms, _LOCK_DELAY_MS_MAX), behavior)
@@ -81,7 +81,10 @@ class ConsulSessions:
         return ServiceKey(self._namespace, GROUP, f"sessions-{session_id[:1]}")
 
     async def copy(self) -> Followed:
-        """Return this node's copy of all sessions, which may lag. Raises as `Catalogue.group`."""
+        """Return this node's copy of all sessions, which may be out of date.
+
+        Raises the same errors as `Catalogue.group`.
+        """
         followed = await self._context.catalogue.group(self._namespace, GROUP)
         followed.listeners[self._on_change] = None
         return followed
@@ -97,7 +100,11 @@ class ConsulSessions:
         return await self._registrar.find(self._key(session_id), session_id)
 
     async def has_ended(self, session_id: str) -> bool:
-        """Whether a session has ended. True is certain; False may come from a lagging copy."""
+        """Whether a session has ended.
+
+        True is always correct. False may be out of date, because it may come from this node's
+        lagging copy of the sessions.
+        """
         followed = await self.copy()
         if followed.watch.is_current and followed.copy_of(self._key(session_id)).find(session_id):
             return False
@@ -117,8 +124,8 @@ class ConsulSessions:
         if found is None or not found.metadata.get("ttl"):
             return found
         lifetime = _lifetime(found.metadata["ttl"])
-        # A session with a very long TTL can outlive its lease, whose length is capped. In that
-        # case, give the session a new lease.
+        # The length of a lease is capped, so the lease of a session with a very long TTL can expire
+        # before the session does. In that case, give the session a new lease.
         revive_ms = lifetime.unhealthy_after_ms if found.persistent else 0
         name = LeaseName(self._key(session_id), session_id)
         if await self._context.keeper.renew(self._self, name, revive_ms=revive_ms):
@@ -133,7 +140,10 @@ class ConsulSessions:
 
 
 class SessionRoutes:
-    """The routes of `session`. They require the rights to keys, since sessions lock keys."""
+    """The handlers of Consul's `session` routes.
+
+    They require the same rights as the key-value store, because sessions are used to lock keys.
+    """
 
     def __init__(
         self, context: ProtocolContext, settings: ConsulSettings, sessions: ConsulSessions
@@ -154,7 +164,7 @@ class SessionRoutes:
         ]
 
     def _check(self, call: ConsulCall, action: str) -> None:
-        """Raise unless the caller has this right for some of the port's keys."""
+        """Raise unless the caller has the right `action` for at least some keys of the KV store."""
         access, principal = self._context.access, call.caller.principal
         reach = access.reach(principal, action)
         every_key = ServiceKey(self._settings.namespace, self._settings.kv_group, "*")

@@ -22,7 +22,11 @@ class NamespaceView:
         self.used_ms = wall_ms()
         self._wall_ms = wall_ms
         self.responses: dict[tuple[bool, Format, bool], tuple[int, Response]] = {}
-        """Version and cached response, keyed by (is full list, format, client accepts gzip)."""
+        """The cached responses, each with the version of the data from which it was built.
+
+        The key says whether the response is the full list, which format it has, and whether the
+        client accepts gzip.
+        """
         for service in followed.services():
             for instance in service.messages():
                 # Put recent registrations into the delta: a client that switches to this node from
@@ -65,7 +69,7 @@ class Views:
         return view
 
     async def quick(self, namespace: str) -> NamespaceView:
-        """Return a view without waiting for recent writes through this node."""
+        """Return a namespace's view, without waiting until it shows this node's recent writes."""
         view = self._views.get(namespace)
         if view is None or view.followed.watch.error is not None:
             return await self.current(namespace)
@@ -73,7 +77,7 @@ class Views:
         return view
 
     def awaits_write(self, key: ServiceKey) -> bool:
-        """Whether the view from `quick` may lack a recent write to this service."""
+        """Whether the view that `quick` returns may lack a recent write to this service."""
         return self._catalogue.peek(key) is None
 
     async def run(self) -> None:

@@ -1,4 +1,4 @@
-"""Drives the two mirrors of a bridge: reads both registries, applies changes, renews copies.
+"""Runs a bridge in both directions: reads both registries, applies changes, renews copies.
 
 Invariant: each registry's copies are renewed by a task that never waits for the other registry.
 """
@@ -67,8 +67,8 @@ class Bridge:
     async def step(self, *, must_read: bool = False, is_first: bool = False) -> None:
         """Compare both registries once and apply the difference.
 
-        A read error is normally only reported. With `must_read` it is raised. With `is_first` it is
-        raised unless it is an outage.
+        If a registry cannot be read, the error is normally only reported. If `must_read` is set,
+        the error is raised. If `is_first` is set, the error is raised unless it is an outage.
         """
         lists = await self._read_both(must_read=must_read, is_first=is_first)
         now_s = asyncio.get_running_loop().time()

@@ -16,7 +16,10 @@ from typing import NamedTuple
 from ssgovern.model import Instance
 
 ORIGIN = "ssg-origin"
-"""The metadata key that marks a copy. All keys in `MARKS` are valid in every registry."""
+"""The metadata key that marks an instance as a copy, and names the registry it came from.
+
+This key and the others in `MARKS` are spelled so that every registry accepts them.
+"""
 ORIGINAL_ID = "ssg-id"
 DIGEST = "ssg-digest"
 """The metadata key of the original's hash.
@@ -37,7 +40,10 @@ Such an instance is still recognised as a copy by the form of its id.
 
 
 class ServiceAddress(NamedTuple):
-    """Identifies an instance across registries, whose ids have different scopes."""
+    """The service, host and port of an instance, which identify it in every registry.
+
+    Instance ids cannot do that, because each registry makes them unique within a different scope.
+    """
 
     service: str
     host: str
@@ -58,7 +64,7 @@ class SideInstance:
 
     @property
     def origin(self) -> str:
-        """The registry that has the original; empty if this is the original."""
+        """The registry from which this instance was copied; empty if the instance is not a copy."""
         origin = self.instance.metadata.get(ORIGIN, "")
         return origin or (_UNKNOWN_ORIGIN if _COPY_ID.fullmatch(self.instance.id) else "")
 
@@ -96,9 +102,10 @@ def copy_of(original: SideInstance, origin: str) -> SideInstance:
 
 
 def own_copy(listed: SideInstance, origin: str) -> SideInstance | None:
-    """Return the instance if it is a copy from `origin`, else None.
+    """Return the instance if it is a copy that was made from `origin`, else None.
 
-    If an operator has removed the copy's marks, the result has the origin mark again.
+    An operator may have removed the metadata keys that mark the copy. It is then recognized by its
+    id, and is returned with the origin key restored.
     """
     instance = listed.instance
     if listed.origin == _UNKNOWN_ORIGIN and instance.id == _copy_id(listed.key, origin):

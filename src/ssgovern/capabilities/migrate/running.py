@@ -35,7 +35,7 @@ from ssgovern.runtime.tasks import TaskGroup
 
 _RENEWAL_S_MAX = 15.0
 _ITEM_INTERVALS = 3
-"""Configuration is read once per this many intervals, because each read fetches all content."""
+"""Configuration is read only every this many intervals, because a read fetches all its content."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +75,7 @@ async def run_bridge(
     old: RegistrySide,
     old_items: OldItemSource | None,
 ) -> int:
-    """Run a bridge to one of our groups; return the exit code."""
+    """Run a bridge between the old registry and one ss-govern group; return the exit code."""
     check_name("group", group)
     is_single = options.dry_run or options.once or options.remove_copies
     progress = BridgeProgress(as_json=target.json, with_time=not is_single)

@@ -31,7 +31,7 @@ CONFIG = "config"
 """The name of the configuration capability."""
 READ, READ_SECRET, PUBLISH = "config-read", "config-read-secret", "config-publish"
 APP_LABEL, TAGS_LABEL, KEY_LABEL = "appName", "config_tags", "encryptedDataKey"
-"""The labels that keep Nacos's attributes of an item."""
+"""The names of the labels in which an item's Nacos-specific attributes are stored."""
 
 _NEWEST = (1 << 64) - 1
 _TIMEOUT_S = limits.HTTP_FORWARD_MS / 1000.0
@@ -88,20 +88,26 @@ def read_publication(fields: Fields) -> Publication:
 
 
 class NacosItems:
-    """Requests to the primaries of items. Methods raise `SsGovernError`s."""
+    """Reads and changes configuration items for Nacos clients, by asking each item's primary.
+
+    Methods raise `SsGovernError`s.
+    """
 
     def __init__(self, context: ProtocolContext) -> None:
         self._context = context
         self._access = context.access
 
     async def configuration(self, namespace: str) -> Configuration:
-        """Return the configuration API with a node's rights. Calling code must check access."""
+        """Return the configuration API, which has the node's own rights.
+
+        The calling code must therefore check the client's rights itself.
+        """
         return (await self._context.backend.gateway.registry(namespace)).configuration
 
     # --- reading ---------------------------------------------------------------------------
 
     async def read(self, caller: Caller, key: ServiceKey, number: int = 0) -> ConfigVersion:
-        """Return a version with its content; by default the present one."""
+        """Return version `number` of an item with its content. 0 means the present version."""
         self._access.check(caller.principal, READ, *key)
         [found] = (await self._read(key, version=number)).versions
         if found.secret and not found.deleted:

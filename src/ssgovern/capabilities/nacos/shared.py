@@ -1,4 +1,4 @@
-"""The parts that the HTTP port and the gRPC port share."""
+"""The objects that the Nacos HTTP port and the Nacos gRPC port both use."""
 
 from __future__ import annotations
 

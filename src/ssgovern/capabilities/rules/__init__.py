@@ -1,4 +1,4 @@
-"""Traffic rules: lanes, routes, calls, limits, breakers and switches, and the SDK's data plane."""
+"""Traffic rules (lanes, routes, calls, limits, breakers, switches) and their enforcement."""
 
 from __future__ import annotations
 

@@ -89,7 +89,7 @@ class Workload(NamedTuple):
 
 
 def workload(service: model_pb2.ServiceKey, requests: Requests) -> Workload:
-    """Return the workload of requests for a service."""
+    """Return a workload that pairs the requests with the shard of their service."""
     return Workload(shard_of(service.namespace, service.group, service.service), requests)
 
 
@@ -194,7 +194,7 @@ class LoadSession:
 
 
 class LoadConnection(FrameConnection):
-    """A connection of a session to the node that is primary of its shard."""
+    """The connection from a load session to the primary of that session's shard."""
 
     def __init__(self, session: LoadSession) -> None:
         super().__init__()

@@ -40,7 +40,7 @@ TokenSource = str | Callable[[bytes], str] | ChallengeResponder
 
 
 class Credential:
-    """The token of one session, resolved again for each hello."""
+    """Supplies a session's token. The token is obtained anew for each connection's hello."""
 
     def __init__(self, source: TokenSource | None, session_id: bytes) -> None:
         """Raises InvalidArgumentError if the token is malformed."""
@@ -57,9 +57,8 @@ class Credential:
         """Return the token to send in the hello of a new connection.
 
         `expected_node` is the id of the node that was dialled, or 0 if it is unknown. Raises
-        UnavailableError if the challenge names a different node. The peer could be an attacker that
-        relays another node's challenge, in order to log in at that node with this client's
-        response.
+        UnavailableError if the challenge names a different node. That check stops an attacker from
+        passing on another node's challenge and then logging in there with this client's response.
         """
         if isinstance(self._source, ChallengeResponder):
             return await self._answer(self._source, channel, expected_node, deadline)

@@ -21,7 +21,7 @@ _open: dict[Channel, None] = {}
 
 @contextmanager
 def kept_from_children(channel: Channel) -> Iterator[None]:
-    """Detach the connection in any child process that is forked during the block."""
+    """Keep child processes that are forked during the block from using this connection."""
     _open[channel] = None
     try:
         yield

@@ -110,7 +110,10 @@ class NodeLink:
         """When the connection became ready."""
         self.reason = "no connection yet"
         self.unsure = False
-        """Whether a hello may have opened a new session, which would lack our registrations."""
+        """Whether the node may have lost this client's registrations.
+
+        That is possible if a hello may have opened a new session instead of resuming the old one.
+        """
         self.follows = False
         """Whether the node pushes changes of the shard map."""
         self.lost_s = -math.inf
@@ -122,7 +125,10 @@ class NodeLink:
         self.urgent = Signal()
         """Set when a request is waiting, to skip the jitter before dialling."""
         self.leads = Signal()
-        """Set when the node becomes primary of our shards, which suggests that it is up."""
+        """Set when the node becomes the primary of a shard that this client uses.
+
+        A node that was just promoted is probably up, so it is worth dialling again.
+        """
         self.claims_due = asyncio.Event()
         self.used = False
         """Whether a request was sent since the last idle check."""
@@ -148,7 +154,7 @@ class NodeLink:
             self.beats.probe()
 
     def backoff(self, runtime: Runtime) -> Backoff:
-        """Return the redial backoff, which outlives the dialling task."""
+        """Return the backoff for redialling this node. It is kept when the dialling task ends."""
         if self._backoff is None:
             self._backoff = Backoff(runtime.rng, first_s=REDIAL_FIRST_S, most_s=REDIAL_MOST_S)
         return self._backoff
@@ -161,7 +167,11 @@ class LinkOwner(Protocol):
         """Return whether a connection to the node is currently needed."""
 
     def only_follows(self, link: NodeLink) -> bool:
-        """Return whether neither instances nor the shard map depend on the connection."""
+        """Return whether the connection is used only for subscriptions.
+
+        That is so if the client needs it neither to keep instances alive nor to receive the shard
+        map.
+        """
 
     def addresses_of(self, link: NodeLink) -> list[Address]:
         """Return where a node may be reached."""
@@ -173,7 +183,7 @@ class LinkOwner(Protocol):
         """Return the node expected at an address, or 0 if it is unknown."""
 
     def feeder_for(self, node_id: NodeId) -> Feeder:
-        """Create the feeder for a newly known node."""
+        """Create the `Feeder`, which manages the subscriptions at one node, for a new node."""
 
     def on_hello(self, link: NodeLink, address: Address, hello: native_pb2.HelloResponse) -> None:
         """Handle a hello response. Raises if the node must not be used."""
@@ -184,7 +194,7 @@ class LinkOwner(Protocol):
         """Prepare a new connection before requests are sent on it."""
 
     def on_moved(self, old: str, new: str) -> None:
-        """Handle a change of the local address from which a node is reached."""
+        """Handle a change of this client's own IP address, as used on a connection to a node."""
 
     def on_ready(self, link: NodeLink) -> None:
         """Handle a connection becoming ready for requests."""
@@ -244,7 +254,10 @@ class NodeLinks:
         self._group: TaskGroup | None = None
         self._closing = Signal()
         self._unanswered: dict[Address, tuple[NodeId, Channel]] = {}
-        """Unanswered hellos by address: the expected node, and the latest connection."""
+        """The addresses at which a hello has not been answered.
+
+        Each value is the node that was expected there, and the connection of the latest hello.
+        """
         self.by_node: dict[NodeId, NodeLink] = {}
 
     def __repr__(self) -> str:
@@ -276,7 +289,7 @@ class NodeLinks:
         return [channel for channel in found if channel is not None and channel.is_open]
 
     def leave(self) -> None:
-        """Stop dialling and sending heartbeats, which would revive a session that said goodbye."""
+        """Stop dialling and sending heartbeats. After a goodbye, they would revive the session."""
         self._closing.set()
 
     def close(self, error: SsGovernError) -> None:
@@ -361,10 +374,10 @@ class NodeLinks:
             link.working = False
 
     async def _pause(self, link: NodeLink, backoff: Backoff) -> None:
-        """Back off before redialling; stop early if the node becomes primary of our shards.
+        """Wait before redialling a node, but stop early if it becomes the primary of our shards.
 
-        A session must reach a new primary within one time to live, and the backoff may have grown
-        beyond that while the node was down.
+        The backoff may have grown longer than the session's TTL while the node was down. A session
+        expires unless it reaches its new primary within that TTL.
         """
         if not await link.leads.wait(backoff.next_pause_s()):
             return
@@ -471,9 +484,10 @@ class NodeLinks:
         node_id = NodeId(hello.node_id)
         if expected is not None and expected.node_id != node_id:
             if expected.open is None and expected.address == address:
-                # Another node answered, so this address may lead to several nodes, like a load
-                # balancer. Stop using it for this link, because a hello that reaches the wrong node
-                # would replace the existing connection to that node.
+                # A different node answered, so this address may lead to several nodes, as a load
+                # balancer's does. Stop using the address for the expected node: whenever a hello
+                # reaches another node, it replaces this client's existing connection to that other
+                # node.
                 expected.address = None
             raise UnavailableError(
                 f"expected node {expected.node_id} at {address}, but node {node_id} answered"
@@ -568,8 +582,8 @@ class NodeLinks:
                     f"{channel.peer} has been silent for {beats.silent} heartbeats"
                 ) from None
             if beats.silent:
-                # This client's own network may have failed. Quiet connections would not notice that
-                # yet, so probe all nodes.
+                # The cause may be this client's own network. Quiet connections send heartbeats
+                # rarely and would be slow to notice that, so probe all nodes now.
                 for each in self.by_node.values():
                     each.probe()
         else:
@@ -606,7 +620,7 @@ def decode_or_fail(channel: Channel, kind: type[M], body: bytes) -> M:
 
 
 def _last_packet_s(channel: Channel, beats: HeartbeatSchedule) -> float:
-    """Return the time since the last packet of the node's machine, or 0 without keepalive."""
+    """Return the seconds since any TCP packet arrived from the node; 0 if TCP keepalive is off."""
     return since_last_packet_s(channel.transport) if beats.keepalive_s else 0.0
 
 

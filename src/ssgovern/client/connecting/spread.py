@@ -71,7 +71,10 @@ class Spread:
     # --- one shard -------------------------------------------------------------------------
 
     def holder(self, shard: ShardId, now_s: float) -> NodeId:
-        """Return the node to read one shard from, ignoring other shards; 0 if it has no copy."""
+        """Return the best node from which to read a shard, or 0 if no node holds the shard.
+
+        The choice does not consider which nodes the client uses for other shards.
+        """
         row = self._map.rows.get(shard)
         if row is None or not row.holders:
             return NOBODY
@@ -95,7 +98,10 @@ class Spread:
     def assign(
         self, shards: Iterable[ShardId], in_use: Iterable[NodeId], now_s: float
     ) -> dict[ShardId, NodeId]:
-        """Return a node for each shard (0 if it has no copy), adding few nodes to `in_use`."""
+        """Return the node from which to read each shard, or 0 for a shard that no node holds.
+
+        The nodes in `in_use` are preferred, so that the client needs few new connections.
+        """
         primaries, used = self._primaries(), dict.fromkeys(in_use)
         assigned: dict[ShardId, NodeId] = {}
         uncovered: dict[ShardId, list[NodeId]] = {}
@@ -112,7 +118,10 @@ class Spread:
     def improve(
         self, shards: Iterable[ShardId], in_use: Collection[NodeId], now_s: float
     ) -> Collection[NodeId]:
-        """Return the nodes that should serve the shards: `in_use`, unless others are better."""
+        """Return the nodes from which the client should read the shards.
+
+        The result is `in_use` itself, unless a new choice needs fewer nodes or higher-ranked ones.
+        """
         primaries = self._primaries()
 
         def cost(nodes: Iterable[NodeId]) -> tuple[int, list[float]]:
@@ -123,7 +132,11 @@ class Spread:
         return planned | primaries if cost(planned) < cost(in_use) else in_use
 
     def _cover(self, copies: dict[ShardId, list[NodeId]]) -> dict[ShardId, NodeId]:
-        """Repeatedly choose the node that serves the most remaining shards, adjusted by rank."""
+        """Assign each shard to a node that has a copy of it, using few nodes in all.
+
+        Each round picks the node with the best score and gives it all the unassigned shards that it
+        can serve. The score is the number of those shards plus a bonus for the node's rank.
+        """
         served: dict[NodeId, dict[ShardId, None]] = {}
         for shard, nodes in copies.items():
             for node in nodes:

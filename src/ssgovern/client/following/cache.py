@@ -44,7 +44,10 @@ WRITE_INTERVAL_S = 1.0
 
 _MAGIC = b"SSGLIST1"
 _HEADER = struct.Struct("!8sIq16s")
-"""Magic, CRC-32 of the rest of the file, write time, cluster id. A Snapshot follows."""
+"""A cache file's header: magic, CRC-32 of the rest of the file, write time and cluster id.
+
+An encoded `Snapshot` message follows the header.
+"""
 _CRC_END = 12
 _SUFFIX = ".list"
 _WHOLE = ".whole"
@@ -68,7 +71,11 @@ class CachedList:
 
 
 class Cache:
-    """A directory of lists. One task runs `run`; the rest is synchronous."""
+    """The disk cache of instance lists, which is one directory.
+
+    One task must run the `run` method, which does the writing. The methods that read lists or
+    schedule writes are synchronous.
+    """
 
     def __init__(self, disk: Disk, runtime: Runtime, *, read_only: bool = False) -> None:
         self._disk = disk
@@ -88,7 +95,7 @@ class Cache:
         A marker records that all topics with a given prefix are cached.
         """
         self._of_services: dict[str, None] = {}
-        """The markers in `_whole` that are for services, rather than for other topics."""
+        """The markers in `_whole` whose prefix covers services, as opposed to other topics."""
         self._lacks_any = False
         """Whether a list was skipped because the cache is full."""
         self._wakeup = asyncio.Event()
@@ -172,7 +179,10 @@ class Cache:
             self._wakeup.set()
 
     def mark_all(self, pattern: Pattern) -> None:
-        """Schedule a pattern's completeness marker, to be written after the pending lists."""
+        """Schedule writing the marker that says that all of a pattern's lists are cached.
+
+        The marker is written after the lists that are still pending.
+        """
         name = _name_of_pattern(pattern)
         if not self._read_only and not self._whole.setdefault(name, False):
             if is_service(pattern.group):
@@ -219,8 +229,9 @@ class Cache:
         keys = list(self._dirty)
         try:
             await self._flush_singly(keys)
-            # Write the completeness markers of other topics, such as rules, before the batch. A
-            # cached instance list is usable only if its rules are marked as completely cached.
+            # A marker says that all topics with a prefix are cached. Write the markers for rules
+            # and other non-service topics before the batch, because a cached instance list is
+            # usable only if the marker for its rules exists.
             await self._flush_markers([each for each in whole if each not in self._of_services])
             await self._flush_batch()
             await self._flush_markers([each for each in whole if each in self._of_services])
@@ -253,7 +264,7 @@ class Cache:
             await self._sync_directory()
 
     async def _flush_batch(self) -> None:
-        """Replace the files of all changed topics that have companions, or none of them."""
+        """Atomically replace the files of all changed topics that have companions."""
         if self._is_batch_open:
             await self._finish_batch()
         batch = {
@@ -383,7 +394,7 @@ def encode_list(kept: CachedList) -> bytes:
 
 
 def _encoded_parts(kept: CachedList) -> Iterator[bytes]:
-    """Yield the Snapshot in parts; protobuf merges concatenated messages."""
+    """Encode a list as several `Snapshot` messages, which protobuf decodes as one when joined."""
     yield encode(
         native_pb2.Snapshot(
             service=key_to_wire(kept.key),

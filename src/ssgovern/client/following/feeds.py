@@ -38,7 +38,11 @@ class FeedOwner(Protocol):
     """Assigns feeds to nodes and holds their views; implemented by `Watches`."""
 
     def known_of(self, feed: Feed) -> tuple[list[native_pb2.KnownService], list[ServiceKey]]:
-        """Return the resume positions that fit in one request, and the services left out."""
+        """Return the positions from which the feed's services can resume after a resubscription.
+
+        The first list holds as many positions as fit in one request. The second list names the
+        services that did not fit.
+        """
 
     def loaded_of(self, feed: Feed) -> list[ServiceKey]:
         """Return the feed's services that are loaded, or that this client has written to."""
@@ -50,7 +54,7 @@ class FeedOwner(Protocol):
         """Handle a feed whose lists are all up to date."""
 
     def on_moved(self, feed: Feed) -> None:
-        """Handle a node that does not hold all shards of a feed."""
+        """Handle a node's answer that it does not hold all of the feed's shards."""
 
     def on_refused(self, feed: Feed, error: SsGovernError) -> None:
         """Handle the permanent rejection of a feed."""
@@ -84,7 +88,7 @@ class Feeder:
         self._wakeup = asyncio.Event()
         self.is_connected = False
         self.applied = Applied()
-        """Applied positions not yet reported to the node."""
+        """The positions that this client has applied but not yet reported to the node."""
 
     def __repr__(self) -> str:
         return f"<Feeder node={self.node_id} feeds={len(self._feeds)}>"
@@ -120,7 +124,7 @@ class Feeder:
         self._wakeup.set()
 
     def lags(self, feed: Feed) -> None:
-        """Poll the node until it has caught up."""
+        """Start polling the node, which is behind for this feed, until it has caught up."""
         self._lagging[feed] = None
         self._wakeup.set()
 
@@ -200,7 +204,10 @@ class Feeder:
     # --- requests --------------------------------------------------------------------------
 
     def _ask(self, channel: Channel, feed: Feed) -> _PendingSubscription | None:
-        """Send a feed's requests; return the pending subscription, or None if it was removed."""
+        """Send the subscribe or unsubscribe requests that a feed needs.
+
+        Return the pending subscription, or None if the feed is no longer wanted.
+        """
         deadline = asyncio.get_running_loop().time() + ANSWER_TIMEOUT_S
         if feed.subscription_id is not None:
             # Cancel the old subscription first, whether resubscribing or removing the feed.
@@ -266,9 +273,10 @@ class Feeder:
         The node pushes services one by one and does not mark the last one. So this method asks the
         node for a list of the services, and the feed then waits for those that have not arrived.
 
-        The node pushes an empty service only if the subscribe request named that service. But since
-        the request, the client may have received other services from another node. If this node
-        neither lists nor pushes such a service, the client fetches it with a GET.
+        One kind of service needs a GET request instead. The client may have learned of a service
+        from another node after it sent the subscribe request. If that service is empty on this
+        node, the node does not list it. The node does not push it either, because it pushes an
+        empty service only if the subscribe request named it.
         """
         listed = dict.fromkeys(await self._list(channel, pattern, self._mask(feed)))
         while feed.received is not None:
@@ -284,8 +292,8 @@ class Feeder:
         if feed.received is None:
             # The feed was stopped for a resubscription in the meantime.
             return
-        # Filter by shard. A request to a single node has no shard mask, so the response may include
-        # services that belong to other feeds.
+        # Keep only the services in this feed's shards. If there is only one node, the request has
+        # no shard mask, so the response may also list the services of other feeds.
         mine = (key for key in listed if shard_of(*key) in feed.shards)
         expected = (*mine, *self._owner.loaded_of(feed))
         feed.awaited = {key: None for key in expected if key not in feed.received}

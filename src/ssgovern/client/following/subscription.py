@@ -51,14 +51,14 @@ class _Following(Generic[T]):
 
     @property
     def is_current(self) -> bool:
-        """Whether a node keeps the list up to date at present."""
+        """Whether the subscription is receiving updates, so that its list is not stale."""
         return not self._closed and self._watch is not None and self._watch.is_current
 
     @property
     def stale_since(self) -> datetime | None:
-        """Since when the list may be out of date: None while it is current.
+        """The time since which the list may be out of date, or None while it is current.
 
-        For a list that was kept on disk, the time at which it was written.
+        For a list that was loaded from the disk cache, this is the time at which it was cached.
         """
         if self.is_current:
             return None
@@ -196,7 +196,10 @@ class Subscription(_Following[ServiceKey]):
 
     @property
     def instances(self) -> tuple[Instance, ...]:
-        """The last good list, in the order of ids; the same object until it changes."""
+        """The last valid list of instances, sorted by id.
+
+        The same tuple object is returned until the list changes.
+        """
         return () if self._watch is None else self._watch.views[self._target].instances
 
     @property

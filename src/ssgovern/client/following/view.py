@@ -65,9 +65,9 @@ class ServiceView:
         """The position of the list; ORIGIN if it belongs to no known log."""
         self.loaded = False
         self.users: tuple[Callable[[str], Usage | None], ...] = ()
-        """One callback for each reader that may reject a version; see `usage`.
+        """For each reader that may reject a version, a callback that says which version it uses.
 
-        Each callback receives the topic's name.
+        Each callback receives the topic's name. See `usage`.
         """
         self.companions: CompanionRevisions | None = None
         self._by_id: dict[str, Instance] = {}
@@ -124,11 +124,18 @@ class ServiceView:
     # --- pushes ----------------------------------------------------------------------------
 
     def read(self, encoded: Iterable[bytes], service_revision: int) -> Iterable[Instance]:
-        """Decode the documents of a push, given the revision of the service's last change."""
+        """Decode the instances in a push.
+
+        `service_revision` is the revision of the service's last change. Only subclasses use it.
+        """
         return read_documents(self.key, encoded)
 
     def on_companions(self, position: LogPosition, changed_at: Iterable[tuple[str, int]]) -> None:
-        """Record the companion revisions that came with the latest push, if it was applied."""
+        """Record which revisions of its companion topics, such as rules, the list depends on.
+
+        The revisions came with the push at `position`. They are ignored if that push was not
+        applied.
+        """
         if position == self.position:
             # A companion may have changed after the list's revision. The list does not depend on
             # such a change, so limit each companion's revision to the list's revision.
@@ -160,14 +167,15 @@ class ServiceView:
     ) -> Change | Gap | None:
         """Apply a delta; return the difference, or GAP if an earlier change is missing."""
         if self._gap or (self.loaded and self.position != ORIGIN and not position > self.position):
-            # The delta is already applied, or the snapshot that we are waiting for will include it.
+            # Ignore the delta. Either it has been applied already, or we are waiting for a snapshot
+            # that will include it.
             return None
         if since > self.position.revision or position.revision <= self.position.revision:
             self._gap = True
             return GAP
         if self.loaded and self.position == ORIGIN:
-            # Our list has no position, because it came from another log. The delta does not apply
-            # to it.
+            # Our list came from a different log, so it has no position in this one. The delta
+            # cannot be applied to it.
             self._gap = True
             return GAP
 
@@ -210,9 +218,9 @@ class ServiceView:
         self.loaded = True
 
     def complete(self, received: ReceivedDocument, whole: ReceivedDocument) -> bool:
-        """Replace a partial document by the complete one; False if it was superseded meanwhile.
+        """Replace a partial instance document with the complete one, without notifying readers.
 
-        Readers are not notified.
+        Return False and change nothing if the partial document has been superseded meanwhile.
         """
         if self._by_id.get(received.id) != cast("Instance", received):
             return False
@@ -256,7 +264,7 @@ class PositionView(ServiceView):
         return self._is_empty
 
     def on_snapshot(self, position: LogPosition, instances: Iterable[Instance]) -> Change | None:
-        """Note that the list may have changed."""
+        """Record the snapshot's position and whether it is empty, but not its instances."""
         change = super().on_snapshot(position, ())
         if change is not None:
             self._is_empty = next(iter(instances), None) is None

@@ -33,7 +33,7 @@ class ShardPattern(Pattern):
     """A pattern of the form `@SERVICE/...`, which is followed only in the shard of SERVICE."""
 
     features: str = ""
-    """Reported to the node with the subscription."""
+    """The features that this client supports. They are sent to the node with the subscription."""
 
 
 def _shards_of(target: Target) -> list[ShardId]:
@@ -95,7 +95,7 @@ class Watch:
 
     @property
     def is_current(self) -> bool:
-        """Whether nodes keep the views up to date at present."""
+        """Whether the watch is currently receiving updates, so that its views are not stale."""
         return self.stale_since_ms is None
 
     @property
@@ -109,11 +109,11 @@ class Watch:
         return list(dict.fromkeys([*self.serving.values(), *self.coming.values()]))
 
     def latest_feed(self, shard: ShardId) -> Feed | None:
-        """Return the feed that supplies a shard once any move has finished."""
+        """Return a shard's newest feed: the one about to take over, else the serving one."""
         return self.coming.get(shard) or self.serving.get(shard)
 
     def feeds_of(self, shard: ShardId) -> list[Feed]:
-        """Return the feeds of a shard: none, one or two."""
+        """Return a shard's serving feed and the feed about to replace it, as far as they exist."""
         found = (self.serving.get(shard), self.coming.get(shard))
         return [feed for feed in found if feed is not None]
 
@@ -161,14 +161,14 @@ class FeedSource(Protocol):
         """Subscribe to a feed again, from the beginning."""
 
     def lags(self, feed: Feed) -> None:
-        """Poll the node until it has caught up."""
+        """Start polling the feed's node, which is behind, until it has caught up."""
 
     def remove(self, feed: Feed) -> None:
         """Unsubscribe from a feed."""
 
 
 class Feed:
-    """Some shards of a watch, subscribed to at one node."""
+    """One subscription at one node, which supplies a watch with the updates of some shards."""
 
     __slots__ = (
         "awaited",
@@ -190,11 +190,17 @@ class Feed:
         """The shards that this feed supplies to the watch, or will supply once it has caught up."""
         self.subscription_id: int | None = None
         self.awaited: dict[ServiceKey, None] | None = None
-        """Services that the node has yet to send, or None until they are known."""
+        """The services that the node has yet to send, or None while it is unknown which they are.
+        """
         self.received: dict[ServiceKey, None] | None = None
-        """For a pattern, the services received while `awaited` is still unknown."""
+        """The services of a pattern that arrived before the full list of expected ones was known.
+        """
         self.behind: dict[ShardId, tuple[LogPosition, ServiceKey]] = {}
-        """For each shard in which the node lags, the position to reach and a service to poll."""
+        """The shards in which the node's copy is behind.
+
+        Each value is the position that the node must reach, and a service that the client polls to
+        learn the node's position.
+        """
         self.outdated: dict[ServiceKey, None] = {}
         """Services for which the node's list lacks one of this client's acknowledged writes."""
         self.is_current = False
@@ -221,12 +227,18 @@ class Feed:
             self.awaited = {self.watch.target: None}
 
     def stop(self) -> None:
-        """Mark the feed as unsubscribed, so that pushes for other feeds cannot make it current."""
+        """Mark the feed as unsubscribed.
+
+        The feed then stays stale, even if the node pushes its services for another feed.
+        """
         self.is_current = False
         self.awaited = self.received = None
 
     def narrow(self) -> bool:
-        """Stop waiting for shards that moved to other feeds; return True if that ends the wait."""
+        """Stop waiting for the services of shards that have moved to other feeds.
+
+        Return True if the feed was waiting and now has nothing left to wait for.
+        """
         if self.is_current or not (self.awaited or self.behind or self.outdated):
             return False
         shards = self.shards
@@ -262,8 +274,8 @@ class Feed:
             self.behind[shard] = known, key
             self.feeder.lags(self)
         elif self.is_overtaken(shard, at):
-            # The epoch changed, so our lists of this shard may include truncated entries:
-            # resubscribe.
+            # The shard has a new epoch, so our lists may include changes that the new primary has
+            # discarded. Subscribe again to get correct lists.
             self.feeder.ask(self)
         elif target is not None and at >= target[0]:
             # All services of a shard share one sequence of revisions, so a push for any of them
@@ -271,16 +283,19 @@ class Feed:
             del self.behind[shard]
 
     def expect(self, key: ServiceKey) -> None:
-        """Mark the feed as stale until the node sends this client's own write to a service."""
+        """Note that this client has written to the service `key`.
+
+        The feed counts as stale until the node sends a list that includes the write.
+        """
         self.is_current = False
         self.outdated[key] = None
         self.feeder.lags(self)
 
     def is_overtaken(self, shard: ShardId, at: LogPosition) -> bool:
-        """Whether a node that was behind the view now reports a newer epoch than the view's.
+        """Whether a lagging node has moved to a newer epoch than the one that the view is in.
 
-        The new epoch's log may lack entries that the view has already applied, and deltas would not
-        undo those entries.
+        If so, the view may have applied entries that the new epoch's log lacks, and deltas would
+        not undo those entries.
         """
         target = self.behind.get(shard)
         return target is not None and at.epoch > target[0].epoch

@@ -33,9 +33,9 @@ _COMMAND_TIMEOUT_S = 30.0
 def begin(config: ServerConfig, access: Access, root: Disk, identity: Identity) -> AccessState:
     """Load and return the users, tokens and roles stored while this node ran as a single node.
 
-    Raises ConfigError if an admin is required and missing. A cluster node without data is checked
-    later, when it founds a cluster, because it may instead join a cluster that already has an
-    admin.
+    Raises ConfigError if an admin is required and missing. For a cluster node without data, that
+    check is postponed until it founds a cluster: the node may instead join a cluster that already
+    has an admin.
     """
     brought = EMPTY_ACCESS if identity.clustered else load(root)
     access.replace(brought)
@@ -48,7 +48,10 @@ def begin(config: ServerConfig, access: Access, root: Disk, identity: Identity) 
 
 
 def follow(access: Access, metadata: Metadata) -> None:
-    """Update `access` from the metadata, once the metadata has the cluster's access state."""
+    """Keep `access` up to date with the users, tokens and roles in the cluster's metadata.
+
+    `access` is left unchanged until the metadata contains any of them.
+    """
 
     def on_change(_change: MetadataChange) -> None:
         state = metadata.state
@@ -59,7 +62,10 @@ def follow(access: Access, metadata: Metadata) -> None:
 
 
 def know_nodes(access: Access, me: PeerIdentity, secrets: ClusterSecrets) -> None:
-    """Keep the peer links' secrets equal to the accepted ones, and let `access` report them."""
+    """Give the peer links the accepted cluster secrets, now and whenever those secrets change.
+
+    Also lets `access` report on the secrets.
+    """
 
     def on_change(accepted: Secrets) -> None:
         me.secrets = accepted

@@ -16,7 +16,10 @@ from ssgovern.transport.handshake import PeerHello, PeerIdentity
 
 
 class Claim(NamedTuple):
-    """The cluster that a candidate's data directory belongs to. An id is empty if there is none."""
+    """The cluster that a candidate's data directory belongs to.
+
+    `cluster_id` is empty if the directory belongs to no cluster yet.
+    """
 
     cluster_id: bytes = b""
     single_node_cluster_id: bytes = b""

@@ -58,9 +58,10 @@ async def _add(
     record: Callable[[tuple[NodeId, ...]], Awaitable[None]],
 ) -> str:
     if node not in state.nodes:
-        # The node may have registered just now: a follower can list a node before the controller
-        # has applied the registration. Wait for that by recording the current candidates again.
-        # This changes nothing, but returns only after the decision in progress has been applied.
+        # The node may have registered just now: a Raft follower can already list a node whose
+        # registration the controller has yet to apply. To wait for the controller, record the
+        # current candidates again. That changes nothing, but the call returns only after the
+        # decision in progress has been applied.
         await record((*members.candidates, *members.learners))
     known = _known(state, node)
     if node in members.candidates:

@@ -20,7 +20,10 @@ from ssgovern.node.config.topology import Address, is_any, parse_address
 PORT_STEP = 2
 """The distance between the native ports of two processes. An HTTP port fits in between."""
 LEFT = ".left"
-"""The suffix of the directory of a process that has left the cluster. Its id is never reused."""
+"""The suffix added to a process's data directory once that process has left the cluster.
+
+The process's node id is never reused.
+"""
 
 _DIRECTORY = re.compile(rf"process-([1-9][0-9]{{0,3}})({re.escape(LEFT)})?")
 

@@ -159,7 +159,10 @@ _UNIT_MS = {"s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 
 
 def parse_keeping(text: str) -> tuple[RetentionRule, ...]:
-    """Parse the retention rules for persistent instances whose process is gone, in order."""
+    """Parse the rules for how long a persistent instance is kept after its process is gone.
+
+    The rules are returned in the order in which they are written.
+    """
     found = []
     for item in filter(None, map(str.strip, text.split(","))):
         matched = _KEEPING.fullmatch(item)

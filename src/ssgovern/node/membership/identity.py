@@ -35,10 +35,10 @@ class Identity(NamedTuple):
     candidate: bool = False
     """Whether the node has been a voter, in which case its Raft state must exist."""
     peers: tuple[tuple[NodeId, str], ...] = ()
-    """Addresses of other candidates that the configuration does not list.
+    """The addresses of other candidates, for those candidates that the configuration does not list.
 
-    They may be needed to reach a majority. They are updated only while the node has a session,
-    because the node's metadata may be stale at other times.
+    The node may need them to reach a majority. The addresses are updated only while the node has a
+    session, because its metadata may be stale at other times.
     """
     directories: tuple[tuple[NodeId, bytes], ...] = ()
     """The other candidates' directory ids, used to reject a candidate that lost its directory.
@@ -47,7 +47,10 @@ class Identity(NamedTuple):
     stored here because, after a restart, the metadata is unavailable until a leader is elected.
     """
     first_epoch: int = 1
-    """The log's first epoch, if the node started as a single node (`rows.first_epoch`)."""
+    """The epoch at which the shard logs began, if this node started as a single node.
+
+    See `rows.first_epoch`.
+    """
     refuses_older: bool = False
     """Whether to reject the legacy peer handshake. Set once all nodes have been upgraded.
 
@@ -106,9 +109,10 @@ def check_ours(identity: Identity, node_id: int, *, clustered: bool) -> None:
 def known_candidates(
     nodes: Iterable[NodeRow], me: NodeId, named: Mapping[NodeId, str]
 ) -> dict[str, Any]:
-    """Return the identity's `peers` and `directories` fields for the other candidates.
+    """Return the values of `Identity.peers` and `Identity.directories`, by field name.
 
-    `named` are the addresses in the configuration.
+    They describe the candidates among `nodes` other than this node. `named` holds the addresses
+    that the configuration already lists, which `peers` leaves out.
     """
     others = [node for node in nodes if node.candidate and node.id != me]
     elsewhere = [(node.id, node.address) for node in others if named.get(node.id) != node.address]

@@ -1,10 +1,11 @@
 """Injects randomly drawn faults into a cluster, and schedules their ends.
 
-No fault outlasts `heal`, and faults scheduled for later are skipped. Liveness mode has a single
-permanent fault instead (`begin_lasting`).
+`heal` ends every fault, and skips the faults that were scheduled for later. In liveness mode there
+is a single permanent fault instead (`begin_lasting`).
 
-The nemesis acts on processes, machines and the network. Callbacks identify primaries and the
-controller as targets. Operator commands are sent by a client (`cluster.admin`).
+The nemesis acts on processes, machines and the network. It is given callbacks that find the current
+primaries and the controller, so that it can aim faults at them. Operator commands are sent by a
+client (`cluster.admin`).
 """
 
 from __future__ import annotations
@@ -66,7 +67,8 @@ class ClusterNemesis:
         self._is_member = is_member
         self._has_left = has_left
         self._replace = replace
-        # Create the stand-in processes only if a fault needs them. Each new process shifts the
+        # A stand-in is a process that takes a node's place during a fault, such as a listener that
+        # never answers. Create stand-ins only if a fault needs them. Each new process shifts the
         # numbers of all later ones, so creating them always would change the trace digests of seeds
         # that never use a stand-in.
         needed = {"mute", "wrong_disk"}.intersection(scenario.faults)
@@ -554,7 +556,8 @@ class ClusterNemesis:
             node.machine.disk_timing.sync = (0.0002, 0.002)
             node.slowness = 1.0
             if self._has_left(node):
-                # Stop the node as an operator would, since it may not know that it was removed.
+                # The node was removed from the cluster, but may not know that. Stop it, as an
+                # operator would.
                 node.terminate()
             self.start_node(node)
         world.after(_DISK_MEMORY_S, self._forget_disks)

@@ -121,7 +121,8 @@ class OneNodeChecker(ClusterChecker):
         self.expect(waiting <= allowed, f"B1: {waiting} entries wait for the log")
         pending = len(node.push._pending)
         self.expect(pending <= services, f"B1: {pending} changes wait for {services} services")
-        # A client may subscribe to a service that has never had an instance.
+        # Count the scenario's services too, because a client may subscribe to a service that has
+        # never had an instance.
         known = len(self.ledger.names) + len(self.scenario.services)
         for connection in node.server._connections:
             self.expect(

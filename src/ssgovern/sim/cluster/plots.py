@@ -74,9 +74,9 @@ def _back_in_another_session(d: Director) -> Steps:
 
 
 def _handed_over_unheard(d: Director) -> Steps:
-    """A primary transfers its shard, but does not learn that the transfer has completed.
+    """A primary hands its shard over, but does not learn that the hand-over has completed.
 
-    A cut link isolates it from its successor, and a slow disk delays its metadata.
+    The link to the new primary is cut, and the old primary's slow disk delays its metadata updates.
     """
     yield until(d.is_founded)
     primary, replica, controller = _distinct_roles(d)
@@ -222,7 +222,7 @@ def _stuck_disk(d: Director) -> Steps:
 
 
 def _slow_disk(d: Director) -> Steps:
-    """Each fsync on a primary takes seconds; other nodes lead until its disk recovers."""
+    """Each fsync on a primary takes seconds. Other nodes take over until its disk recovers."""
     yield until(d.is_founded)
     yield 2.0
     slow = d.primary()
@@ -298,7 +298,10 @@ def _slow_beginning(d: Director) -> Steps:
 
 
 def _tail_of_an_epoch(d: Director) -> Steps:
-    """An isolated primary appends unreplicated entries; its successor receives no writes."""
+    """A primary is cut off and appends entries that no replica receives.
+
+    The primary that replaces it receives no writes.
+    """
     yield until(d.is_founded)
     yield 2.0
     old = d.primary()
@@ -380,8 +383,8 @@ def _until_idle(d: Director) -> Steps:
 def _vanishes_under_idlers(d: Director) -> Steps:
     """A node is cut off without closing its connections; later, one quiet connection is cut too.
 
-    The node is the primary for one client's instance. For another client it only serves
-    subscriptions, so that client's connection is quiet (it has slow heartbeats).
+    The node is the primary for one client's instance. A second client uses the node only for
+    subscriptions, so that client's connection is quiet, meaning that it sends heartbeats rarely.
     """
     yield from _until_idle(d)
     idlers = d.clients_of("idler")
@@ -400,7 +403,7 @@ def _vanishes_under_idlers(d: Director) -> Steps:
     node = _first(filter(quiet_followers, d.others(gone)))
     client = quiet_followers(node)[0]
     d.cut(node, [client])
-    # The limit allows for a keepalive probe, the wait for its acknowledgement, and one request.
+    # The 3.6 s allow for a keepalive probe, the wait for its acknowledgement, and one request.
     yield until(lambda: not d.relies_on(client, node), 3.6)
 
 

@@ -56,9 +56,10 @@ class Claims:
             self.fail(text)
 
     def check_registered(self, record: log_pb2.Record, entry: LedgerEntry) -> None:
-        """Check a committed entry.
+        """Check a committed entry against the invariants D2 and S4.
 
-        D2: a registration was requested and not deregistered since. S4: no lease ends early.
+        D2: a client requested the registration, and has not deregistered it since. S4: no lease
+        ends before its TTL has elapsed.
         """
         if record.HasField("session_ended"):
             self.promises.on_ended(record.session_ended.session_id)
@@ -73,11 +74,11 @@ class Claims:
             )
 
     def floor(self, key: ServiceKey) -> tuple[int, int]:
-        """Return the oldest state that a request starting now may observe.
+        """Return a lower bound on the state that a request starting now may observe.
 
-        The result is a pair: the number of permitted losses so far, and the committed revision. In
-        a permitted loss, a power cut drops acknowledged entries that the `durability` setting left
-        unsynced. The revision is a lower bound only until the next such loss.
+        The result is `(losses, revision)`. `revision` is the committed revision. `losses` counts
+        the power cuts so far that dropped acknowledged entries, which is permitted if the
+        `durability` setting left them unsynced. The bound holds only until `losses` changes.
         """
         return self.ledger.losses, self.ledger.revision(key)
 

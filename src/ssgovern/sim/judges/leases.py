@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from ssgovern.sim.world.world import World
 
 _FAST_CLOCK = 1.03
-"""Upper bound on a simulated clock's rate; the lower bound is its inverse."""
+"""The fastest that a simulated clock runs, relative to true time. The slowest is its inverse."""
 _LATE_S = 4.0
 """How late a lease may expire.
 
@@ -33,7 +33,7 @@ class Promises:
         """The time of each lease's last request and its TTL in seconds, by lease id."""
 
     def asked(self, lease: LeaseGrant) -> None:
-        """Record the start or the end of a request for the lease."""
+        """Record the present time as the lease's latest use, when a request starts or ends."""
         self._last_request[lease.id] = self._world.now, lease.ttl_ms / 1000.0
 
     def promised(self, lease: LeaseGrant, sent: float) -> None:
@@ -46,7 +46,7 @@ class Promises:
         self._until.pop(lease.id, None)
 
     def is_unknown(self, lease: LeaseGrant) -> None:
-        """Check that a lease reported as unknown or empty was due to expire."""
+        """Check that a lease was due to expire, after a node reported it as unknown or empty."""
         until = self._until.pop(lease.id, 0.0)
         if self._world.now < until:
             self._fail(
@@ -64,7 +64,7 @@ class Promises:
             )
 
     def may_still_live(self, shard: ShardLedger, session_id: bytes, hold_s: float) -> bool:
-        """Return whether a lease that is no longer renewed may still own instances."""
+        """Return whether it is too early to demand that an abandoned lease has expired."""
         asked = self._last_request.get(session_id)
         if asked is None:
             return False

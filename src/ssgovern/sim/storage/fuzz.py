@@ -102,7 +102,8 @@ class _SmallChunkWal(Wal):
 class _Batch(NamedTuple):
     """A batch to append.
 
-    For rollback, `before` holds each changed shard's previous change count and log.
+    `before` is used to undo the batch. For each shard that the batch changes, it holds the number
+    of changes and the log that the shard had before.
     """
 
     entries: list[LogEntry]
@@ -148,7 +149,8 @@ class CrashRun:
         self._snapshot_disk: Disk = SimDisk(self._snapshot_image, pause)
         self._snapshotted: dict[int, LogPosition] = {}
         self._proven_lsn = 0
-        """A later durable record or header proves that the log is durable up to this LSN."""
+        """The log is provably durable up to this LSN, because a durable record or header says so.
+        """
         self._must_refuse = False
         # A killed process runs no cleanup, so keep its tasks referenced until the run ends.
         # Dropping them would run their `finally` blocks.
@@ -210,7 +212,8 @@ class CrashRun:
         if self._wal is None:
             # Keep the crash probability low during recovery; otherwise recovery would never finish.
             return 0.1 if self._at_deadly_moment else self._crash_chance
-        # Crash again soon after a kill, to expose unsynced data that recovery treated as durable.
+        # If the previous process was killed at the deadly moment, crash sooner. That exposes any
+        # unsynced data that recovery has wrongly treated as durable.
         usual = 0.3 if self._shaken else self._crash_chance
         return 0.5 if self._at_deadly_moment else usual
 
@@ -369,8 +372,8 @@ class CrashRun:
     async def _append(self, wal: Wal, batch: _Batch, *, sync: bool) -> None:
         shards = self._truth.shards
         claimed_lsn = wal.last_synced_lsn
-        # Run any requested rewrite of old entries now, to model one that overtakes this queued
-        # batch.
+        # If a rewrite of old entries has been requested, run it before this batch. That models a
+        # rewrite that overtakes a batch while the batch waits in the queue.
         await self._repeating.write()
         self._trace("append", f"{len(batch.entries)} at {wal.end_lsn} sync={sync}")
         try:

@@ -60,7 +60,7 @@ class LoopNetwork(DescriptorLoop):
         self._transports: dict[int, SimTransport] = {}
 
     async def _end_if_dead(self) -> None:
-        """Suspend forever if the process is dead, so that its unwinding code cannot do I/O."""
+        """Block forever if the process is dead, so that its cleanup code cannot do any I/O."""
         if self.is_closed():
             await self.create_future()
 

@@ -143,7 +143,10 @@ class Process:
         self.on_exit(cause)
 
     def end(self) -> list[SimLoop]:
-        """Report unretrieved task exceptions, stop, and return the loops of all incarnations."""
+        """Stop the process for good, and return the event loops of all its runs.
+
+        Task exceptions that no code has retrieved are reported first.
+        """
         if self.loop is not None:
             self.loop.report_unretrieved()
         self.drop()

@@ -1,8 +1,9 @@
 """Keeps open pages up to date: sends the changed parts as server-sent events.
 
-Invariants: the first change after an idle period is sent immediately, and further ones at most once
-per `CONSOLE_TICK_MS`; only differences are sent, unless the node does not know what the page shows;
-slow nodes never delay keep-alives; streams and cached views are bounded.
+Invariants: the first change after an idle period is sent immediately, and further changes at most
+once per `CONSOLE_TICK_MS`. Only differences are sent, unless the node does not know what the page
+shows. Keep-alives are sent on time even while a page's data is awaited from slow nodes. The numbers
+of streams and cached views are bounded.
 """
 
 from __future__ import annotations
@@ -30,9 +31,9 @@ _QUIET_S = 1.5
 class Streams:
     """The event streams that update the console pages open on this node.
 
-    `changes` returns a counter of this node's changes. `life` is the prefix of every resume token.
-    It is unique to this run of this node, so that a token from another node or an earlier run never
-    matches a cached view.
+    `changes` returns a counter of this node's changes. `life` is a string that is unique to this
+    run of this node. It begins every token with which a page resumes its stream, so a token from
+    another node or an earlier run never matches a cached view.
     """
 
     def __init__(self, changes: Callable[[], int], life: str) -> None:
@@ -121,8 +122,8 @@ class Streams:
     async def _pause(self, seen: int, *, is_busy: bool) -> bool:
         """Wait until the next refresh; return whether anything changed meanwhile.
 
-        A change of rights always ends the wait early. `is_busy` says that data changed during the
-        previous wait. If it is false, a change of data also ends the wait early.
+        A change of access rights always ends the wait early. A change of data ends it early only if
+        `is_busy` is false. `is_busy` means that data also changed during the previous wait.
         """
         loop = asyncio.get_running_loop()
         ends_s = loop.time() + limits.CONSOLE_TICK_MS / 1000.0

@@ -47,7 +47,10 @@ class InstanceList(NamedTuple):
 
     key: ServiceKey
     position: LogPosition
-    """The shard's epoch and the revision of the service's last change (0 if unknown)."""
+    """The shard's epoch, paired with the revision of the service's last change.
+
+    That revision is 0 if it is unknown.
+    """
     encoded: Encoded
 
     @property
@@ -116,7 +119,7 @@ async def _read_from_primary(gateway: Gateway, key: ServiceKey) -> raw_pb2.RawGe
 
 
 async def positions_there(context: ApiContext, key: ServiceKey) -> tuple[LogPosition, LogPosition]:
-    """Fetch two positions from the primary: the service's last change and the shard's latest."""
+    """Ask the primary for the position of the service's last change, and the shard's latest one."""
     found = await _read_from_primary(context.backend.gateway, key)
     epoch = found.epoch
     return LogPosition(epoch, found.service_revision), LogPosition(epoch, found.revision)
@@ -145,7 +148,7 @@ def page_here(context: ApiContext, key: ServiceKey, query: parameters.InstancesQ
 
 
 class _Entries:
-    """Presents a service's locally stored instances as `Encoded`."""
+    """A view of a service's locally stored instances that yields each one's encoded bytes."""
 
     __slots__ = ("_by_id",)
 

@@ -75,7 +75,10 @@ class ConfigFiles:
         tell: Callable[[str], None],
         on_written: Callable[[], None],
     ) -> None:
-        """Set up the mirror. `on_written` is called for file updates after the initial write."""
+        """Set up the files that mirror the items.
+
+        `on_written` is called when files are updated, but not when they are first written.
+        """
         self._registry = registry
         self._group = group
         self._files = files

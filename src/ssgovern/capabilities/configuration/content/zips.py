@@ -57,7 +57,7 @@ class PackedContent(NamedTuple):
 
     content: bytes
     form: str = ""
-    """How the file was saved, if it has been converted; see `SavedFile`."""
+    """The file's original form if the content had to be converted, else empty. See `SavedFile`."""
 
 
 class Archive:
@@ -171,10 +171,11 @@ class Archive:
     def content(self, item: Packed) -> PackedContent:
         """Return an item's content.
 
-        Apollo's key-value lists are converted to content. In other archives, an item listed in the
-        metadata keeps its bytes if it is UTF-8 or has the type `text`. Any other file is converted
-        with `read_saved`. If that fails, an item of type `text` keeps its bytes, because it may be
-        binary.
+        In an Apollo archive, the list of keys and values is converted to content.
+
+        In other archives, an item that the metadata lists is returned unchanged if it is UTF-8 or
+        has the type `text`. Any other file is converted with `read_saved`. If that fails for an
+        item of type `text`, the item may be binary, and is returned unchanged.
         """
         raw = self._read(item.entry)
         if self._is_apollo:
@@ -292,7 +293,11 @@ def _check_directory(file: IO[bytes]) -> None:
 
 
 def _name_of(entry: zipfile.ZipInfo) -> str:
-    """Decode an entry's name, which uses the creator's local encoding unless flagged as UTF-8."""
+    """Decode an entry's name.
+
+    Unless the entry is flagged as UTF-8, its name is in the local encoding of the computer that
+    created the archive.
+    """
     name = entry.filename
     if entry.flag_bits & _IN_UTF8 or name.isascii():
         return name
@@ -320,7 +325,10 @@ def _labels_of(tags: str) -> dict[str, str]:
 
 
 def _from_apollo(raw: bytes, type_: str) -> bytes:
-    """Convert Apollo's key-value list to content. Older exports hold the content itself."""
+    """Convert Apollo's exported list of keys and values into an item's content.
+
+    A file from an older Apollo export already holds the content instead of such a list.
+    """
     text = decode_text(raw)
     try:
         lines = json.loads(text)

@@ -60,7 +60,11 @@ class Prepared(NamedTuple):
 
 
 class PreparedItems:
-    """The prepared items of one shard, and the releases that the shard coordinates."""
+    """One shard's state in the two-phase commit of releases.
+
+    It holds the items whose new version is prepared but not yet published, and the releases that
+    this shard coordinates.
+    """
 
     def __init__(self, items: _Items) -> None:
         self._items = items

@@ -78,7 +78,7 @@ def _abandon(service: ConfigService, key: ServiceKey, attempt: Attempt) -> None:
 async def _settle(
     service: ConfigService, gateway: Gateway, key: ServiceKey, attempt: Attempt
 ) -> None:
-    """Look up the release that an item is prepared for, and settle the item if it is decided."""
+    """Publish or discard an item's prepared version, if its release has been decided."""
     release = key._replace(service=attempt.release)
     found = await gateway.call(
         MessageType.CAPABILITY,

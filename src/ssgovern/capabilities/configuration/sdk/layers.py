@@ -99,7 +99,8 @@ class ConfigLayers(Generic[T]):
         """
         self._layers = [_Layer(topic, scope) for topic, scope in scopes.items()]
         self._in_use: dict[ServiceKey, _Layer] | None = None
-        """The layers as they were merged into `value`; None before the first merge."""
+        """Each layer as it was when `value` was last merged from it; None before the first merge.
+        """
         self._fault = ""
         """The current error, if it cannot be attributed to a single layer; otherwise empty."""
         self._model = model
@@ -204,8 +205,9 @@ class ConfigLayers(Generic[T]):
         for name, version in versions.items():
             layer = layers[name]
             layer.fault = ""
-            # If a scoped layer is deleted, the wider scopes supply its values. But a layer without
-            # a scope was named explicitly by the program, so its deletion is a fault.
+            # A layer for a scope is optional: if it is deleted, the wider scopes supply its values.
+            # A layer without a scope is an item that the program asked for by name, so its deletion
+            # is a fault.
             if version is None and not layer.scope:
                 self._on_fault(layer, "it was deleted")
                 continue

@@ -81,7 +81,7 @@ def _in_yaml(text: str, path: Path) -> Place:
             break
         found = [pair for pair in node.value if pair[0].value == str(step)]
         if not found:
-            # The key may come from a merged alias.
+            # The key is not written in this mapping; it may come from a YAML merge (`<<`).
             break
         begin, node = found[-1]
     return begin.start_mark.line + 1, begin.start_mark.column + 1

@@ -1,8 +1,8 @@
-"""A Consul agent as one side of a bridge. Names and fields map as on our own Consul port.
+"""A Consul agent as one side of a bridge.
 
-Copies are registered as services of that agent. Each copy has a TTL check that acts as its lease.
-While the original must receive no traffic, the copy also has a second check that is always
-critical.
+Names and fields are translated in the same way as by ss-govern's own Consul-compatible port. Copies
+are registered as services of the agent. Each copy has a TTL check that acts as its lease. While the
+original must receive no traffic, the copy also has a second check that is always critical.
 """
 
 from __future__ import annotations
@@ -51,7 +51,8 @@ class ConsulSide:
     """Reads Consul's catalogue and KV store, and writes to one agent."""
 
     title = "Consul"
-    # An agent passes its changes to the catalogue in the background.
+    # A write takes a while to show in reads, because the agent passes its changes to Consul's
+    # catalogue in the background.
     traits = TargetTraits(lag_s=5.0)
 
     def __init__(
@@ -78,7 +79,7 @@ class ConsulSide:
         return [each for found in await for_each(services, read_one) for each in found]
 
     async def put(self, copy: SideInstance, previous: SideInstance | None) -> bool:
-        """Register a copy, and switch its maintenance mode."""
+        """Register a copy. Consul's maintenance mode is on while the copy is disabled."""
         if copy.service == _ITSELF:
             raise OldRegistryError("Consul reserves this name; leave it out with --skip")
         body = json.dumps(consul_definition(copy, self._ttl_s)).encode()
@@ -120,7 +121,7 @@ class ConsulSide:
         )
 
     def _check_unless_gone(self, answer: OldAnswer) -> bool:
-        # Older versions answer an unknown id with a server error.
+        # Older versions of Consul answer an unknown id with status 500 instead of 404.
         is_old_miss = answer.status == 500 and (b"Unknown" in answer.body or b"TTL" in answer.body)
         if answer.status == 404 or is_old_miss:
             return False
@@ -137,7 +138,10 @@ class ConsulSide:
 
 
 def read_consul(service: str, entries: object, own_node: str) -> list[SideInstance]:
-    """Return a service's instances. Copies on other agents are omitted: we cannot change them."""
+    """Return a service's instances from Consul's health entries.
+
+    Copies that are registered at other agents are left out, because this bridge cannot change them.
+    """
     found = []
     for entry in objects_in(entries, "health entries"):
         node = object_in(entry.get("Node"), "node")
@@ -148,7 +152,7 @@ def read_consul(service: str, entries: object, own_node: str) -> list[SideInstan
 
 
 def read_consul_keys(entries: object, group: str) -> dict[str, OldItem]:
-    """Return the items by their keys in Consul, without folders and held locks."""
+    """Return the items by their keys in Consul, leaving out folders and currently locked keys."""
     found = {}
     for entry in objects_in(entries, "keys"):
         key = text_in(entry.get("Key"))
@@ -197,7 +201,11 @@ def consul_definition(copy: SideInstance, ttl_s: int) -> dict[str, Any]:
 
 
 def _meta(metadata: Mapping[str, str]) -> dict[str, str]:
-    """Return the metadata that Consul accepts. If there is too much, the marks take priority."""
+    """Return the metadata in a form that Consul accepts.
+
+    If there are too many keys, the bridge's own keys (`MARKS`) are kept in preference to the
+    others.
+    """
     keys = sorted(metadata, key=lambda key: (key not in MARKS, key))
     pairs = [(_NOT_IN_KEY.sub("_", key), metadata[key]) for key in keys]
     allowed = [
@@ -205,8 +213,9 @@ def _meta(metadata: Mapping[str, str]) -> dict[str, str]:
         for key, value in pairs
         if not key.startswith("consul-") and len(value.encode()) <= _META_VALUE_BYTES_MAX
     ]
-    # Reverse the order, so that the marks come last. A mark then wins if sanitizing has given
-    # another key the same name.
+    # Replacing invalid characters may have given another key the same name as one of the bridge's
+    # own keys (`MARKS`). Reverse the order, so that the bridge's key comes last and wins in the
+    # dict.
     return dict(reversed(allowed[:_META_PAIRS_MAX]))
 
 

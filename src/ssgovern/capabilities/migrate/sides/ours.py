@@ -1,9 +1,9 @@
 """ss-govern as one side of a bridge.
 
-Copies are held by leases instead of the client's session, which would end with the bridge. A
-lease's secret is derived from the origin and the service, so a restarted or second bridge owns the
-same copies. A guessable secret is safe here, because nodes also check the caller's right to the
-service.
+The copied instances are owned by leases. The client's session does not own them, because it ends
+when the bridge stops. A lease's secret is derived from the origin and the service, so a restarted
+or second bridge owns the same copies. A guessable secret is safe here, because nodes also check the
+caller's right to the service.
 """
 
 from __future__ import annotations
@@ -42,9 +42,10 @@ class OurSide:
         self._group = group
         self._ttl_ms = round(ttl_s * 1000)
         self._unchanged: dict[ServiceSummary, list[SideInstance]] = {}
-        """Each service's instances, cached under the service's summary.
+        """A cache of each service's instances, keyed by the service's summary.
 
-        A summary includes the revision, so a service that has changed is not found here.
+        The summary includes the service's revision, so any change to the service causes a cache
+        miss.
         """
 
     async def read(self, wanted: NameFilter) -> list[SideInstance]:
@@ -65,7 +66,11 @@ class OurSide:
         return [each for found in self._unchanged.values() for each in found]
 
     async def put(self, copy: SideInstance, previous: SideInstance | None) -> bool:
-        """Register a copy. The digest is written last, so an interrupted write is retried."""
+        """Register a copy of an instance.
+
+        The digest that marks the copy as up to date is written last. If the write is interrupted,
+        the bridge therefore tries it again.
+        """
         wanted = copy.instance
         status = wanted.status if wanted.healthy else Status.DOWN
         instance = checked(replace(wanted, status=status, healthy=True, enabled=True))
@@ -78,8 +83,8 @@ class OurSide:
             await self._register(copy, replace(instance, status=Status.STOPPING, metadata=metadata))
             await self._registrar.update(target, native_pb2.InstanceChange(out_of_service=True))
         before = (await self._register(copy, instance)).before
-        # Reset operator overrides. They would hide the values that were just registered, and
-        # perhaps the digest too.
+        # Reset any operator overrides on the copy. They would hide the values that were just
+        # registered, possibly including the digest in the metadata.
         if before.HasField("own") or (before.out_of_service and wanted.enabled):
             change = native_pb2.InstanceChange(out_of_service=not wanted.enabled, reset=True)
             await self._registrar.update(target, change)
@@ -94,7 +99,7 @@ class OurSide:
             await self._registrar.deregister(target)
 
     async def renew(self, copies: Sequence[SideInstance]) -> list[SideInstance]:
-        """Renew the lease of each service."""
+        """Renew the copies' leases, one for each service; return the copies that were lost."""
         one_each = {copy.service: copy for copy in copies}
         leases = [(self._key(copy), self._lease(copy)) for copy in one_each.values()]
         outcomes = dict(zip(one_each, await self._registrar.renew_all(leases), strict=True))

@@ -65,7 +65,11 @@ class NacosSession:
         self.send(push.message)
 
     def on_acknowledged(self, request_id: str, now_s: float) -> None:
-        """Handle an acknowledgement, matched by id alone: Python clients send wrong type names."""
+        """Handle a client's acknowledgement of a push.
+
+        The push is found by its request id alone, because Python clients send a wrong type name in
+        the acknowledgement.
+        """
         done = self._by_id.get(request_id)
         if done is not None:
             self.forget(done.topic)
@@ -79,7 +83,7 @@ class NacosSession:
             del self._by_id[pending.push.request_id]
 
     def repeat_overdue(self, now_s: float) -> None:
-        """Send the latest push of each topic whose acknowledgement is overdue."""
+        """Resend each push that was not acknowledged in time, or a newer one for its topic."""
         before_s = now_s - limits.NACOS_ACKNOWLEDGE_MS / 1000.0
         for each in [each for each in self._by_id.values() if each.sent_s <= before_s]:
             self.forget(each.topic)

@@ -68,7 +68,10 @@ class NacosSubscriptions:
         self._has_due = asyncio.Event()
 
     def new_push(self, type_: str, fields: Mapping[str, object], more: bytes = b"") -> NacosPush:
-        """Encode a request to clients. `more` holds JSON members, each preceded by a comma."""
+        """Encode a request that the node pushes to clients.
+
+        `more` holds further members of the JSON object, already encoded, each preceded by a comma.
+        """
         request_id = str(next(self._ids))
         head = json_bytes({"requestId": request_id, "headers": {}, **fields})
         return NacosPush(request_id, write_payload(type_, b"%b%b}" % (head[:-1], more)))
@@ -197,9 +200,10 @@ class NacosSubscriptions:
             self._context.access.check(listened.caller.principal, READ, *item.key)
 
     def close_unfed(self) -> None:
-        """Close the connections that follow a service whose subscription on this node has failed.
+        """Close each client connection whose service this node can no longer get updates for.
 
-        Their clients then reconnect and subscribe again.
+        That happens when the node's own subscription to the service has failed. The clients then
+        reconnect and subscribe again.
         """
         failed = [each for each in self._selected.values() if each.followed.watch.error is not None]
         for session in [session for each in failed for session in each.sessions]:

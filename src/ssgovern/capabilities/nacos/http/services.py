@@ -18,7 +18,7 @@ _BEAT_OK, _BEAT_UNKNOWN = 10200, 20404
 
 
 async def register(call: NacosCall) -> Response:
-    """Register an instance. In version 3, this route also receives beats."""
+    """Register an instance. In version 3 of the Nacos API, this route also receives heartbeats."""
     fields, key, naming = call.fields, call.service().key, call.parts.naming
     if not fields.flag("heartBeat", default=False):
         is_ephemeral = fields.flag("ephemeral", default=True)

@@ -1,4 +1,4 @@
-"""The forms for common rules, as conversions between a rule's plain data and texts. Pure.
+"""Converts between a rule's plain data and the texts in the console's form fields. Pure.
 
 Invariant: a form changes only the fields whose texts the user has changed, so the rule's other
 fields survive. Values are not validated here: the whole document is checked afterwards.
@@ -21,18 +21,19 @@ Plain = dict[str, Any]
 
 FIELD_CHARS_MAX = 2_000
 VERSIONS_MAX = 12
-"""The maximum number of running versions for which a canary offers a slider."""
+"""The canary form shows a slider for each running version, up to this many versions."""
 _COMMA = re.compile("[,，、]")
 
 
 class RuleField(NamedTuple):
-    """One input. Its label is the text `rules_field_NAME`."""
+    """One field of a rule's form. Its label is the console text with the key `rules_field_NAME`."""
 
     name: str
     path: DataPath
     type: Literal["text", "list", "pairs", "json", "flag", "choice"] = "text"
     example: str = ""
-    """A placeholder; for a flag or a choice, the default."""
+    """The placeholder text of the input. For a flag or a choice, it is the default value instead.
+    """
     choices: tuple[str, ...] = ()
 
 
@@ -77,7 +78,7 @@ STICKY = RuleField("sticky", ("sticky",))
 
 
 def shown(field: RuleField, rule: Plain) -> str:
-    """Return the text of an input for a valid rule."""
+    """Return the text that a form field shows for a rule. The rule must be valid."""
     value: Any = rule
     for step in field.path:
         if value is not None:
@@ -132,7 +133,7 @@ def _value(field: RuleField, given: str) -> Any:
 
 
 def _with(data: Any, path: DataPath, value: Any) -> Any:
-    """Return a copy with the value at a path.
+    """Return a copy of `data` in which the field at `path` is set to `value`.
 
     A value of None removes the field, and any parent that becomes empty.
     """
@@ -166,26 +167,33 @@ class CanarySide(NamedTuple):
     """One slider of a canary."""
 
     input: str
-    """The form field's name: `weight.INDEX` for an existing side of the split, or `version.NAME`
-    for a new side.
+    """The name of the slider's form field.
+
+    It is `weight.INDEX` for a destination that the split already has, and `version.NAME` for a
+    version that the split does not include yet.
     """
     label: str
     weight: int
     instances: int | None
-    """The available instances; None if the side is not a version."""
+    """The number of available instances; None if the slider does not stand for a version."""
 
 
 def is_canary(rule: Rule) -> bool:
-    """Whether a rule splits by weight, or sends all calls to one version and so could be split."""
+    """Whether the console shows a rule as a canary, with sliders.
+
+    That is so if the rule splits calls by weight, or if it sends all calls to one version and could
+    therefore be turned into a split.
+    """
     if not isinstance(rule, RouteRule):
         return False
     return bool(rule.split) or (rule.match == ALWAYS and bool(_version_of(rule.to)))
 
 
 def sides_of(rule: RouteRule | None, running: Mapping[str, int]) -> list[CanarySide]:
-    """Return a canary's sliders. Without a rule, each version's weight is its share of instances.
+    """Return the sliders of the canary form, one for each destination or running version.
 
-    `running` counts the available instances of each version. The weights add up to 100 or more.
+    `running` counts the available instances of each version. If there is no rule yet, each
+    version's weight is its share of those instances. The weights add up to 100 or more.
     """
     portions = [] if rule is None else [(e.to, e.weight) for e in rule.split] or [(rule.to, 1)]
     named = [_version_of(to) for to, _ in portions]
@@ -213,9 +221,10 @@ def sides_of(rule: RouteRule | None, running: Mapping[str, int]) -> list[CanaryS
 
 
 def with_weights(rule: Plain, texts: Mapping[str, str]) -> Plain:
-    """Return a route with the weights of its sliders.
+    """Return a copy of a route rule whose split has the weights that the form's sliders give.
 
-    New sides are appended, so that a sticky split moves few users to another side.
+    New destinations are added at the end of the split. If the split is sticky, few users then move
+    to another destination.
     """
     split = _several(rule.get("split", [{"to": rule["to"]}] if "to" in rule else []))
     split = [{**each, "weight": _weight(texts, f"weight.{i}")} for i, each in enumerate(split)]

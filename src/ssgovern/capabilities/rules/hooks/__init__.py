@@ -1,5 +1,5 @@
 """Connects HTTP and gRPC libraries to the governor in `sdk/`, which makes every decision.
 
-A client's hook describes one request as an `Exchange`; `attempts` runs it. The public modules
-(`ssgovern.httpx` and so on) only import from here.
+The hook for a client library wraps each request in an `Exchange` object, and the module `attempts`
+then carries out the request. The public modules (`ssgovern.httpx` and so on) only import from here.
 """

@@ -1,7 +1,8 @@
 """Governs the requests of an aiohttp session, by pointing each attempt's URL at an instance.
 
-`Host`, the TLS name, cookies and `response.url` keep the service's name. The session's connector
-pools connections by address, and closes those of removed instances when they have been idle.
+The `Host` header, the TLS server name, cookies and `response.url` still use the service's name. The
+session's connector pools connections by address. It closes the connections to a removed instance
+once they have been idle for long enough.
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ from ssgovern.capabilities.rules.sdk.call import AttemptError, GovernedCall
 from ssgovern.errors import DeadlineExceededError, SsGovernError
 
 _REPEATED = (aiohttp.ClientOSError, aiohttp.ServerDisconnectedError)
-"""The errors after which aiohttp would repeat a request by itself, outside the retry budget."""
+"""The errors after which aiohttp would retry a request by itself, bypassing our retry budget."""
 _URLS_MAX = 128
 _NEEDS_WRITER = "stream_writer" in inspect.signature(ClientResponse.__init__).parameters
 
@@ -105,7 +106,8 @@ class _AiohttpExchange(AsyncExchange[ClientResponse]):
         except BaseException as error:
             is_late = deadlines.remove(task, None) is None and task.uncancel() <= earlier_cancels
             if is_late and isinstance(error, asyncio.CancelledError):
-                # Without a response object, the request was still waiting for a connection.
+                # aiohttp creates the response object once it has a connection. If there is no such
+                # object, the time-out struck while the request was still connecting.
                 is_sent = getattr(request, "response", None) is not None
                 raise (aiohttp.ServerTimeoutError if is_sent else aiohttp.ConnectionTimeoutError)(
                     f"{self._url.host} at {call.upstream.address} did not answer in time"
@@ -129,8 +131,8 @@ class _AiohttpExchange(AsyncExchange[ClientResponse]):
         merged.update(headers)
         merged.popall("transfer-encoding", None)
         body = request.body
-        # Send the mirror's copy as a new request of the session. Sending it through the original
-        # request's handler would apply the caller's time-out to the copy.
+        # Send the mirrored call as a separate request of the session. If it went through the
+        # original request's handler, the caller's time-out would apply to it too.
         async with request.session.request(
             request.method,
             _url_at(url.scheme, upstream.address, url.raw_path, url.raw_query_string),
@@ -215,7 +217,10 @@ class _AiohttpExchange(AsyncExchange[ClientResponse]):
 
 
 class _NoConnection:
-    """A stand-in for aiohttp's protocol object. A canned body needs no flow control."""
+    """Replaces aiohttp's protocol object for a response that did not come from the network.
+
+    Such a response has its whole body in memory, so it needs no flow control.
+    """
 
     connected = True
     _reading_paused = False

@@ -23,8 +23,8 @@ class TaskDeadlines:
         self.remove = self._at_s.pop
         """Removes a task's deadline.
 
-        If no deadline is found, it has already passed and has cancelled the task. The task must
-        then call `uncancel`.
+        If the task has no deadline here, the deadline has already passed and the task has been
+        cancelled. The task must then call `uncancel`.
         """
         self._timer: asyncio.TimerHandle | None = None
         self._timer_s = inf

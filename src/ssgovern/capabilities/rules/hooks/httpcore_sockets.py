@@ -1,4 +1,4 @@
-"""Connections of httpcore to one instance, whatever host the URL names.
+"""Makes httpcore connect to one chosen instance, whatever host the URL names.
 
 An asynchronous connection is a plain asyncio transport. httpcore's default goes
 through anyio, whose cancel scopes and extra loop turns cost more than all the rules of a call.
@@ -15,11 +15,11 @@ from typing import Any, cast
 from ssgovern.capabilities.rules.hooks.httpcore_tls import TlsStream
 
 _BUFFER_BYTES = 256 << 10
-"""Reading pauses while this much is unread."""
+"""Reading from the socket pauses while this many received bytes wait in the buffer."""
 
 
 class InstanceBackend:
-    """httpcore's network backend, redirected to an instance."""
+    """A network backend for httpcore that connects to one instance, whatever host is requested."""
 
     def __init__(self, backend: Any, host: str, port: int) -> None:
         self._backend = backend

@@ -1,4 +1,4 @@
-"""The arguments that `asgi.govern` and `wsgi.govern` share, and passing them to the governor."""
+"""Defines the arguments common to `asgi.govern` and `wsgi.govern`; hands them to the governor."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ class Connecting(TypedDict, total=False):
     tls: TlsOption
     token: TokenSource | None
     cache_dir: str
-    """Used only by the connection that follows services and rules.
+    """The disk cache's directory, for the connection that subscribes to services and rules.
 
-    The connection that registers the instance has no disk cache.
+    The instance is registered over another connection, which has no disk cache.
     """
 
 

@@ -36,7 +36,10 @@ from ssgovern.capabilities.rules.language.model import (
 
 GROUP = "dubbo"
 MAPPING_GROUP = "mapping"
-"""The group with an item for each interface, which lists the applications that offer it."""
+"""The configuration group in which Dubbo looks up which applications offer an interface.
+
+The group has one item for each interface.
+"""
 CONDITIONS, TAGS, OVERRIDES = SUFFIXES = ".condition-router", ".tag-router", ".configurators"
 
 _WORD = r"[A-Za-z0-9_.:/@+-]"
@@ -63,10 +66,10 @@ class _Selection(NamedTuple):
 
     terms: tuple[str, ...]
     methods: Mapping[str, list[str]]
-    """Patterns of method names by interface; empty for all interfaces."""
+    """The patterns of method names that match, by interface. If empty, every interface matches."""
 
     def when(self, interface: str) -> str | None:
-        """Return the condition for one interface, or None if no call to it matches."""
+        """Return Dubbo's condition for calls to an interface, or None if no such call can match."""
         if self.methods and interface not in self.methods:
             return None
         methods = [f"method = {','.join(self.methods[interface])}"] if self.methods else []
@@ -76,7 +79,10 @@ class _Selection(NamedTuple):
 class _Condition(NamedTuple):
     selection: _Selection
     portions: tuple[tuple[str, int], ...]
-    """Conditions on providers, with weights. If there are none, the call is rejected."""
+    """The destinations of a call, each as a condition that selects providers, and a weight.
+
+    If the tuple is empty, the call is rejected.
+    """
 
 
 class _Override(NamedTuple):
@@ -85,7 +91,10 @@ class _Override(NamedTuple):
 
 
 def obstacles(rules: RuleSet) -> Iterator[tuple[Rule, str]]:
-    """Yield the lanes, switches, routes and calls of a service that are left out, with reasons."""
+    """Yield each rule of a service that cannot be translated for Dubbo, with the reason.
+
+    Only lane, switch, route and call rules are considered.
+    """
     found: list[Expression[Any, Any]] = [
         *(express(rule, _tag) for rule in rules.lanes),
         *(express(rule, _switch) for rule in rules.switches),
@@ -285,7 +294,7 @@ def render_overrides(key: str, rules: RuleSet) -> bytes | None:
         callers = {"applications": rule.match.caller} if rule.match.caller else {}
         configs.append({"side": "consumer", **callers, "parameters": parameters})
     service_key = f"{group and group + '/'}{interface}{version and ':' + version}"
-    # The override that Dubbo applies last wins.
+    # Our first matching rule wins, but in Dubbo the last override does. So reverse the order.
     configs.reverse()
     return _encoded("v3.0", scope="service", key=service_key, configs=configs) if configs else None
 

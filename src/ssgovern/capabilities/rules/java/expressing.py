@@ -75,7 +75,7 @@ def conditions_of(match: Match) -> list[str]:
 
 
 def require_only(match: Match, *allowed: str) -> None:
-    """Raise InexpressibleError if a match uses another field."""
+    """Raise InexpressibleError if a match uses any field that is not in `allowed`."""
     for name in conditions_of(match):
         require(name in allowed, f"it cannot match by '{name}' here, only by {', '.join(allowed)}")
 
@@ -88,7 +88,10 @@ def depends_only_on_caller(match: Match) -> bool:
 
 
 def may_overlap(one: Match, other: Match) -> bool:
-    """Whether a request may fit both matches. False is certain; True is not."""
+    """Whether some request might fit both matches.
+
+    False means that no request can. True only means that an overlap could not be ruled out.
+    """
     return not (
         _exclude(one.caller, other.caller)
         or _exclude(one.rpc, other.rpc)
@@ -111,6 +114,6 @@ def _exclude(one: Patterns, other: Patterns) -> bool:
 
 
 def milliseconds(seconds: float) -> int:
-    """Return a duration as the Java `int` that both libraries read."""
+    """Convert seconds to milliseconds, which Sentinel and Dubbo both read as a Java `int`."""
     require(seconds * 1000 < 2**31, "it allows at most 24 days")
     return max(1, round(seconds * 1000)) if seconds else 0

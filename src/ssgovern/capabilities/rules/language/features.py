@@ -22,11 +22,11 @@ _EXTRAS = {
 }
 
 KNOWN_FEATURES = ("lane", "switch", "limit", "breaker", "route", "call", *_EXTRAS)
-"""The features that this SDK honours. Alarms are missing because clients do not evaluate them."""
+"""The rule features that this SDK supports. Alarms are not listed: clients do not evaluate them."""
 
 
 def features_of(document: RuleDocument) -> set[str]:
-    """Return the features that a client needs to honour the rules of a document that are on."""
+    """Return the features that a client must support to obey a document's enabled rules."""
     rules = [] if document.kind == "alarm" else [rule for rule in document.rules if rule.on]
     extras = {name for name, is_used in _EXTRAS.items() if any(map(is_used, rules))}
     return {document.kind, *extras} if rules else set()

@@ -58,7 +58,10 @@ def compile_match(match: Match) -> Predicate:
 
 
 def compile_patterns(patterns: Patterns) -> ValueTest:
-    """Return a function that tests one value against the patterns. An absent value is None."""
+    """Return a function that tests one value against the patterns.
+
+    Pass None to that function if the request has no such value.
+    """
     wanted, unwanted = split_negated(patterns)
     tests = [_one_of(wanted)] if wanted else []
     if unwanted:
@@ -68,7 +71,7 @@ def compile_patterns(patterns: Patterns) -> ValueTest:
 
 
 def compile_labels(labels: Labels) -> Callable[[Mapping[str, str]], bool]:
-    """Return a test of an instance's labels (see `labels_of`)."""
+    """Return a function that says whether an instance's labels (see `labels_of`) match."""
     return _all_of([_on(methodcaller("get", n), compile_patterns(each)) for n, each in labels])
 
 
@@ -79,7 +82,10 @@ def labels_of(instance: Instance) -> dict[str, str]:
 
 
 def compile_key(key: Key) -> Callable[[RequestFacts], str | None]:
-    """Return a function that reads a key from a request. An absent key reads as None or ""."""
+    """Return a function that reads the request attribute named by `key`, such as a header.
+
+    The function returns None or "" if the request lacks that attribute.
+    """
     source, _, name = key.partition(":")
     return methodcaller(source, name) if name else attrgetter(source)
 
@@ -87,9 +93,9 @@ def compile_key(key: Key) -> Callable[[RequestFacts], str | None]:
 def sticky_point(value: str, salt: str = "") -> float:
     """Map the value of a sticky key to a point in [0, 1) that is the same in every process.
 
-    Splits use no salt, so a user who is in the last 10 % of one service is in the last 10 % of
-    every service. Each lane uses its name as the salt, so that different lanes select their users
-    independently.
+    Splits use no salt. So if two services each send the last 10 % of their split to a canary, the
+    same users reach both canaries. Each lane uses its name as the salt, so that different lanes
+    select their users independently.
     """
     digest = blake2b(f"{salt}\0{value}".encode(errors="replace"), digest_size=4).digest()
     return int.from_bytes(digest) / 2**32
@@ -112,7 +118,7 @@ def split_negated(patterns: Patterns) -> tuple[list[str], list[str]]:
 
 
 def is_literal(pattern: str) -> bool:
-    """Whether a pattern fits only the text that it spells."""
+    """Whether a pattern is plain text, without negation, regular expression, wildcard or range."""
     return not (pattern[:1] in ("!", "~", "*") or pattern[-1:] == "*" or RANGE.fullmatch(pattern))
 
 
@@ -181,7 +187,10 @@ def _ip_test(networks: Sequence[str]) -> Predicate:
 
 
 def parse_address(text: str) -> IPv4Address | IPv6Address | None:
-    """Parse a caller's address. Dual-stack servers report IPv4 callers as `::ffff:a.b.c.d`."""
+    """Parse a caller's IP address, or return None if it is invalid.
+
+    Dual-stack servers report IPv4 callers as `::ffff:a.b.c.d`, so that form is converted to IPv4.
+    """
     try:
         address = ip_address(text)
     except ValueError:

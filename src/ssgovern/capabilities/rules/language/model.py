@@ -23,7 +23,7 @@ A leading `!` negates a pattern. The value must fit no negated pattern, and must
 plain patterns if there are any. An empty tuple is no condition.
 """
 Labels = tuple[tuple[str, Patterns], ...]
-"""Conditions by name, sorted by name. All must hold."""
+"""Conditions on labels, as (label name, patterns) pairs sorted by name. All must hold."""
 Key = str
 """A property of a request: `caller`, `ip`, `path`, `lane`, `header:NAME` (in lower case),
 `query:NAME` or `cookie:NAME`.
@@ -100,7 +100,7 @@ class Portion:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Mirroring:
-    """Copies of calls, whose responses are discarded."""
+    """Sends copies of a share of the calls to the instances `to`, and discards their responses."""
 
     to: Labels
     share: float = 1.0
@@ -108,7 +108,7 @@ class Mirroring:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class InjectedFault:
-    """A delay, a response in place of the service's, or both."""
+    """A fault to inject into calls: a delay, a response that replaces the service's, or both."""
 
     share: float = 1.0
     delay_s: float = 0.0
@@ -117,7 +117,10 @@ class InjectedFault:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RouteRule(Rule):
-    """Chooses the instances that may receive a call. With neither `to` nor `split`, all may."""
+    """A rule that chooses the instances that may receive a call.
+
+    If neither `to` nor `split` is set, every instance may receive it.
+    """
 
     to: Labels = ()
     split: tuple[Portion, ...] = ()
@@ -161,7 +164,10 @@ class ConnectionPolicy:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CallRule(Rule):
-    """Time-outs, retries and balancing. None leaves the SDK's default in place."""
+    """A rule that sets the time-outs, retries and balancing of calls.
+
+    Where a field is None, the SDK's default applies.
+    """
 
     timeout_s: float | None = None
     attempt_timeout_s: float | None = None
@@ -219,7 +225,10 @@ class FailureTest:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OpenWhen:
-    """A breaker's thresholds. At least one of `ratio` and `in_a_row` is set; either opens it."""
+    """The thresholds at which a breaker opens.
+
+    At least one of `ratio` and `in_a_row` is set. Reaching either of them opens the breaker.
+    """
 
     ratio: float | None = None
     of_at_least: int = 20
@@ -264,7 +273,10 @@ class AutoSwitch:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SwitchRule(Rule):
-    """Answers instead of calling. With neither `fallback` nor `answer`, the status is 503."""
+    """A rule that, while it is on, answers matching calls without sending them.
+
+    If neither `fallback` nor `answer` is set, the answer has the status 503.
+    """
 
     on: bool = False
     auto: AutoSwitch | None = None
@@ -311,11 +323,17 @@ class LaneEntrance:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LaneRule(Rule):
-    """A lane, which is a whole document. Its `match` is unused."""
+    """The definition of one lane, which takes up a whole rule document.
+
+    A lane does not use the `match` field that it inherits from `Rule`.
+    """
 
     enter: tuple[LaneEntrance, ...] = ()
     members: Labels = ()
-    """Never empty once parsed: the default is the label `lane` with the lane's name."""
+    """The labels that an instance must have to belong to the lane.
+
+    After parsing, this is never empty: by default, the label `lane` must equal the lane's name.
+    """
     otherwise: Literal["baseline", "fail"] = "baseline"
 
 

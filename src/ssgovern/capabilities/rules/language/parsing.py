@@ -1,8 +1,8 @@
 """The grammar of rule documents: converts plain data into the values of `model.py`.
 
-Nodes and commands call `parse_document`, which rejects unknown fields and values. Clients call
-`read_canonical`, which only skips the rules that contain them, because a newer node may have
-accepted those rules. The checks that need more than one value at a time are in `checking/`.
+Nodes and commands call `parse_document`, which rejects a document with an unknown field or value.
+Clients call `read_canonical`, which skips only the affected rules, because a newer node may have
+accepted those rules as valid. Checks that compare several values are in `checking/`.
 """
 
 from __future__ import annotations
@@ -64,13 +64,13 @@ def parse_document(data: object) -> RuleDocument:
 
 
 def canonical_form(data: object) -> bytes:
-    """Encode a valid document for clients, which cannot read YAML."""
+    """Encode a valid document as compact JSON, because clients cannot read YAML."""
     return json.dumps(data, separators=(",", ":"), sort_keys=True).encode()
 
 
 @lru_cache(maxsize=128)
 def read_canonical(encoded: bytes) -> ReadDocument:
-    """Decode a canonical form. Never raises.
+    """Decode a document that `canonical_form` has encoded. Never raises.
 
     A rule with an unknown field is skipped entirely: without the field, it could match more
     requests than its author meant, or behave differently.
@@ -479,7 +479,7 @@ _DOCUMENT: Fields = {
 
 
 def _document(data: object) -> tuple[RuleDocument, list[RuleSyntaxError]]:
-    """Return a document without its faulty rules, and their faults.
+    """Parse a document, leaving out its invalid rules; also return the errors of those rules.
 
     Raises RuleSyntaxError for a fault outside the list of rules.
     """

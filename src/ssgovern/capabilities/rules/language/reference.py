@@ -1,8 +1,9 @@
-"""The meaning of rules, stated plainly and without regard for speed.
+"""The reference implementation of rules, written for clarity rather than speed.
 
-`explain` prints these decisions, and property tests compare the compiled matcher and the data plane
-with them. Decisions here depend only on the rules, the request and the instances: counters, breaker
-states and load belong to each running process.
+It decides what the rules do with a request. The `explain` command prints these decisions, and
+property tests check the SDK's fast implementation against them. The decisions depend only on the
+rules, the request and the instances. They ignore counters, breaker states and load, which differ in
+each running process.
 """
 
 from __future__ import annotations
@@ -87,14 +88,14 @@ def holds(match: Match, request: RequestFacts) -> bool:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Way:
-    """The instances that receive the calls of one side of a route."""
+    """One destination of a route: its share of the calls, and the instances that receive them."""
 
     share: float
     to: Labels
     instances: tuple[Instance, ...]
     """Empty if these calls fail."""
     is_widened: bool = False
-    """True if no instance in scope matches `to`, so that the route falls back to all of them."""
+    """Whether the route fell back to all instances in its scope, because none matches `to`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -103,17 +104,19 @@ class RuleDecision:
 
     lane: str
     entered: LaneRule | None
-    """The lane that the request enters at this caller."""
+    """The lane into which this caller puts the request, or None if it assigns none."""
     may_enter: tuple[tuple[LaneRule, float], ...]
     """The lanes that the request may enter instead by random selection, each with its share."""
     switch: SwitchRule | None
     caller_limits: tuple[LimitRule, ...]
     breakers: Mapping[str, BreakerRule]
-    """The breaker that applies at each level."""
+    """The matching breaker rule for each level: `instance`, `method` or `service`."""
     scope: str
-    """`lane`, `baseline` or `all`: the instances among which the route chooses."""
+    """The set of instances among which the route chooses: `lane`, `baseline` or `all`."""
     in_scope: tuple[Instance, ...]
-    """The available instances in `scope`, or the unhealthy ones if the service has none available.
+    """The available instances in `scope`.
+
+    If the service has no available instance, this holds the unhealthy ones instead.
     """
     route: RouteRule | None
     ways: tuple[Way, ...]
@@ -125,7 +128,10 @@ class RuleDecision:
 def decide(
     rules: RuleSet, service: str, request: PlainRequest, instances: Sequence[Instance]
 ) -> RuleDecision:
-    """Decide a call of `service`, in the same order as the caller and the callee would."""
+    """Work out which rules apply to a call of `service`, and which instances it may reach.
+
+    The rules are considered in the order in which the caller and the callee apply them.
+    """
     entered, may_enter = _enter(rules, request, request.caller)
     if entered is not None:
         request = replace(request, lane=entered.name)

@@ -1,7 +1,7 @@
 """Readers of the values that rules are made of: durations, shares, patterns, mappings.
 
-A reader converts plain data (as from JSON) or raises `RuleSyntaxError`, which collects the path to
-the value as it travels outwards.
+A reader is a function that converts plain data (as from JSON) or raises `RuleSyntaxError`. As that
+error propagates, each enclosing reader adds its field name or index to the error's path.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ class RuleSyntaxError(ValueError):
 
 @contextmanager
 def inside(*steps: str | int) -> Iterator[None]:
-    """Prefix the path of errors that the block raises."""
+    """Prepend `steps` to the field path of any RuleSyntaxError that the block raises."""
     try:
         yield
     except RuleSyntaxError as error:
@@ -67,13 +67,13 @@ def expected(what: str, value: object) -> RuleSyntaxError:
 
 
 def suggestion(word: str, known: Sequence[str]) -> str:
-    """Return the likely intended word as a question, or else list all known words."""
+    """Return a hint for a misspelled word: "did you mean ...?", or else the allowed words."""
     close = get_close_matches(word[:80].lower().replace("_", "-"), known, n=1)
     return f"did you mean '{close[0]}'?" if close else f"allowed are {', '.join(known)}"
 
 
 def text(value: object) -> str:
-    """Read text. Numbers and booleans count as the text that spells them."""
+    """Read a string. A number or a boolean is accepted too, and converted to a string."""
     if isinstance(value, bool):
         return str(value).lower()
     if not isinstance(value, str | int | float):
@@ -202,7 +202,7 @@ def by_name(read_name: Read[str], read: Read[T]) -> Read[tuple[tuple[str, T], ..
 
 
 Fields = Mapping[str, tuple[str, Read[Any]]]
-"""Maps the name of a field in a document to the name of its attribute and its reader."""
+"""For each field name in a document: the attribute to set, and the function to read the value."""
 
 
 def read_fields(value: object, fields: Fields, required: Sequence[str] = ()) -> dict[str, Any]:

@@ -1,7 +1,8 @@
-"""Native operations of shared limits. They change no log, so they are not audited.
+"""The native operations of shared limits. They change no log, so they are not audited.
 
-A limit at the callee needs the right to register the service. A limit at the caller needs the right
-to read it, which every caller has.
+To get a share of a limit that the called service enforces, a client needs the right to register
+that service. For a limit that callers enforce, it needs only the right to read the service, which
+every caller has.
 """
 
 from __future__ import annotations

@@ -1,9 +1,11 @@
 """Divides shared limits among the clients that use them, on the primary of the service's shard.
 
 Pure. This is soft state: it is in no log, and a new primary rebuilds it from the clients' reports.
-Shares and demands are integers, in millionths of the limit. A number of calls is given as the time
-that the limit needs to allow them, in microseconds: at 1,000 calls per second, one call is 1,000. A
-report costs constant time.
+Handling a report takes constant time.
+
+Shares and demands are integers, in millionths of the limit. A number of calls is expressed as the
+time, in microseconds, that the limit takes to allow that many calls. For example, under a limit of
+1,000 calls per second, one call is expressed as 1,000 microseconds.
 
 Invariant: the shares of a limit never add up to more than the whole. A client's share therefore
 grows only after other clients have been sent smaller shares.
@@ -31,12 +33,13 @@ _UNCLAIMED = WHOLE // 10
 received from the old primary.
 """
 _SLACK_MIN_US = 25_000
-"""Less slack than this is noise, and is not handed out."""
+"""The least unused capacity that is handed out as extra calls. Anything less is just noise."""
 _SLACK_MAX_US = 200_000
 _SLACK_MEMORY_S = 1.0
 _SLACK_OFFERS = 2.0
-"""In one report period, the slack is offered this many times over, because clients leave many of
-their extra calls unused.
+"""The factor by which the extra calls offered in one reporting period exceed the slack.
+
+Clients leave many of their extra calls unused, so more are offered than are really spare.
 """
 
 
@@ -63,12 +66,12 @@ class GrantedShare(NamedTuple):
 
 
 NO_GRANT = GrantedShare(0, 0, 0, contended=False)
-"""The answer to a client that is leaving, or that does not fit in the table."""
+"""The answer to a client that is leaving, or for which the table of share holders has no room."""
 
 
 @dataclass(slots=True)
 class _Slack:
-    """The calls that the clients' shares have allowed lately, but that no client has made.
+    """The unused part of a limit: calls that the shares recently allowed but that no client made.
 
     A client with few calls is slow to notice that its demand has changed. But the sum over all
     clients shows at once that some shares are going unused. The primary then grants extra calls to
@@ -78,10 +81,16 @@ class _Slack:
     at_s: float
     unused_us: float = 0.0
     rejected_us: float = 0.0
-    """The calls that all clients have rejected in about one period of reports."""
+    """The calls that all clients together have rejected in about one reporting period.
+
+    They are counted as the microseconds that the limit would take to allow them.
+    """
 
     def on_usage(self, usage: Usage, now_s: float) -> int:
-        """Record a client's usage, and return its extra calls in microseconds of the limit."""
+        """Record a client's usage, and return how many extra calls that client may make.
+
+        The calls are counted as the microseconds that the limit would take to allow them.
+        """
         seconds, self.at_s = now_s - self.at_s, now_s
         unused_us = self.unused_us * math.exp(-seconds / _SLACK_MEMORY_S) + usage.unused_us
         self.unused_us = max(0.0, min(unused_us, _SLACK_MAX_US))
@@ -126,7 +135,7 @@ class _Holding:
     reported_s: float = 0.0
     demand: int = 0
     share: int = 0
-    """The most that the client may be using."""
+    """The largest share that the client may currently be using."""
     sent: int = 0
     """The share in the last answer, which the client may not have received."""
 
@@ -137,7 +146,8 @@ class ShareTable:
     def __init__(self) -> None:
         self._divisions: dict[Hashable, _Division] = {}
         self._holdings: OrderedDict[tuple[Hashable, bytes], _Holding] = OrderedDict()
-        """By limit and session, least recently reported first."""
+        """Each client's share, keyed by (limit, session), with the least recently reported first.
+        """
         self._per_session: Counter[bytes] = Counter()
 
     def __repr__(self) -> str:
@@ -184,8 +194,9 @@ class ShareTable:
         due = division.due(demand, capacity)
         others = division.granted - holding.share
         share = min(due, capacity - others)
-        # If the client does not hold the share that was last sent to it, it missed that answer. It
-        # may miss this answer too and go on using its old share, so keep the old share reserved.
+        # If the client's share differs from the share that was last sent to it, the client missed
+        # that answer. It may miss this answer too and go on using its old share, so keep the old
+        # share reserved.
         kept = 0 if held == holding.sent else min(held, capacity - others)
         holding.share, holding.sent = max(share, kept), share
         holding.reported_s, holding.demand = now_s, demand
@@ -216,7 +227,7 @@ class ShareTable:
             del self._per_session[session]
 
     def expire(self, now_s: float) -> None:
-        """Free the shares of clients that have been silent for a whole lease."""
+        """Free the shares of clients that have not reported for `QUOTA_LEASE_MS`."""
         before_s = now_s - limits.QUOTA_LEASE_MS / 1000.0
         while self._holdings:
             name, holding = next(iter(self._holdings.items()))

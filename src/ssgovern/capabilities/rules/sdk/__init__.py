@@ -1,1 +1,1 @@
-"""The data plane of the SDK: governs calls by the rules that it follows."""
+"""The part of the SDK that subscribes to traffic rules and applies them to each call."""

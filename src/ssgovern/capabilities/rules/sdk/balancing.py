@@ -23,12 +23,18 @@ from ssgovern.model import Instance
 WARMUP_FLOOR = 0.1
 WARMUP_STEPS = 20
 NEAR_INSTANCES_MIN = 2
-"""A zone with fewer instances is not preferred: one instance would get all of the zone's calls."""
+"""The fewest instances that the caller's zone must have for them to be preferred.
+
+A single instance would otherwise receive all the calls made in its zone.
+"""
 HASH_SLOTS = 4096
 
 
 class Upstream:
-    """An instance as its caller sees it. The object lives as long as the id is in the list."""
+    """A caller's state for one instance, such as its number of calls in flight.
+
+    The object is kept while the instance stays in the list with the same id and address.
+    """
 
     __slots__ = ("address", "host", "id", "in_flight", "instance", "labels", "port", "since_s")
 
@@ -107,8 +113,8 @@ class UpstreamPool:
             sums, point if point < sums[first] - weight else point + weight, 0, last
         )
         other = self.upstreams[second]
-        # Count the new call too. Otherwise an instance with a low weight would win whenever it is
-        # idle.
+        # Compare the loads as they would be with the new call added. Otherwise an idle instance
+        # would always win, however low its weight.
         if (other.in_flight + 1) * weight < (one.in_flight + 1) * self._weights[second]:
             return other
         return one
@@ -124,7 +130,10 @@ class UpstreamPool:
         return chosen.upstream
 
     def _by_hash(self, facts: RequestFacts) -> Upstream:
-        """Weighted rendezvous hashing: adding or removing an instance moves only its keys."""
+        """Choose an instance by the hash of the request's key, using weighted rendezvous hashing.
+
+        When an instance is added or removed, only the keys that it gains or loses change instance.
+        """
         value = self._key(facts)
         if not value:
             return self._least_loaded(facts)
@@ -140,7 +149,11 @@ class UpstreamPool:
 
 
 class ZonedPool:
-    """Prefers the caller's zone until the instance chosen there has `spill_calls` in flight."""
+    """A pool that prefers the instances in the caller's zone.
+
+    If the instance that it picks there already has `spill_calls` calls in flight, it picks among
+    all zones instead.
+    """
 
     __slots__ = ("_everywhere", "_near", "_spill_calls", "fresh_until_s", "pick", "upstreams")
 

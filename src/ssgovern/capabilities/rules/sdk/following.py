@@ -1,8 +1,9 @@
-"""Follows the rules of one service: its own, the rules for `*`, and the lanes.
+"""Subscribes to the rules of one service: its own, the rules for `*`, and the lanes.
 
-The configuration centre supplies trials, releases, the disk cache and acknowledgements. Invariants:
-a version is acknowledged only after `on_rules` has received it; failures leave the last rules in
-place. `pairing` orders a caller's rules with its instances.
+Rules are configuration items, so trials, releases, the disk cache and acknowledgements work as for
+any item. Invariants: a version is acknowledged only after `on_rules` has received it; failures
+leave the last rules in place. The module `pairing` makes a caller apply changes of rules and of
+instances in the right order.
 """
 
 from __future__ import annotations
@@ -32,11 +33,14 @@ _logger = logging.getLogger("ssgovern.rules")
 _REOPEN_S = 5.0
 _OPEN_S = 60.0
 _START_S = 2.0
-"""How long `start` waits by default. It exceeds the time after which the disk cache is used."""
-_CLOCK_CHECK_S = 60.0
-"""The longest timer for a rule's end time.
+"""How long `start` waits for the rules by default.
 
-The timer is kept short because the wall clock may be adjusted while it runs.
+This is longer than a subscription waits before it falls back to the disk cache.
+"""
+_CLOCK_CHECK_S = 60.0
+"""The longest time to sleep while waiting for a rule to expire.
+
+A rule's end is a wall-clock time, and the wall clock may be adjusted during a long sleep.
 """
 _UNCHECKED = ReadDocument(None, ("a node without rules accepted it: edit and publish it again",))
 
@@ -52,7 +56,7 @@ class RuleFeed:
         *,
         labels: Mapping[str, str] | None = None,
     ) -> None:
-        """`labels` are matched against the audience of a trial."""
+        """Create the feed. `labels` describe this program, and decide which trials include it."""
         self.service = service
         self.rules = NO_RULES
         self.versions: Mapping[str, ConfigVersion] = {}
@@ -111,7 +115,10 @@ class RuleFeed:
                 tasks.create_task(self._follow(service))
 
     async def _follow(self, service: str) -> None:
-        """Keep one subscription open. A node may reject it, for example until a role is granted."""
+        """Subscribe to a service's rules, and keep trying if the subscription fails.
+
+        A node may reject the subscription for a while, for example until a role is granted.
+        """
         group = item_group(service, self.service.group)
         topic = self._client.topic(self.service._replace(group=group, service=item_prefix(service)))
         pattern = ShardPattern(*topic, features=" ".join(KNOWN_FEATURES))
@@ -169,9 +176,10 @@ class RuleFeed:
             self.on_received()
 
     def needed_revision(self) -> int:
-        """Return the revision that the instance list must have reached for the received rules.
+        """Return the revision that the instance list must reach before the new rules are applied.
 
-        This is the revision of the last change of instances that precedes those rules.
+        It is the revision at which the service's instances last changed before those rules were
+        published.
         """
         follower = self._followers.get(self.service.service)
         if follower is None:
@@ -184,15 +192,18 @@ class RuleFeed:
         return max(needed, default=0)
 
     def missing(self, companions: CompanionRevisions) -> list[str]:
-        """Return the rule items that changed before this instance list but have not arrived yet."""
+        """Return the rule items that must still arrive before an instance list can be used.
+
+        `companions` came with that list, and names the changes of rules that preceded it.
+        """
         follower = self._followers.get(self.service.service)
         if self._is_rejected:
             return []
         if follower is None:
             return list(companions.needed)
-        # If this client has an item that the companions do not list, the item was either deleted
-        # before the instance list's revision or created after it. So require that the item is up to
-        # date at that revision.
+        # The instance list names the rule items that existed at its revision. Any other item that
+        # this client has was either deleted before that revision or created after it. To find out
+        # which, require that the item is up to date at that revision.
         needed = {
             name: companions.revision for name in follower.versions if not name.endswith(SCHEMA)
         }

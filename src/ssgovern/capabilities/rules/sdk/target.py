@@ -79,13 +79,19 @@ class CallTarget:
         self.name = name
         self.surroundings = surroundings
         self.is_external = True
-        """True until this host name has had an instance, or a rule written for that name."""
+        """Whether the host name counts as an external host rather than a registered service.
+
+        It does until an instance has been seen under that name, or a rule written for that name.
+        """
         self.instances: tuple[Instance, ...] = ()
         self.upstreams: dict[str, Upstream] = {}
         self.probe_tls: SSLContext | None = None
-        """Set by a hook that calls the service over TLS, for `probe.http`."""
+        """The TLS settings for `probe.http` requests. A hook sets them if its calls use TLS."""
         self.on_opened: Callable[[Circuit], None] | None = None
-        """Called under the lock for an open circuit whose rule has `probe.http`."""
+        """Called when a circuit is open and its rule asks for HTTP probes (`probe.http`).
+
+        The lock is held during the call.
+        """
         self.listeners: WeakValueDictionary[int, AddressListener] = WeakValueDictionary()
         self.retries = SlidingCount(RETRY_WINDOW_S)
         self.limits: tuple[plans.LimitPlan, ...] = ()
@@ -126,9 +132,10 @@ class CallTarget:
     ) -> GovernedCall:
         """Start a call.
 
-        `route` is the path's template, if it is known. `timeout_s` is the application's own limit.
-        `idempotent` overrides the methods that `retry` lists. A call whose body is not `replayable`
-        is retried only if no connection was made.
+        `route` is the path's template, if it is known. `timeout_s` is the application's own time
+        limit. `idempotent` says whether the call is safe to repeat; if it is None, the retry
+        policy's list of HTTP methods decides. If the body cannot be sent twice (`replayable` is
+        false), the call is retried only if no connection was made.
         """
         return GovernedCall(self, facts, route, timeout_s, idempotent, replayable)
 
@@ -160,8 +167,9 @@ class CallTarget:
             for instance in instances:
                 upstream = self.upstreams.get(instance.id)
                 if upstream is None or upstream.address != instance.address:
-                    # For warm-up, an instance in the first list is as old as its registration. An
-                    # instance that appears in a later list counts as new.
+                    # Warm-up depends on an instance's age. For the first list that this process
+                    # receives, the age counts from the instance's registration. An instance that
+                    # appears in a later list starts at age 0.
                     age_s = 0.0 if self._has_list else wall_s - instance.registered_at_ms / 1000.0
                     upstream = Upstream(instance, now_s - max(0.0, age_s))
                 elif upstream.instance is not instance:
@@ -224,9 +232,10 @@ class CallTarget:
         self._find_plain_statuses()
 
     def _find_plain_statuses(self) -> None:
-        """Find the statuses that no breaker or retry reacts to, for the fast path of `answered`.
+        """Compute `plain_statuses`, the HTTP statuses that no breaker or retry rule reacts to.
 
-        There are none while a circuit is open or a breaker counts slow calls.
+        A call's `answered` method takes a fast path for these statuses. The set is empty while a
+        circuit is open or a breaker counts slow calls.
         """
         groups = self.breakers.values()
         if any(group.opened or group.slow_s < inf for group in groups):
@@ -270,7 +279,7 @@ class CallTarget:
         return selection
 
     def pool_of(self, upstreams: Sequence[Upstream], plan: CallPlan, now_s: float) -> ZonedPool:
-        """Build a pool of some instances."""
+        """Build the pool that balances calls over the given instances."""
         return ZonedPool(
             upstreams,
             plan.balance,

@@ -12,4 +12,4 @@ from ssgovern.model.names import SYSTEM_NAMESPACE
 LEDGER = ServiceKey(SYSTEM_NAMESPACE, DEFAULT_GROUP, "ssg-alarms/ledger")
 SILENCES = LEDGER._replace(service="ssg-alarms/silences")
 ALARM_MARK, SWITCH_MARK = "/ssg-rules.alarm.", "/ssg-rules.switch."
-"""Substrings that identify, by name, the items that the evaluator reads."""
+"""The evaluator reads the configuration items whose names contain one of these strings."""

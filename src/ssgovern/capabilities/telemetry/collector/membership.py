@@ -40,7 +40,11 @@ class _CachedRights(NamedTuple):
 
 
 class CollectorMembership:
-    """Used from the collector's loop only. `registry` is a client of the collectors' namespace."""
+    """A collector's link to the cluster: its admission, its registration and its senders' rights.
+
+    Use it only from the collector's event loop. `registry` is a client for the namespace in which
+    collectors register.
+    """
 
     def __init__(self, registry: Registry) -> None:
         self.registry = registry
@@ -56,10 +60,11 @@ class CollectorMembership:
     # --- registering -----------------------------------------------------------------------
 
     async def admit(self, own: pb.CollectorAddress, needs_access_control: str = "") -> bool:
-        """Ask a node to admit this collector; return whether access is controlled.
+        """Ask a node to admit this collector; return whether the cluster has access control on.
 
-        If other machines can reach the collector, pass its address as `needs_access_control`. This
-        method then raises ConfigError if access control is off.
+        A collector that other machines can reach must not run without access control. For such a
+        collector, pass its address as `needs_access_control`: this method then raises ConfigError
+        if access control is off.
         """
         self.own = own
         request = pb.AdmitCollectorRequest(id=own.id, host=own.host, port=own.port)
@@ -74,9 +79,10 @@ class CollectorMembership:
         return found.is_access_controlled
 
     async def register(self, metadata: Mapping[str, str], *, ephemeral: bool) -> None:
-        """Register the admitted collector.
+        """Register this collector as an instance. The cluster must have admitted it first.
 
-        Unless `ephemeral`, it stays registered while it is down, so answers list it as missing.
+        Unless `ephemeral` is set, the collector stays registered while it is down, so that the
+        answers to queries can list it as missing.
         """
         self._metadata, self._is_ephemeral = metadata, ephemeral
         proof = self._admitted().proof

@@ -1,4 +1,4 @@
-"""The geometry of line charts over time, in percent of the plot. Pure.
+"""Computes the coordinates of line charts over time, as percentages of the plot area. Pure.
 
 Invariant: a line is interrupted wherever points are missing, and never extended to the present.
 """
@@ -22,7 +22,11 @@ Points = Sequence[tuple[int, float]]
 
 
 class ChartUnit(NamedTuple):
-    """A unit's format, its minimum axis height, and the base for rounding the axis."""
+    """How a chart shows the values of one unit.
+
+    `write` formats a value. The vertical axis reaches at least `least`, and its top is rounded up
+    using powers of `base`.
+    """
 
     write: Callable[[float], str]
     least: float
@@ -46,14 +50,17 @@ class ChartLine(NamedTuple):
 
 
 class LineChart(NamedTuple):
-    """The values of a chart's template. `title` is the key of a text without its prefix."""
+    """Everything that the HTML template needs to draw one chart.
+
+    `title` is not the title itself, but its key in the console's texts, without the key's prefix.
+    """
 
     title: str
     lines: list[ChartLine]
     levels: list[tuple[int, str]]
-    """The horizontal rules, as y and label."""
+    """The horizontal grid lines, each as its y coordinate and its label."""
     ticks: list[tuple[float, int]]
-    """The labelled times, as x and milliseconds."""
+    """The ticks of the time axis, each as its x coordinate and its time in milliseconds."""
     marks: list[tuple[float, float, ChartMark]]
     """Each mark with the x of its line and the x of its number."""
     readings: str
@@ -64,7 +71,10 @@ class LineChart(NamedTuple):
 
 
 class TimeAxis(NamedTuple):
-    """The range of some charts. Points further apart than `joined_ms` are not connected."""
+    """The time axis that several charts share.
+
+    Two points that are more than `joined_ms` apart are not joined by a line.
+    """
 
     window: TimeWindow
     joined_ms: float
@@ -124,6 +134,6 @@ def _spread(places: Sequence[float]) -> list[float]:
 
 
 def _round_above(value: float, base: int) -> float:
-    """Return the next round number whose half is also round."""
+    """Round `value` up for the top of a chart's axis, so that half the result is round too."""
     power = float(base ** math.floor(math.log(value, base)))
     return next((n * power for n in (1, 2, 4, 6, 8) if n * power >= value), base * power)

@@ -1,4 +1,4 @@
-"""The pages of samples: the tables of machines and runtimes, and the charts of each."""
+"""The console pages that show tables and charts of the metrics of machines and runtimes."""
 
 from __future__ import annotations
 
@@ -18,9 +18,10 @@ from ssgovern.capabilities.telemetry.console.measures import Measure, MeasureSou
 from ssgovern.capabilities.telemetry.queries import MachinesQuery, RuntimesQuery, SampleSeriesQuery
 
 TABLE_RANGES = ("15m", "1h")
-"""The ranges that the tables offer.
+"""The time ranges that the user can choose for the tables of machines and runtimes.
 
-The tables show the latest values. A longer range would return means over minutes instead.
+The tables show the latest values. A query over a longer range would return averages over several
+minutes instead.
 """
 _STALE_MS = 150_000
 """A sender is stale after this long without a sample. OpenTelemetry sends one a minute by default.
@@ -40,7 +41,7 @@ class SenderRow(NamedTuple):
 
 
 async def fill_tables(visit: PageVisit) -> None:
-    """Render the machines, the fullest first, and the runtimes."""
+    """Render the table of machines, with the most heavily used first, and the table of runtimes."""
     at, window = visit.address, visit.window()
     wanted: dict[str, Any] = {"service": at.text("service"), "top": _SENDERS_MAX}
     machines = await visit.ask(MachinesQuery(**visit.scope(window), **wanted))
@@ -59,7 +60,7 @@ async def fill_tables(visit: PageVisit) -> None:
 
 
 async def fill_charts(visit: PageVisit) -> None:
-    """Render the charts of a service's instances, or else of a machine, and their runtimes."""
+    """Render the machine and runtime charts of a service's instances, or of one machine."""
     at, window = visit.address, visit.window()
     wanted = {name: at.text(name) for name in ("machine", "service", "instance")}
     scope = visit.scope(window) | wanted
@@ -87,7 +88,11 @@ def _rows(
     window: TimeWindow,
     order: Sequence[Measure],
 ) -> list[SenderRow]:
-    """Return the senders: those that still report first, then by highest value in `order`."""
+    """Return a row for each sender, with the senders that still report before the silent ones.
+
+    Within each group, a row comes earlier the higher its largest value among the measures in
+    `order`.
+    """
     rows = []
     for sender in senders:
         time_ms = max((each.time_ms for each in sender.samples), default=0)
@@ -128,9 +133,10 @@ async def _charts(
 def _lines(
     series: Sequence[SampleSeries], source: MeasureSource, ranks: Mapping[str, int]
 ) -> dict[str, Points]:
-    """Return a chart's lines: one for each instance, or the measure's own lines for a machine.
+    """Return a chart's lines.
 
-    Instances have the same order in all charts.
+    A chart of instances has one line for each instance, in the same order in all charts. A chart of
+    a machine has the lines that `source` defines.
     """
     steps: defaultdict[tuple[str, int], list[tuple[Mapping[str, str], float]]]
     steps = defaultdict(list)
@@ -146,6 +152,6 @@ def _lines(
 
 
 def _joined_ms(lines: Sequence[Points], step_ms: int) -> float:
-    """Return the longest distance between two points that is not drawn as a gap."""
+    """Return the longest time between two points that a chart still joins with a line."""
     distances = [b[0] - a[0] for line in lines for a, b in pairwise(line)]
     return max(step_ms, min(2 * median_low(distances or [0]), _STALE_MS))

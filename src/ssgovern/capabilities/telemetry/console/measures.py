@@ -1,7 +1,8 @@
-"""The measures of machines and runtimes, and the samples that each is read from. Pure.
+"""Defines the quantities shown for machines and runtimes, and the metrics behind each. Pure.
 
-The names are those of the SDK, and of OpenTelemetry's host metrics and its Java, Go, Node, .NET and
-Python runtimes. The first source that a sender has is used, so a container's limits come first.
+The metric names are those of our SDK, of OpenTelemetry's host metrics, and of its Java, Go, Node,
+.NET and Python runtimes. A measure lists several sources and uses the first one that the sender
+reports. Sources based on a container's limits are therefore listed first.
 """
 
 from __future__ import annotations
@@ -15,21 +16,27 @@ from ssgovern.capabilities.telemetry.console.charts import ChartUnit
 
 Labelled = Sequence[tuple[Mapping[str, str], float]]
 Readings = Mapping[str, Labelled]
-"""The samples of one sender at one time, by name."""
+"""The samples that one sender reported at one time, keyed by metric name."""
 
 _STATES = ("state", "mode", "type")
-"""The labels by which senders split an amount into states, the most specific label first."""
+"""The labels that can give a sample's state, such as `used` or `idle`.
+
+If a sample has several of these labels, the first one in this tuple counts.
+"""
 
 
 class MeasureSource(NamedTuple):
-    """The samples of one name, and how they become named lines."""
+    """A metric's name, and a function that turns its samples into a value for each chart line."""
 
     name: str
     lines: Callable[[Labelled], dict[str, float]]
 
 
 class Measure(NamedTuple):
-    """A column and its chart. `key` is its text key; values of `high` or more are highlighted."""
+    """One quantity that is shown as a table column and as a chart.
+
+    `key` looks up its title in the console's texts. Values of `high` or more are highlighted.
+    """
 
     key: str
     unit: ChartUnit
@@ -41,7 +48,10 @@ class Measure(NamedTuple):
         return next((e for e in self.sources if e.lines(readings.get(e.name, ()))), None)
 
     def value(self, readings: Readings) -> float | None:
-        """Return one value: the sum of throughputs, and otherwise the highest line."""
+        """Return the single number that the table shows, or None if there are no samples.
+
+        For a throughput it is the sum over all chart lines; for other measures it is their maximum.
+        """
         if (source := self.source(readings)) is None:
             return None
         values = source.lines(readings[source.name]).values()
@@ -56,7 +66,7 @@ def labels_of(text: str) -> Mapping[str, str]:
 
 
 def readings_of(samples: Iterable[tuple[str, str, float]]) -> Readings:
-    """Group samples, given as name, labels and value."""
+    """Group samples by metric name. Each sample is given as (name, labels, value)."""
     found: dict[str, list[tuple[Mapping[str, str], float]]] = {}
     for name, labels, value in samples:
         found.setdefault(name, []).append((labels_of(labels), value))
@@ -68,7 +78,10 @@ def _state(labels: Mapping[str, str]) -> str:
 
 
 def _sum(name: str, *, by: str = "", state: str = "", scale: float = 1) -> MeasureSource:
-    """Add the samples for each value of the label `by`, leaving out samples in another state."""
+    """Return a source that sums the samples of the metric `name` for each value of the label `by`.
+
+    If `state` is given, samples that are labelled with a different state are left out.
+    """
 
     def lines(samples: Labelled) -> dict[str, float]:
         found: dict[str, float] = {}
@@ -82,7 +95,7 @@ def _sum(name: str, *, by: str = "", state: str = "", scale: float = 1) -> Measu
 
 
 def _busy(name: str) -> MeasureSource:
-    """Return the share of processors that is not idle."""
+    """Return a source that computes, from the metric `name`, how busy the processors are."""
 
     def lines(samples: Labelled) -> dict[str, float]:
         whole = sum(value for _, value in samples)
@@ -96,7 +109,7 @@ def _busy(name: str) -> MeasureSource:
 
 
 def _used(name: str, *, by: str = "") -> MeasureSource:
-    """Return the share of an amount whose state is `used`."""
+    """Return a source that computes which fraction of the metric `name` is in the state `used`."""
 
     def lines(samples: Labelled) -> dict[str, float]:
         stated = [each for each in samples if _state(each[0])]
@@ -110,7 +123,11 @@ def _used(name: str, *, by: str = "") -> MeasureSource:
 
 
 def _space(name: str) -> MeasureSource:
-    """Return the used share of each file system. Its labels `mode` and `type` are not states."""
+    """Return a source that gives the used fraction of each file system, from the metric `name`.
+
+    In this metric, the labels `mode` and `type` describe the file system. They do not name a state,
+    as they do in other metrics.
+    """
 
     def lines(samples: Labelled) -> dict[str, float]:
         return {
@@ -171,7 +188,7 @@ CONTAINER_LIMITS = {
     "processor": Measure("cores", formats.COUNTS, _sums("container.cpu.limit")),
     "memory": Measure("bytes", formats.SIZES, _sums("container.memory.limit")),
 }
-"""The measures of a container's limits, by the key of the machine measure that they bound."""
+"""A container's resource limits, each under the key of the machine's measure that it limits."""
 
 OF_RUNTIMES = (
     Measure(

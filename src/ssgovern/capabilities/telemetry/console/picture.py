@@ -1,4 +1,4 @@
-"""Turns a layout and its figures into the shapes of the topology's picture. Pure."""
+"""Computes the shapes that draw the service topology, from its layout and metrics. No I/O."""
 
 from __future__ import annotations
 
@@ -52,7 +52,10 @@ class TopologyPicture(NamedTuple):
 def layout_of(
     pairs: Collection[Pair], also: Collection[str], previous: GraphLayout | None
 ) -> GraphLayout:
-    """Place the services in `pairs` and `also`. Unknown callers are an arrow, not a node."""
+    """Lay out the services that are named in `pairs` (caller, callee) or in `also`.
+
+    A caller without a name gets no place of its own, because it is drawn only as an arrow.
+    """
     names = {name for pair in pairs for name in pair if name} | set(also)
     links = [pair for pair in pairs if pair[0] and pair[0] != pair[1]]
     is_roomy = len(names) <= _ROOMY_NODES_MAX and len(links) <= _ROOMY_LINKS_MAX
@@ -62,7 +65,7 @@ def layout_of(
 def picture_of(
     pairs: Collection[Pair], edges: Mapping[Pair, CallEdge], layout: GraphLayout
 ) -> TopologyPicture:
-    """Draw the pairs, with figures for the pairs in `edges`."""
+    """Draw an arrow for each (caller, callee) pair, with its metrics if `edges` has them."""
     is_roomy = layout.shape == _ROOMY
     most = max((edges[pair].rate for pair in pairs if pair in edges), default=0) or 1
     drawn, labels = [], list[Point]()
@@ -87,7 +90,7 @@ def _collide(one: Point, other: Point) -> bool:
 
 
 def _course(pair: Pair, layout: GraphLayout) -> tuple[str, list[Point]]:
-    """Return an edge's SVG path, and the places for its label, the best first."""
+    """Return an edge's SVG path, and the possible positions for its label, best position first."""
     x, y = layout.nodes[pair[1]]
     top = y - layout.shape.height // 2
     if pair[0] == pair[1]:

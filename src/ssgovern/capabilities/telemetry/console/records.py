@@ -19,8 +19,8 @@ _SPANS_PER_PAGE = 200
 _SKIPPED_MAX = 900
 """The most log lines that a page can skip.
 
-A page skips the lines of its first millisecond that earlier pages have shown. The query must still
-fetch those lines, so they count against its limit.
+A page begins at a millisecond whose first lines may already have appeared on earlier pages, so it
+skips those lines. The query still has to fetch them, and they count against its limit.
 """
 _TRACE_ID = re.compile(r"(?:00-)?([0-9a-f]{32}|[0-9a-f]{16})(?:-[0-9a-f]{16}-[0-9a-f]{2})?")
 _DURATION = re.compile(r"([0-9]{1,7}(?:[.,][0-9]{0,6})?) ?(ms|s|)")
@@ -56,7 +56,10 @@ async def fill_traces(visit: PageVisit) -> None:
 
 
 async def fill_logs(visit: PageVisit) -> None:
-    """Render one page of the lines that match. A trace id as the text finds that trace's lines."""
+    """Render one page of the log lines that match the search.
+
+    If the search text is a trace id, show that trace's lines.
+    """
     at = visit.address
     trace_id = trace_id_in(at.text("trace"))
     if len(as_id := trace_id_in(at.text("q"))) == 32:
@@ -106,7 +109,10 @@ def _milliseconds(text: str) -> float:
 
 
 def _page_scope(visit: PageVisit) -> dict[str, Any]:
-    """Return the fields of a search. `before` and `skip` say where its previous page ended."""
+    """Return the query fields that say what a search covers, such as its time range.
+
+    On a later page, the URL parameters `before` and `skip` say where the previous page ended.
+    """
     at, window = visit.address, visit.window()
     if before_ms := at.number("before"):
         window = window._replace(since_ms=min(window.since_ms, before_ms - 1), until_ms=before_ms)
@@ -124,9 +130,9 @@ def _page_of_lines(at: PageAddress, found: LogLineList) -> tuple[Sequence[LogLin
     lines = found.logs[skipped:end]
     if not lines or not (found.more or end < len(found.logs)):
         return lines, ""
-    # A query's range ends on a whole millisecond. So the next page's range includes this page's
-    # last millisecond, and the next page must skip that millisecond's lines that were already
-    # shown.
+    # A query's range can end only on a whole millisecond, and this page may end in the middle of
+    # one. The next page therefore queries that millisecond again, and skips the lines that were
+    # already shown.
     last_ms = lines[-1].time_us // 1000
     skip = sum(each.time_us // 1000 == last_ms for each in found.logs[:end])
     if skip > _SKIPPED_MAX:

@@ -1,8 +1,8 @@
 """Arranges the spans of a trace as a tree on one time axis. Pure.
 
-Invariants: every span gets exactly one row, whatever its parent's id; a span is moved in time only
-if its time contradicts its parent's, or if it is so far from the other spans that they would be too
-small to see; the row of a moved span says how far it was moved.
+Invariants: every span gets exactly one row, even if its parent id is invalid. A span is moved in
+time in only two cases: its time contradicts its parent's, or it lies so far from the other spans
+that their bars would be too small to see. The row of a moved span says how far it was moved.
 """
 
 from __future__ import annotations
@@ -14,8 +14,10 @@ from typing import NamedTuple
 from ssgovern.capabilities.telemetry.answers import TraceSpan
 
 _GAP_US_MIN, _GAP_FACTOR = 1_000_000, 20
-"""A gap between spans is removed if it is longer than 1 s and also longer than 20 times the
-duration of the spans around it.
+"""The thresholds above which an empty stretch between spans is cut out of the time axis.
+
+The stretch must be longer than 1 s, and also longer than 20 times the duration of the spans around
+it.
 """
 
 
@@ -43,7 +45,10 @@ class WaterfallRow(NamedTuple):
 
 
 def waterfall(spans: Sequence[TraceSpan]) -> list[WaterfallRow]:
-    """Return the rows of spans that are sorted by start, each followed by its descendants."""
+    """Return one row for each span, with every span followed by its descendants.
+
+    `spans` must be sorted by start time.
+    """
     parents = _parents(spans)
     children: defaultdict[int | None, list[int]] = defaultdict(list)
     for index, parent in enumerate(parents):
@@ -103,7 +108,8 @@ def _child_row(span: TraceSpan, parent: WaterfallRow) -> WaterfallRow:
     start_us = span.start_us + offset_us
     is_answer = (above.kind, span.kind) == ("client", "server")
     if start_us < parent.start_us or (is_answer and start_us > parent.end_us):
-        # As in NTP, assume that the request and the response take equally long.
+        # The span's time contradicts its parent's, so their clocks differ. Centre the span in its
+        # parent: as in NTP, assume that the request and the response take equally long.
         start_us = parent.start_us + max(above.duration_us - span.duration_us, 0) // 2
     else:
         start_us = _near(span, parent.start_us, parent.end_us, offset_us)

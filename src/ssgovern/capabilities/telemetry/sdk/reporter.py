@@ -35,14 +35,14 @@ _logger = logging.getLogger("ssgovern.reporter")
 FLUSH_S = 2.0
 _TICK_S = 0.2
 _FIRST_S = 1.0
-"""The delay before the process's first report, and before the report of its first call."""
+"""How soon a report follows when reporting starts, and again after the process's first call."""
 _SPREAD = 0.1
 """Each process delays its report by up to this fraction of an interval.
 
 Otherwise all processes would send at once, because their intervals end at the same time.
 """
 _EARLY_S = 1.0
-"""The shortest time between reports that are sent because an outbox fills."""
+"""The shortest time between two early reports. A report is sent early when an outbox fills up."""
 
 
 class ProcessReporter:
@@ -53,7 +53,7 @@ class ProcessReporter:
         self.tap, self.chosen = tap, chosen
         self.sampler = ProcessSampler()
         self.sources: list[ReportSource] = []
-        """This list is replaced and never mutated."""
+        """One source for each reporting governor. The list is replaced, never mutated."""
         self._settings: ReportSettings | None = None
         self._lock = threading.RLock()
         self._thread: threading.Thread | None = None
@@ -81,7 +81,10 @@ class ProcessReporter:
         self._woken.set()
 
     def attach(self, governor: ReportedGovernor, link: RegistryLink, registry: Registry) -> None:
-        """Report for a governor until its client is closed. Repeating it does nothing."""
+        """Start reporting a governor's telemetry, until its client is closed.
+
+        A second call for the same governor does nothing.
+        """
         settings = self.settings()
         if not settings.enabled:
             return
@@ -100,7 +103,7 @@ class ProcessReporter:
                 self._start()
 
     def flush(self, timeout_s: float) -> bool:
-        """Report now; return whether the attempt ended in time."""
+        """Report now; return whether the attempt to send finished within `timeout_s`."""
         done = threading.Event()
         with self._lock:
             if self._thread is None:
@@ -242,9 +245,10 @@ def configure_reporting(
 ) -> None:
     """Change this process's report settings. Arguments that are left out stay as they are.
 
-    They override the variables `SS_GOVERN_REPORT_*`; the configuration centre overrides both, but
-    cannot enable reporting. Enable it before the first governed call. `log_filter` receives each
-    log record and returns whether to send it. Raises InvalidArgumentError.
+    These settings override the variables `SS_GOVERN_REPORT_*`. Settings in the configuration centre
+    override both, but cannot enable reporting. Enable reporting before the first governed call.
+    `log_filter` receives each log record and returns whether to send it. Raises
+    InvalidArgumentError.
     """
     given = {
         "enabled": enabled,
@@ -261,7 +265,10 @@ def configure_reporting(
 
 
 def flush_reports(timeout: float = FLUSH_S) -> None:
-    """Report now, and wait at most `timeout` seconds. It runs by itself when the program exits."""
+    """Report now, and wait at most `timeout` seconds.
+
+    This function is also called automatically when the program exits.
+    """
     _reporter.flush(arguments.seconds("timeout", timeout))
 
 

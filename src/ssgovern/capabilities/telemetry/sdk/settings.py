@@ -19,7 +19,10 @@ ITEM = "ssg-report.properties"
 NAMESPACE_ITEM = f"@ssg-all/{ITEM}"
 LOGS_OFF = 1_000
 INTERVAL_S_MIN, INTERVAL_S_MAX = 0.2, 10.0
-"""The collector stores data in steps of 10 s. A longer interval would leave some steps empty."""
+"""The range of allowed reporting intervals.
+
+The collector stores data in steps of 10 s, so a longer interval would leave some steps empty.
+"""
 
 _SWITCHES = dict.fromkeys(("on", "true", "yes", "1"), True) | dict.fromkeys(
     ("off", "false", "no", "0"), False
@@ -56,7 +59,10 @@ class ReportSettings:
 
 
 def read_settings(given: Mapping[str, object]) -> SettingChanges:
-    """Check names and values, which may be text. Raises InvalidArgumentError."""
+    """Validate settings given by name, and convert those that are given as text.
+
+    Raises InvalidArgumentError.
+    """
     changes = {}
     for spelling, value in given.items():
         name = spelling.strip().lower().replace("-", "_").replace(".", "_")
@@ -91,7 +97,7 @@ def item_of(service: str) -> str:
 
 
 def implied_rights(action: str, services: ServiceKey) -> Iterator[tuple[str, ServiceKey]]:
-    """Let a process with the right to report also read the report settings."""
+    """Yield the right to read the report settings, if `action` is a right to send telemetry."""
     if action in ("register", "telemetry-write"):
         for item in (item_of(services.service), NAMESPACE_ITEM):
             yield "config-read", ServiceKey(services.namespace, DEFAULT_GROUP, item)

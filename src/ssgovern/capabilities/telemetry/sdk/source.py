@@ -1,7 +1,8 @@
-"""The reports of one governor: sorts its calls, spans, logs and samples by service.
+"""Builds one governor's reports, by grouping its calls, spans, logs and samples by service.
 
-Used by the reporter's thread, except for `start` and the span sink. A process without a name
-reports nothing, because its callees already count its calls under an unknown caller.
+The reporter's thread calls everything here, except `start` and the callback that receives spans. A
+process without a service name reports nothing, because the services that it calls already count
+those calls as coming from an unknown caller.
 """
 
 from __future__ import annotations
@@ -50,13 +51,13 @@ class ReportedGovernor(Protocol):
     places: dict[str, ServedPlace]
 
     def identity(self, service: str = "") -> CallerIdentity:
-        """Return the identity of a served service, or else of the process."""
+        """Return the identity of a service that this process serves; by default, its own."""
 
     def state(self) -> GovernorState:
-        """Return its breakers and limits."""
+        """Return the current state of the governor's breakers and limits."""
 
     def loads(self) -> Mapping[str, float]:
-        """Return the utilization of the concurrency limit of each served service that has one."""
+        """Return how full the concurrency limit is, for each served service with such a limit."""
 
 
 class ReportSource:
@@ -104,7 +105,10 @@ class ReportSource:
         self.configure(settings)
 
     def stop_following(self) -> None:
-        """End this source's tasks on the client's loop, because the client may stay open."""
+        """Cancel this source's tasks on the client's loop.
+
+        They must be cancelled explicitly, because the client may stay open.
+        """
         for task in list(self._tasks.values()):
             self.link.soon(task.cancel)
 
@@ -143,7 +147,7 @@ class ReportSource:
         self.governor.counts.sample_share = 1.0 if share and self._traces_due > 0 else share
 
     def gather(self, now_s: float) -> None:
-        """Move new spans into the outboxes, and look at the load."""
+        """Move new spans into the outboxes, and sample the current load."""
         spans, dropped = self._spans.take()
         for span in spans:
             if service := self._owner_of(span):
@@ -169,10 +173,14 @@ class ReportSource:
             self._outbox(self.service).lose(what, count)
 
     def collect(self, now_s: float, wall_s: float, process: Iterable[Measurement] | None) -> None:
-        """End an interval. If `process` is None, no samples of any kind are reported for it."""
+        """End the current reporting interval, and queue what was measured in it for sending.
+
+        `process` holds the measurements of this process. If it is None, the interval's calls are
+        still queued, but no samples of any kind are.
+        """
         period_s, self._collected_s = max(now_s - self._collected_s, 1e-3), now_s
-        # Date the interval by its midpoint. Its end would already fall into the collector's next
-        # step.
+        # Give the interval the timestamp of its midpoint. The collector groups data into fixed time
+        # steps, and the interval's end already belongs to the next step.
         time_ms = round((wall_s - min(period_s, self.settings.interval) / 2.0) * 1000.0)
         drained = self.governor.counts.drain()
         self.has_had_calls |= bool(drained)
@@ -201,8 +209,9 @@ class ReportSource:
             self._outbox(own).add_readings(time_ms, self._read_machine(now_s))
 
     def _read_machine(self, now_s: float) -> list[Measurement]:
-        # Include a collector's id in the claim, to identify the cluster. Processes of different
-        # clusters may share a machine, and each cluster needs its own samples of that machine.
+        # Only the process that holds the claim reports the machine's samples. Processes of
+        # different clusters may share a machine, and each cluster needs its own samples. So the
+        # claim's name includes a collector's id, which identifies the cluster.
         cluster = min((each.id for each in self.finder.endpoints), default="")
         is_able = self.settings.samples and self._courier.is_accepted and cluster
         if is_able and self.claim.acquire(f"{cluster} {self.namespace} {self._machine_name}"):

@@ -32,9 +32,9 @@ from ssgovern.capabilities.telemetry.store.naming import NameNumbers, own_servic
 
 FILE = "counts.duckdb"
 FIRST_CALL = "first call"
-"""The mark that holds the time of the earliest call."""
+"""The key in the table of marks under which the time of the earliest call is stored."""
 NAME_USED_S = 2 * DAY_S + HOUR_S
-"""The largest gap between a row's time and the `since_s` of the name that the row refers to.
+"""How long rows can keep referring to a name's numeric id, counted from the name's `since_s`.
 
 A name keeps its numeric id for a day, and a row may arrive a day late.
 """
@@ -62,21 +62,22 @@ _ROLL = {
     "samples": "id, sum(n), sum(total), max(most)",
 }
 _ROLL_DELAY_S = 30
-"""The delay before a roll-up.
+"""How long to wait after a time step ends before summing it into a coarser resolution.
 
-Most reports arrive within this delay, so most cells need to be rolled up only once.
+Most reports arrive within this delay, so most sums need to be computed only once.
 """
 _DIGEST_KEPT_S = 600
 _REPORTER_KEPT_S = 7 * DAY_S
 _WAL_BYTES = 16 << 20
 _FIRST_NUMBER = 1 << 32
-"""The first serial number and id.
+"""The value at which serial numbers and ids start.
 
-DuckDB appends a `bigint` four times as fast if the value does not fit into 32 bits.
+They start this high because DuckDB appends a `bigint` four times as fast if the value does not fit
+into 32 bits.
 """
 
 _Total = tuple[int, float]
-"""The time in milliseconds and the value of a running total's last sample."""
+"""The last sample of a running total, as (time in milliseconds, value)."""
 
 
 class CallColumns(NamedTuple):
@@ -90,16 +91,19 @@ class CallColumns(NamedTuple):
 
 
 def marks_of(connection: Connection) -> dict[str, int]:
-    """Return the marks by name.
+    """Return the table `marks`, which holds the store's bookkeeping values by name.
 
-    `rolled LEVEL` is the last serial number that a level includes. `kept LEVEL` is the time before
-    which that level's rows have been deleted.
+    For each resolution LEVEL, `rolled LEVEL` is the serial number of the last commit that has been
+    summed into it, and `kept LEVEL` is the time before which its rows have been deleted.
     """
     return dict(connection.execute("select name, value from marks").fetchall())
 
 
 class CountStore:
-    """Used by the writer thread. Methods raise StorageFailedError, and recover at the next call."""
+    """Writes call counts and samples to the database file. Only the writer thread uses it.
+
+    Methods raise StorageFailedError if the database fails. The store recovers at the next call.
+    """
 
     def __init__(self, directory: Path, memory_bytes: int) -> None:
         self._path = directory / FILE
@@ -119,7 +123,10 @@ class CountStore:
             pass
 
     def _load(self, connection: Connection) -> None:
-        """Reload all state from the file, because the outcome of a failed commit is unknown."""
+        """Create any missing tables, and load the in-memory state from the database file.
+
+        This also runs after a failed commit, because that commit may or may not have taken effect.
+        """
         levels = "".join(_LEVEL_SCHEMA.format(level=each.name) for each in RESOLUTIONS)
         connection.execute(f"begin; {_SCHEMA} {levels} commit")
 
@@ -144,7 +151,7 @@ class CountStore:
         return self._reporters if sequence else self._digests
 
     def has_stored(self, receipt: tuple[bytes, int]) -> bool:
-        """Whether the request with this receipt is a repeat."""
+        """Whether a request was stored before. Its `receipt` is its sender and sequence number."""
         sender, sequence = receipt
         with self.database.writing():
             last = self._receipts_like(sequence).get(sender)
@@ -159,9 +166,10 @@ class CountStore:
         renames: Mapping[AddressPlace, str],
         now_s: int,
     ) -> None:
-        """Store the counts of batches and further losses in one durable transaction.
+        """Store the batches' counts, and the additional `losses`, in one durable transaction.
 
-        `renames` maps an address to the service that was found behind it.
+        `losses` counts telemetry that was dropped. `renames` maps an address to the service that
+        was found behind it.
         """
         # Collect the new running totals here, and remember them only after the commit. Otherwise,
         # after a failed commit, a retry would skip its samples as already seen.
@@ -256,12 +264,18 @@ class CountStore:
 
     @property
     def disk_bytes(self) -> int:
-        """The size of the files. The space of deleted rows is reused, but mostly not returned."""
+        """The size of the database's files.
+
+        Deleting rows rarely shrinks the files, but new rows reuse the freed space.
+        """
         files = (self._path, self._path.with_name(f"{FILE}.wal"))
         return sum(each.stat().st_size for each in files if each.exists())
 
     def maintain(self, now_s: int, kept_s: int, bytes_max: int) -> None:
-        """Roll up the levels that are due, and delete rows that are too old or exceed the size."""
+        """Aggregate counts into the coarser resolutions that are due, and delete old rows.
+
+        Rows are deleted when they are older than `kept_s`, or to stay within `bytes_max`.
+        """
         with self.database.writing() as connection:
             for level in ROLLED:
                 due_s = (now_s - _ROLL_DELAY_S) // level.step_s
@@ -326,7 +340,10 @@ class CountStore:
         return int(connection.execute(sql).fetchall()[0][0])
 
     def _shrink(self, connection: Connection, now_s: int) -> None:
-        """Delete the oldest quarter of the level with the most rows, but not the last hour."""
+        """Free space in the resolution that has the most rows, by deleting its oldest quarter.
+
+        Rows from the last hour are never deleted.
+        """
         levels = []
         for level in RESOLUTIONS:
             tables = " union all ".join(f"select time_s from {each}_{level.name}" for each in _ROLL)

@@ -11,16 +11,17 @@ HOUR_S, DAY_S = 3_600, 86_400
 
 
 class Resolution(NamedTuple):
-    """One level of detail. `name` is the suffix of its tables."""
+    """One level of detail at which counts are stored. Its tables' names end in `name`."""
 
     name: str
     step_s: int
     kept_s: int
     """How long it is kept at most."""
     range_s: int
-    """The longest time range that is read at this resolution.
+    """The longest time range that a query normally reads at this resolution.
 
-    A longer range is read at a coarser resolution, unless its series need this finer step.
+    A query over a longer range uses a coarser resolution, unless it asks for points that lie closer
+    together than the coarser resolution can supply.
     """
 
 
@@ -40,7 +41,10 @@ _DETAILED_RANGE_S = 6 * HOUR_S + 60
 
 
 class ReadPlan(NamedTuple):
-    """A time range, widened to whole intervals of a resolution, and the step of its series."""
+    """How a query is answered: the resolution to read, the time range, and the step of the series.
+
+    The range is widened so that it covers whole intervals of that resolution.
+    """
 
     resolution: Resolution
     since_s: int
@@ -49,9 +53,10 @@ class ReadPlan(NamedTuple):
 
 
 def plan_of(since_ms: int, until_ms: int, points: int, kept_from_s: Mapping[str, int]) -> ReadPlan:
-    """Plan a query for about `points` points; 0 means that it returns totals.
+    """Choose the resolution and the step for a query that wants a series of about `points` points.
 
-    `kept_from_s` holds the time before which each resolution has been deleted.
+    If `points` is 0, the query wants totals instead. `kept_from_s` gives, for each resolution, the
+    time before which its data has been deleted.
     """
     since_s, until_s = since_ms // 1000, -(-until_ms // 1000)
     range_s = until_s - since_s

@@ -38,7 +38,10 @@ _KINDS: dict[int, Literal["server", "client", "producer", "consumer"]] = {
 
 
 class StoredSpan(NamedTuple):
-    """A span that was read. Its encoded form is empty in the results of a search."""
+    """A span as it was read from the store, with the process that emitted it.
+
+    In search results, the row's last field, which holds the whole encoded span, is empty.
+    """
 
     emitter: Emitter
     row: SpanRow
@@ -67,10 +70,17 @@ class RecordStore(Protocol):
     """
 
     def write(self, batches: Sequence[TelemetryBatch], now_s: int) -> None:
-        """Store the spans and logs of batches, as durably as the engine acknowledges."""
+        """Store the spans and logs of the batches.
+
+        On return, the storage engine has acknowledged the write. How durable that makes it depends
+        on the engine.
+        """
 
     def maintain(self, now_s: int, kept_s: int, bytes_max: int) -> None:
-        """Delete records beyond the age or size. Called first, and then every few seconds."""
+        """Delete records that are older than `kept_s`, or that do not fit into `bytes_max`.
+
+        This method is called before the others, and then every few seconds.
+        """
 
     def search_spans(self, scope: QueryScope, query: TracesQuery, limit: int) -> list[StoredSpan]:
         """Return the first spans that match, in the query's order."""
@@ -82,7 +92,10 @@ class RecordStore(Protocol):
         """Return the newest lines that match."""
 
     def span_names(self, scope: QueryScope, service: str, limit: int) -> list[str]:
-        """Return names of a service's spans or, without a service, of the services with spans."""
+        """Return the names of a service's spans.
+
+        If `service` is empty, return the names of the services that have spans instead.
+        """
 
     @property
     def disk_bytes(self) -> int:
@@ -97,7 +110,7 @@ class RecordStore(Protocol):
 
 
 def trace_numbers(trace_id: str) -> tuple[int, int]:
-    """Return the two stored halves of a trace id of 16 or 32 digits."""
+    """Convert a trace id of 16 or 32 hex digits into the two integers in which it is stored."""
     return TRACE_ID.unpack(bytes.fromhex(trace_id.zfill(32)))
 
 
@@ -154,7 +167,10 @@ def whole_span(span: StoredSpan) -> TraceSpan:
 
 
 def resources_of(spans: Sequence[StoredSpan]) -> dict[str, dict[str, str]]:
-    """Return the attributes of the spans' emitters, by the key in `TraceSpan.resource`."""
+    """Return the resource attributes of the processes that emitted the spans.
+
+    The result is keyed by the value that each span has in `TraceSpan.resource`.
+    """
     encoded = {_span_id(span.row[5]): span.emitter.resource for span in spans}
     return {key: texts_of(Resource.FromString(each).attributes) for key, each in encoded.items()}
 

@@ -1,1 +1,1 @@
-"""`ssgovern.Api`: typed clients that are declared instead of written."""
+"""`ssgovern.Api`: typed HTTP clients whose requests are built from method declarations."""

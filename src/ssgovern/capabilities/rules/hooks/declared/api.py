@@ -1,4 +1,7 @@
-"""The base class and the decorators of declared clients. Requests go through governed httpx."""
+"""The base class `Api` and the decorators with which users declare typed HTTP clients.
+
+Their requests are sent with httpx, and obey the traffic rules.
+"""
 
 from __future__ import annotations
 
@@ -60,7 +63,8 @@ class Api:
                 continue
             if name in vars(Api):
                 raise TypeError(f"{cls.__name__}.{name}: Api uses this name; choose another")
-            # A method called `list` must not hide the type `list` from annotations.
+            # Leave functions out of the names that annotations may use. Otherwise a method called
+            # `list` would hide the type `list`.
             types = {key: each for key, each in names.items() if not inspect.isfunction(each)}
             operation = DeclaredOperation(member, declaration, types)
             implement = _asynchronous if operation.is_async else _blocking
@@ -184,9 +188,9 @@ def _blocking(operation: DeclaredOperation) -> Callable[..., Any]:
 class _Verb:
     """A decorator that declares a method of an `Api` as a request to `path`.
 
-    `fallback` is called when the service is unavailable, and receives the method's arguments and
-    `error` by name. `idempotent` overrides whether a request that may have arrived can be sent
-    again.
+    `fallback` is called when the service is unavailable. It receives the method's arguments and
+    `error` as keyword arguments. `idempotent` overrides the default for whether a request may be
+    sent again although it may already have reached the service.
     """
 
     def __init__(self, method: str) -> None:

@@ -32,7 +32,10 @@ class InQuery:
 
 @dataclass(frozen=True, slots=True)
 class InHeader:
-    """Sends a parameter as a header. The default name is the parameter's, with dashes."""
+    """Sends a parameter as a header.
+
+    By default, the header's name is the parameter's name with dashes in place of underscores.
+    """
 
     name: str = ""
 
@@ -134,7 +137,10 @@ class DeclaredOperation:
             ) from error
 
     def fall_back(self, values: Mapping[str, Any], error: Exception) -> Any:
-        """Call the fallback with the arguments that it names; `error` is the reason."""
+        """Call the fallback, passing only the arguments that its signature asks for.
+
+        `error` is the failure that made the fallback necessary.
+        """
         assert self.declaration.fallback is not None, "the caller has checked"
         offered = {"error": error, **values}
         return self.declaration.fallback(**{name: offered[name] for name in self._fallback_names})
