@@ -356,7 +356,7 @@ class Access:
         self,
         principal: Principal | None,
         group: str,
-        asked: Reach | None = None,
+        forwarded: Reach | None = None,
         *,
         under: tuple[str, str] = ("", ""),
     ) -> Reach | None:
@@ -364,8 +364,8 @@ class Access:
 
         The result covers only the capability that `group` belongs to.
 
-        If another node forwards the request for a client, `asked` holds the topics that this client
-        may access (see the method `reach`).
+        If another node forwards the request for a client, `forwarded` holds the topics that this
+        client may access (see the method `reach`).
 
         `under` is the namespace and name prefix that the request asks for. The result is also None
         if one of the principal's implied rights covers all names with that prefix.
@@ -374,8 +374,8 @@ class Access:
         action, (namespace, prefix) = TO_READ.get(capability, ADMIN), under
         if prefix and _is_implied(principal, action, ServiceKey(namespace, plain, prefix)):
             return None
-        reach = self.reach(principal, action, asked)
-        if not capability or reach is None or reach is asked:
+        reach = self.reach(principal, action, forwarded)
+        if not capability or reach is None or reach is forwarded:
             return reach
         return Reach(topic_of(capability, pattern) for pattern in reach.patterns)
 
@@ -396,18 +396,18 @@ class Access:
             raise _denied(caller, action, ANY, ANY)
 
     def reach(
-        self, principal: Principal | None, action: str, asked: Reach | None = None
+        self, principal: Principal | None, action: str, forwarded: Reach | None = None
     ) -> Reach | None:
         """Return the services for which an action is allowed, or None for all.
 
-        If another node forwards the request for a client, `asked` holds the services that this
+        If another node forwards the request for a client, `forwarded` holds the services that this
         client may access. That restriction applies even if this node has not yet learned that
-        access control is on. If the principal is a user or a token, `asked` is ignored. Raises the
-        same errors as `check_somewhere`.
+        access control is on. If the principal is a user or a token, `forwarded` is ignored. Raises
+        the same errors as `check_somewhere`.
         """
         self.check_somewhere(principal, action)
         if principal is None or principal.credential == INTERNAL:
-            return asked
+            return forwarded
         return principal.somewhere.get(action)
 
 

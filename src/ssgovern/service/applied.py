@@ -87,13 +87,13 @@ class Wait:
 
     __slots__ = (
         "answer",
-        "asked",
         "deadline_s",
         "is_over",
         "key",
         "laggards",
         "lagging_since_s",
         "position",
+        "prompted",
         "reported",
         "target",
         "who",
@@ -113,7 +113,7 @@ class Wait:
         """The subscribers that lagged at the last check, or None if there has been no check yet."""
         self.lagging_since_s = math.inf
         """When a check first found lagging subscribers."""
-        self.asked: dict[PushReceiver, float] = {}
+        self.prompted: dict[PushReceiver, float] = {}
         """For each subscriber, when this wait asked it to report its position.
 
         The time is replaced by infinity once the service has been pushed to that subscriber again.
@@ -401,24 +401,24 @@ class AppliedPositions:
 
     def _prompt(self, wait: Wait, laggards: _Laggards, now_s: float) -> None:
         """Ask lagging subscribers to report; push again to those whose position is unknown."""
-        push, key, asked = self._push, wait.key, wait.asked
+        push, key, prompted = self._push, wait.key, wait.prompted
         if push.is_unsent(key):
             return
         exists = self._registry.state_of(key).topic(key) is not None
         for subscriber in laggards.connected:
             if push.is_behind(subscriber, key):
                 continue
-            asked_s = asked.get(subscriber)
-            if asked_s is None:
-                asked[subscriber] = now_s
+            prompted_s = prompted.get(subscriber)
+            if prompted_s is None:
+                prompted[subscriber] = now_s
                 self._asking[subscriber] = None
                 continue
             known = (subscriber.applied or {}).get(key)
-            if now_s - asked_s < _REPUSH_S or (exists and known is not None):
+            if now_s - prompted_s < _REPUSH_S or (exists and known is not None):
                 continue
             # The subscriber's position is unknown (its report may have been evicted), or the
             # service no longer exists. Push the service again to get a fresh report.
-            asked[subscriber] = math.inf
+            prompted[subscriber] = math.inf
             push.resend(subscriber, key, known or ORIGIN)
             self._asking[subscriber] = None
 
@@ -438,7 +438,7 @@ class AppliedPositions:
 
     def request_reports(self) -> bool:
         """Send one batch of report requests; return whether more may remain."""
-        asked = 0
+        sent = 0
         for subscriber in list(self._asking):
             if subscriber.behind:
                 # Ask this subscriber later, once the pushes it missed have been sent.
@@ -446,8 +446,8 @@ class AppliedPositions:
             del self._asking[subscriber]
             if subscriber.can_push:
                 subscriber.send_push(_REPORT_REQUEST)
-            asked += 1
-            if asked == limits.FAN_OUT_SLICE:
+            sent += 1
+            if sent == limits.FAN_OUT_SLICE:
                 return True
         return False
 

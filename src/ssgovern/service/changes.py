@@ -31,7 +31,7 @@ class TopicDelta(NamedTuple):
 class ChangeBatch(NamedTuple):
     """The topic changes that `read_changes` found, and the positions to continue from."""
 
-    told: dict[ShardId, LogPosition]
+    covered: dict[ShardId, LogPosition]
     """The new position of each shard that was read.
 
     Shards skipped because of a limit are absent.
@@ -74,7 +74,7 @@ def read_changes(
                 # configuration item, can be as large as many instances, so count each KiB as one
                 # more instance.
                 instances += 1 + sum(1 + (len(each) >> 10) for each in change.upserted)
-        found.told[shard] = max(position, state.position)
+        found.covered[shard] = max(position, state.position)
     return found
 
 

@@ -32,7 +32,7 @@ class TokenUseTracker:
         for token_id in [each for each in self._last if each not in tokens]:
             del self._last[token_id]
 
-    def told(self, connected: Mapping[str, list[bytes]]) -> native_pb2.AccessResponse:
+    def report(self, connected: Mapping[str, list[bytes]]) -> native_pb2.AccessResponse:
         """Return each token's last use. `connected` maps token ids to connected sessions' ids."""
         now = self._wall_ms() // _MINUTE_MS
         response = native_pb2.AccessResponse(uses_minutes=max(0, now - self._began) + 1)

@@ -90,7 +90,7 @@ def test_a_token_needs_a_time_and_a_right() -> None:
         assert refused.value.fields["field"] == field
     done, asked = ask("tokens", "add", {"days": ["30"], "roles": ["reader"], "note": ["ci"]})
     assert done.secret == "ssg_abc_secret"
-    assert "ssg_" not in done.told
+    assert "ssg_" not in done.message
     assert asked.asked[0][2]["expires_at_ms"] == 1_000 + 30 * 86_400_000
 
 

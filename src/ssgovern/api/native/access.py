@@ -264,7 +264,7 @@ def _access(
     request = decode(native_pb2.AccessRequest, body)
     access = connection.host.access
     if request.question.uses:
-        response = access.uses.told(_connected(connection.host.registry.sessions))
+        response = access.uses.report(_connected(connection.host.registry.sessions))
         connection.reply(MessageType.ACCESS, request_id, response.SerializeToString())
         return
     if request.question.secrets:

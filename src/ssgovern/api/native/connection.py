@@ -475,18 +475,20 @@ class NativeConnection(FrameConnection):
 
     def reach(
         self,
-        asked: Sequence[model_pb2.ServiceKey] = (),
+        requested: Sequence[model_pb2.ServiceKey] = (),
         *,
         like: str = "",
         under: tuple[str, str] = ("", ""),
     ) -> Reach | None:
         """Return the services that the client may see in a multi-service query; None means all.
 
-        `asked` holds patterns from the request that narrow the result further. If `like` names a
-        group of a capability other than the registry, the client needs that capability's read
+        `requested` holds patterns from the request that narrow the result further. If `like` names
+        a group of a capability other than the registry, the client needs that capability's read
         right. See `Access.reach_like`.
         """
-        return self.host.access.reach_like(self.principal, like, checks.reach(asked), under=under)
+        return self.host.access.reach_like(
+            self.principal, like, checks.reach(requested), under=under
+        )
 
     @property
     def is_node(self) -> bool:

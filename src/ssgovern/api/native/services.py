@@ -96,7 +96,7 @@ def changes_of(
     return raw_pb2.RawChangesResponse(
         told=[
             native_pb2.KnownShard(shard=shard, epoch=position.epoch, revision=position.revision)
-            for shard, position in found.told.items()
+            for shard, position in found.covered.items()
         ],
         whole=found.whole,
         services=[

@@ -87,14 +87,14 @@ class LeaseKeeper(RawClient):
         checker.may_register(key, name, lease.id)
         floor, sent = checker.floor(key), checker.world.now
         instance = model_pb2.Instance(id=name, host=self.plan.name, port=80, weight=100.0)
-        self.promises.asked(lease)
+        self.promises.on_request(lease)
         try:
             result = await self._registrar.register(key, instance, lease)
         except SsGovernError as error:
             self._excuse(error)
             return
         finally:
-            self.promises.asked(lease)
+            self.promises.on_request(lease)
         checker.is_committed(key, name, result.revision, floor, "registered")
         self.promises.promised(lease, sent)
         renewed_s = asyncio.get_running_loop().time()
@@ -136,10 +136,10 @@ class LeaseKeeper(RawClient):
         sent, losses = self.checker.world.now, self.checker.ledger.losses
         sent_s = asyncio.get_running_loop().time()
         for held in due:
-            self.promises.asked(held.lease)
+            self.promises.on_request(held.lease)
         outcomes = await self._renewer.renew_all([(held.key, held.lease) for held in due])
         for held, outcome in zip(due, outcomes, strict=True):
-            self.promises.asked(held.lease)
+            self.promises.on_request(held.lease)
             if held.lease.id not in self.held:
                 continue
             if isinstance(outcome, SsGovernError):

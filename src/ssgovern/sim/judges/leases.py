@@ -32,7 +32,7 @@ class Promises:
         self._last_request: dict[bytes, tuple[float, float]] = {}
         """The time of each lease's last request and its TTL in seconds, by lease id."""
 
-    def asked(self, lease: LeaseGrant) -> None:
+    def on_request(self, lease: LeaseGrant) -> None:
         """Record the present time as the lease's latest use, when a request starts or ends."""
         self._last_request[lease.id] = self._world.now, lease.ttl_ms / 1000.0
 
@@ -65,10 +65,10 @@ class Promises:
 
     def may_still_live(self, shard: ShardLedger, session_id: bytes, hold_s: float) -> bool:
         """Return whether it is too early to demand that an abandoned lease has expired."""
-        asked = self._last_request.get(session_id)
-        if asked is None:
+        last = self._last_request.get(session_id)
+        if last is None:
             return False
-        since, ttl_s = asked
+        since, ttl_s = last
         for entry in reversed(shard.entries):
             if entry.record.HasField("epoch_started"):
                 # A new primary gives the lease a full TTL again.

@@ -48,7 +48,7 @@ class AccessForm(NamedTuple):
 class FormResult(NamedTuple):
     """The result of an access change."""
 
-    told: str
+    message: str
     secret: str = ""
     """A generated token or password, shown only once."""
 

@@ -508,7 +508,7 @@ class Console:
             self._backend.runtime.random_bytes,
         )
         call.queries.forget_access()
-        return action_response(done.told, done.secret)
+        return action_response(done.message, done.secret)
 
     async def _password_form(self, call: ConsoleCall) -> Response:
         return html(call.renderer.page("password", user=user_of(call)))

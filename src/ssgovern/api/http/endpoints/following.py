@@ -111,7 +111,7 @@ class _LocalChanges:
 
     async def read(self, known: Known) -> ChangeBatch:
         found = read_changes(self._backend.registry, self._pattern, known, self._reach)
-        self.has_more = len(found.told) < len(known)
+        self.has_more = len(found.covered) < len(known)
         return found
 
     @asynccontextmanager
@@ -172,7 +172,7 @@ class _PrimaryChanges:
         self._was_current = is_current
         found = ChangeBatch({}, [], [])
         failed = await self._ask_nodes(known, found)
-        self._unread = {shard: None for shard in self._unread if shard not in found.told}
+        self._unread = {shard: None for shard in self._unread if shard not in found.covered}
         if not self._failing:
             self._behind_since_s = None
         elif self._behind_since_s is None:
@@ -257,7 +257,9 @@ def _size_of(found: ChangeBatch) -> int:
 
 
 def _add(found: ChangeBatch, answer: raw_pb2.RawChangesResponse) -> None:
-    found.told.update((ShardId(at.shard), LogPosition(at.epoch, at.revision)) for at in answer.told)
+    found.covered.update(
+        (ShardId(at.shard), LogPosition(at.epoch, at.revision)) for at in answer.told
+    )
     found.whole.extend(ShardId(shard) for shard in answer.whole)
     for encoded in answer.services:
         each = raw_pb2.RawDelta.FromString(encoded)
@@ -316,7 +318,7 @@ class _PatternReader:
         """Return new changes and advance the position. Raises if permissions have changed."""
         found = await self.source.read(self._known)
         check_reach(self._request, self._reach_then)
-        self._known |= found.told
+        self._known |= found.covered
         return found
 
 
@@ -354,7 +356,7 @@ async def follow(
     request.give_time(int(wait_s * 1000) + 2 * limits.HTTP_REQUEST_MS)
     source = reader.source
     found = await reader.read()
-    while source.is_behind and not found.told:
+    while source.is_behind and not found.covered:
         await asyncio.sleep(_PAUSE_S)
         found = await reader.read()
     if wait_s and not (found.services or found.whole):

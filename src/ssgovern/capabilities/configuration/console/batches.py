@@ -123,8 +123,10 @@ class Batches:
                 raise refused.error from None
             call.queries.forget(of_versions(each.key))
             proposed += not answer.version.version
-        told = "did_config_batch_proposed" if proposed else "did_config_batch"
-        return action_response(call.renderer.say(told, n=len(changes) - proposed, waiting=proposed))
+        text_key = "did_config_batch_proposed" if proposed else "did_config_batch"
+        return action_response(
+            call.renderer.say(text_key, n=len(changes) - proposed, waiting=proposed)
+        )
 
     async def _changes(
         self, call: ConsoleCall, form: Form, items: Sequence[Unpacked]

@@ -57,8 +57,8 @@ class _ItemFormat:
 
 def _present_in(change: TopicDelta) -> Iterator[bodies.ConfigChange]:
     """Yield an item's change as a response body, unless only its trial version changed."""
-    told = (pb.ConfigVersion.FromString(each) for each in change.upserted)
-    present = next((each for each in told if each.id == PRESENT), None)
+    versions = (pb.ConfigVersion.FromString(each) for each in change.upserted)
+    present = next((each for each in versions if each.id == PRESENT), None)
     if present is not None or not change.since or PRESENT in change.removed:
         yield _change_body(change.key, present)
 
@@ -160,8 +160,8 @@ async def _events(
                     await items.version_of(context.backend.gateway, key, number) if number else None
                 )
                 known = number
-                told = _change_body(topic_of(CONFIG, key), present)
-                yield event_bytes("item", told.model_dump(), str(known))
+                body = _change_body(topic_of(CONFIG, key), present)
+                yield event_bytes("item", body.model_dump(), str(known))
     except SsGovernError as error:
         # The HTTP status was already sent, so send the error as an event; the client reconnects.
         yield failure(error)
