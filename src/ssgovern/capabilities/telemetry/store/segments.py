@@ -8,8 +8,9 @@ range is tracked for each file.
 from __future__ import annotations
 
 import logging
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import chain
 from pathlib import Path
 from typing import Any, get_args
@@ -66,8 +67,8 @@ class RecordFile:
     path: Path
     first_us: int = 1 << 62
     last_us: int = 0
-    rows: int = 0
-    """The number of spans and logs."""
+    rows: Counter[str] = field(default_factory=Counter)
+    """The number of rows in the tables `spans` and `logs`."""
     traces: TraceFilter | None = None
     """Set by the first upkeep after the file was finished. Without it, searches scan the file."""
     needs_filter: bool = True
@@ -149,7 +150,7 @@ class DuckRecords:
         for table in ("spans", "logs"):
             sql = f"select min(time_us), max(time_us), count(*) from {table}"
             [(first_us, last_us, count)] = connection.execute(sql).fetchall()
-            file.rows += count
+            file.rows[table] = count
             if last_us is not None:
                 file.first_us = min(file.first_us, first_us)
                 file.last_us = max(file.last_us, last_us)
@@ -179,7 +180,8 @@ class DuckRecords:
             append_columns(connection, "spans", get_args(SpanRow), spans)
             append_columns(connection, "logs", get_args(LogRow), logs)
             connection.commit()
-            file.rows += sum(len(each.spans) + len(each.logs) for each in batches)
+            for batch in batches:
+                file.rows.update(spans=len(batch.spans), logs=len(batch.logs))
             self._emitters.update(emitters)
 
     def _begin_file(self, connection: Connection, now_s: int) -> None:
@@ -219,11 +221,11 @@ class DuckRecords:
 
     def _add_filter(self, file: RecordFile) -> None:
         """Load or build a finished file's filter. A failure only makes searches slower."""
-        file.traces = TraceFilter.load(file.filter_path, file.rows)
+        file.traces = TraceFilter.load(file.filter_path, file.rows.total())
         if file.traces is None:
             try:
                 with self.database.reading() as reader:
-                    file.traces = TraceFilter.build(reader, file.alias, file.rows)
+                    file.traces = TraceFilter.build(reader, file.alias, file.rows.total())
                 file.traces.save(file.filter_path)
             except (SsGovernError, OSError) as error:
                 log.warning("cannot write %s: %s", file.filter_path, error)
@@ -252,7 +254,7 @@ class DuckRecords:
             where.add("duration_us <= ?", round(query.max_ms * 1000))
         is_newest = query.order == "newest"
         found = self._read(
-            "* replace (''::blob as encoded) from {file}.spans",
+            "spans",
             scope,
             query,
             where,
@@ -260,12 +262,13 @@ class DuckRecords:
             if is_newest
             else ("duration_us desc", lambda row: -row[8]),
             limit,
+            columns="* replace (''::blob as encoded)",
         )
         return [StoredSpan(*each) for each in found]
 
     def trace(self, scope: QueryScope, trace_id: str, limit: int) -> list[StoredSpan]:
         order = "time_us", lambda row: row[0]
-        found = self._read("* from {file}.spans", scope, None, Conditions(), order, limit, trace_id)
+        found = self._read("spans", scope, None, Conditions(), order, limit, trace_id)
         return [StoredSpan(*each) for each in found]
 
     def search_logs(self, scope: QueryScope, query: LogsQuery, limit: int) -> list[StoredLog]:
@@ -276,7 +279,7 @@ class DuckRecords:
         if query.text:
             where.add("contains(lower(body), lower(?))", query.text)
         order = "time_us desc", lambda row: -row[0]
-        found = self._read("* from {file}.logs", scope, query, where, order, limit, query.trace_id)
+        found = self._read("logs", scope, query, where, order, limit, query.trace_id)
         return [StoredLog(*each) for each in found]
 
     def span_names(self, scope: QueryScope, service: str, limit: int) -> list[str]:
@@ -299,13 +302,14 @@ class DuckRecords:
 
     def _read(
         self,
-        source: str,
+        table: str,
         scope: QueryScope,
         query: RecordsQuery[Any] | None,
         where: Conditions,
         order: tuple[str, Callable[[Row], int]],
         limit: int,
         trace_id: str = "",
+        columns: str = "*",
     ) -> Iterator[tuple[Emitter, Row]]:
         """Yield the first `limit` rows across all files, each with its emitter.
 
@@ -328,9 +332,9 @@ class DuckRecords:
         files = self._files
         with self.database.reading() as reader:
             for file in reversed(files):
-                if file.last_us < since_us or file.first_us >= until_us:
+                if not file.rows[table] or file.last_us < since_us or file.first_us >= until_us:
                     continue
-                scans = [f"select {source.format(file=file.alias)} where {where}"]
+                scans = [f"select {columns} from {file.alias}.{table} where {where}"]
                 if trace and file.traces:
                     # DuckDB skips row groups for one range of `rowid`, but not for several.
                     scans = [
