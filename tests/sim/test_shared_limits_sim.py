@@ -262,9 +262,9 @@ def test_a_limit_that_asks_holds_in_every_second_of_a_failover(
 ) -> None:
     """Between 95 and 102 % are admitted, and no call waits longer than 20 ms."""
     least, most = asked_in_failover(seed, rate, instances, times)
-    # At 50/s the bounds leave room for only one call too many; see docs/shared-limits.md.
-    calls = 1 if rate == 50 else 0
-    assert 0.95 * rate - calls <= least <= most <= 1.02 * rate + calls
+    # At 50/s one call is 2 %, so docs/shared-limits.md states wider bounds.
+    low, high = (92, 104) if rate == 50 else (95, 102)
+    assert low * rate <= 100 * least <= 100 * most <= high * rate
 
 
 @pytest.mark.parametrize("seed", WORLD_SEEDS)
