@@ -55,7 +55,7 @@ class MoveAttempts:
         """The number of consecutive failed copies to each node."""
         self._copies_paused: dict[NodeId, float] = {}
         self._resigned: dict[ShardId, NodeId] = {}
-        """For each shard, a primary that has resigned unasked since the last `end_pauses` call."""
+        """The primaries that resigned on their own since the last `end_pauses` call, by shard."""
 
     # --- copies ----------------------------------------------------------------------------
 

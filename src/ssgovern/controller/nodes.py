@@ -216,11 +216,11 @@ def _check_identity(
 
 
 def add_fencing(draft: Draft, rules: Rules, fenced: Sequence[NodeId], why: str) -> None:
-    """Fence several nodes in one record.
+    """Fence several nodes at once, in one record.
 
-    A node stays eligible for promotion only if its removal leaves fewer than `min_in_sync` nodes in
-    sync. So if the nodes were fenced one by one, the nodes fenced first would lose their
-    eligibility.
+    Fencing them one by one would give a worse result. A fenced node stays eligible for promotion
+    only if its removal leaves fewer than `min_in_sync` nodes in sync, so the nodes that were fenced
+    first would lose their eligibility.
     """
     gone: Collection[NodeId] = frozenset(fenced)
     minimum = draft.state.settings.min_in_sync
@@ -296,7 +296,10 @@ def remove_exited_replicas(draft: Draft, soft: SoftState, rules: Rules) -> None:
 
 
 def mark_lost_nodes(draft: Draft, soft: SoftState, now_ms: float) -> None:
-    """Mark nodes as lost `lost_after_ms` after fencing, so their shards are copied elsewhere."""
+    """Mark nodes as lost once they have been fenced for `lost_after_ms`.
+
+    The shards of a lost node are then copied to other nodes.
+    """
     settings = draft.state.settings
     given_up = [
         node
@@ -326,9 +329,9 @@ def remove_emptied_nodes(draft: Draft) -> None:
 def decide_leave(state: ClusterState, node_id: NodeId) -> Decision:
     """Mark a node as leaving: its shards are moved away, then it is removed permanently.
 
-    A candidate keeps voting until then. The summary warns if an even number of candidates, or fewer
-    nodes than copies, would remain. Raises InvalidArgumentError if too few nodes would remain,
-    NotFoundError if the node is unknown.
+    A candidate keeps voting until it is removed. The summary warns if the number of remaining
+    candidates would be even, or if fewer nodes than `copies` would remain. Raises
+    InvalidArgumentError if too few nodes would remain, and NotFoundError if the node is unknown.
     """
     node = _known(state, node_id)
     if node.leaving:

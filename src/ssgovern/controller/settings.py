@@ -90,8 +90,8 @@ def decide_settings(state: ClusterState, settings: ClusterSettings) -> Decision:
     check_settings(settings)
     if settings == state.settings:
         return Decision((), "The settings are unchanged.")
-    # A shard that meets the new `min_in_sync` resumes committing. Its eligible nodes then fall
-    # behind, so they must lose their eligibility.
+    # A lower `min_in_sync` may let a stalled shard commit again. Its eligible nodes, which are
+    # outside the in-sync set, would miss the new entries, so they must stop being eligible.
     changed = tuple(
         (ShardId(shard), with_in_sync(row, row.in_sync, settings.min_in_sync))
         for shard, row in enumerate(state.rows)

@@ -62,7 +62,7 @@ class HealthCheck:
     kind: CheckKind = CheckKind.TTL
     target: str = ""
     interval_ms: int = 10_000
-    """The time between probes, or the time to live of a report."""
+    """The time between probes. For a TTL check, how long a reported result stays valid."""
     timeout_ms: int = 0
     method: str = ""
     headers: Mapping[str, str] = field(default_factory=lambda: _NO_HEADERS, repr=False)

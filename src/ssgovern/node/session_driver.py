@@ -40,7 +40,9 @@ class SessionDriver:
         self.on_tick: Callable[[float, float], None] = _ignore
         """Called with the time in seconds and the tick's delay in milliseconds."""
         self.remove_lost: Callable[[], object] = lambda: None
-        """Removes persistent instances whose process has been gone past the retention period."""
+        """Removes the persistent instances whose owner has been gone for the whole retention
+        period.
+        """
         self.is_removal_due: Callable[[], bool] = lambda: False
         """Whether `remove_lost` must run in this tick, ahead of its regular schedule."""
         self.stall_ms_max = 0.0

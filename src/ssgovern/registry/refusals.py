@@ -33,7 +33,8 @@ def refusal(
                 instance_id=entry.id,
             )
         )
-    # `if_revision` may match either the visible instance or the requester's own registration.
+    # An instance with several owners has one registration per owner. `if_revision` may match either
+    # the registration that readers see (`entry`) or the requester's own (`mine`).
     if if_revision and (mine is None or revision_in(mine) != if_revision):
         error = other_revision(entry, if_revision)
         if error is not None:

@@ -31,16 +31,20 @@ from ssgovern.replication.primary import Proposal
 from ssgovern.storage.format import ENTRY, LogEntry
 
 Run: TypeAlias = tuple[ShardId, int, int, int, Sequence[LogItem]]
-"""A tuple of shard, epoch, revision `after`, the primary's commit position, and entries.
+"""Consecutive entries of one shard: (shard, epoch, after, committed, entries).
 
-The entries follow revision `after`. They were all written in that epoch, and so was the entry at
-revision `after`. A run without entries only announces the commit position, and needs no
-acknowledgement.
+The entries follow revision `after`. They were all written in `epoch`, and so was the entry at
+revision `after`. `committed` is the primary's commit position. A run without entries only announces
+that position, and needs no acknowledgement.
 """
 ReceivedRun: TypeAlias = tuple[ShardId, int, int, int, list[LogEntry]]
 """A decoded `Run`. The same entry objects go to the shard's log and to the WAL."""
 Held: TypeAlias = tuple[ShardId, int, int, int]
-"""Shard, epoch, the revision that is durable at the replica, and the replica's row version."""
+"""A replica's acknowledgement of a run.
+
+The fields are the shard, the epoch, the last revision that is on the replica's disk, and the
+version of the shard's row in the replica's shard map.
+"""
 
 _RUN: Final = struct.Struct("<HHIQQ")
 _LENGTH: Final = struct.Struct("<I")
@@ -53,13 +57,13 @@ _ITEMS_MAX: Final = limits.REPLICATION_BATCH_MESSAGES_MAX
 
 
 def append_of(source: NodeId, run: Run) -> AppendEntries:
-    """Return the general form of a run."""
+    """Expand a compact run into a full `AppendEntries` message."""
     shard, epoch, after, committed, entries = run
     return AppendEntries(shard, source, epoch, LogPosition(epoch, after), entries, committed)
 
 
 def appended_of(source: NodeId, node_epoch: int, held: Held) -> Appended:
-    """Return the general form of an acknowledgement."""
+    """Expand the compact acknowledgement `held` into a full `Appended` message."""
     shard, epoch, revision, version = held
     return Appended(shard, source, node_epoch, epoch, revision, version)
 
@@ -84,7 +88,8 @@ def _run_limits() -> tuple[int, int, int, int, int, int]:
 def decode_runs(encoded: bytes) -> list[ReceivedRun]:
     """Decode concatenated runs. Raises RemoteProtocolError."""
     runs: list[ReceivedRun] = []
-    # Hot path: skips the named tuple's constructor, which is written in Python.
+    # For speed, entries are built with `tuple.__new__`. That skips the named tuple's constructor,
+    # which is written in Python.
     new, header_at, length_at = tuple.__new__, _RUN.unpack_from, _LENGTH.unpack_from
     header_bytes, length_bytes = _RUN.size, _LENGTH.size
     at, end = 0, len(encoded)

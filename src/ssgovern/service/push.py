@@ -253,7 +253,7 @@ class PushService:
                 key = lacking.pop()
                 known = subscriber.behind.pop(key)
                 if not subscriber.behind:
-                    # An emptied dict keeps its table until it is cleared.
+                    # Free the memory: a dict keeps its hash table after its last key is removed.
                     subscriber.behind.clear()
                 if (
                     self._suspended

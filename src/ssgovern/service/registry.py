@@ -84,9 +84,9 @@ class Followers(Protocol):
     """A consumer of shard changes that must be notified when a shard's state is replaced."""
 
     def suspend(self, state: ShardState, unsent: list[TopicChange]) -> None:
-        """Stop pushing a shard, whose state is being discarded, until `resume`.
+        """Stop pushing a shard's changes until `resume`, because its state is being discarded.
 
-        `unsent` holds its last changes, which have not been queued for pushing.
+        `unsent` holds the shard's last changes, which have not been queued for pushing.
         """
 
     def resume(self, state: ShardState) -> None:
@@ -262,7 +262,10 @@ class RegistryService:
         return self._proposer.propose(shard, record, waiter)
 
     def begin_streak(self, session: ServerSession) -> RegistrationStreak:
-        """Return the values that the C code needs to handle registrations without `register`."""
+        """Return the values that the C code needs to handle consecutive registrations.
+
+        The C code handles such a streak itself, without calling `register` for each request.
+        """
         return self, self._proposer, self._states, session.id, self._wall_ms(), self.placement.rules
 
     def admit_to_streak(self, session: ServerSession, shard: ShardId) -> None:
@@ -419,13 +422,13 @@ class RegistryService:
     ) -> int:
         """Propose a session's end in each shard where it may own instances.
 
-        Return the number of proposals. The session is removed from the table immediately, because
-        an instance that it registered after the end record would never expire. A new hello starts a
-        new session.
+        Returns the number of proposals. The session is removed from the session table immediately.
+        Otherwise it could register an instance after the end record, and that instance would never
+        expire. If the client sends another hello, it gets a new session.
 
-        Shards that have moved are left to their new primary. If a shard rejects writes now, the end
-        is queued for `retry_ends`. It is also queued if the session is large (it has many instances
-        in the shard) and too many instances of other large sessions are already being removed.
+        Shards that have moved are left to their new primary. In two cases the end is queued for
+        `retry_ends` instead: if the shard rejects writes now, or if the session has many instances
+        in the shard while too many instances of other such sessions are already being removed.
         """
         self.sessions.end(session)
         count = 0
@@ -470,12 +473,13 @@ class RegistryService:
     def retry_end(self, session_id: SessionId, shard: ShardId, now_ms: float) -> None:
         """Arrange another attempt to end a session, after the log rejected its end record.
 
-        Normally the session is put back in the table, to expire again later. If the client has
-        reconnected meanwhile, a new end record is queued instead, to remove the client's old
+        Normally the session is put back in the session table, to expire again later. If the client
+        has reconnected meanwhile, a new end record is queued instead, to remove the client's old
         instances.
 
-        The client has no newer instances in the shard that this record could remove, because the
-        log also rejected every write that was proposed after the first end record.
+        The new record cannot remove instances that the client registered after reconnecting. There
+        are none in this shard, because the log also rejected every write that was proposed after
+        the first end record.
         """
         session = self.sessions.find(session_id)
         if session is not None and not session.ended:
@@ -491,8 +495,9 @@ class RegistryService:
     ) -> native_pb2.ClaimResponse:
         """Take over a session whose instances were registered at an earlier primary.
 
-        Returns the claimed instances that are missing, which the client then registers again. An
-        instance is missing if it is absent, owned by another session or about to be removed.
+        The request lists the instances that the client believes it has. The response names those
+        that are absent, owned by another session or about to be removed. The client then registers
+        them again.
         """
         checks.claimed(request)
         claims = [(checks.service_key(each.service), each) for each in request.claimed]
@@ -524,7 +529,10 @@ class RegistryService:
         return response
 
     def _may_end(self, session_id: SessionId, shard: ShardId, reason: log_pb2.SessionEnd) -> bool:
-        """Whether a session end can be proposed now. If not, queue it, unless the shard moved."""
+        """Whether a session's end can be proposed in a shard now.
+
+        If it cannot, the end is queued for later, unless the shard has moved to another node.
+        """
         try:
             self.placement.check_write(shard)
         except ShardMovedError:
@@ -615,9 +623,8 @@ class RegistryService:
                 lease_ms = state.lease_ms(session_id)
                 session = table.find(session_id)
                 if session is not None and session.ended:
-                    # The session ended before this node acquired the current shard. Queue its end
-                    # in the shards that this node already led, and open a new session for the
-                    # current shard.
+                    # The session ended before this node became primary of `shard`. Queue its end in
+                    # the shards that this node led before, and open a new session for `shard`.
                     for other in shards_of(session.shards):
                         self._pending_ends.add(session_id, other, log_pb2.SESSION_END_EXPIRED)
                     table.end(session)

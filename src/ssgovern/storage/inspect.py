@@ -21,7 +21,7 @@ class LogEnding(Enum):
 
     CLEAN = "clean"
     TORN = "torn"
-    """The log ends in invalid bytes that were never known durable. Recovery truncates them."""
+    """The log ends in invalid bytes that were never confirmed as synced. Recovery cuts them off."""
     CORRUPT = "corrupt"
     """Durable bytes are damaged. Recovery fails."""
 

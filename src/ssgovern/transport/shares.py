@@ -40,7 +40,7 @@ class Shares(Generic[K]):
         return self._of[client] < limits.SHARE_TIMES_LEFT * (self.room + spare - self._taken)
 
     def is_fair(self, client: K, room: int) -> bool:
-        """Repeat the `may_acquire` test for a client's latest slot, with a capacity of `room`."""
+        """Whether a client's latest slot would still be granted if the capacity were `room`."""
         return self._of[client] - 1 < limits.SHARE_TIMES_LEFT * (room - self._taken + 1)
 
     def check(self, client: K, what: str) -> None:

@@ -1,8 +1,8 @@
 """Encode and decode the bodies of shard log entries. Pure.
 
-Most entries are registrations, so for speed a registration is held in a plain Python class instead
-of a protobuf message. The entries of other capabilities also have a plain class, which only the
-proposing node uses. All other records are protobuf messages.
+Most records are protobuf messages. There are two exceptions. Registrations are the most frequent
+entries, so for speed they use a plain Python class. Entries of other capabilities also use a plain
+class, but only on the node that proposes them.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ RULES = 2
 RULES_WITH_CHECKS = 2
 """The first version of the rules that supports health checks.
 
-Checks in entries of an older version are ignored, because no node validated them: to those nodes
-they were unknown protobuf fields.
+Checks are ignored in entries of an older version. The nodes that wrote such entries saw the checks
+as unknown protobuf fields, and so never validated them.
 """
 CHECKS_TAG_BYTE = 0x9A
 """The first byte of the protobuf tag of `Instance.checks`.

@@ -95,7 +95,7 @@ class ChangeClock:
         self._last = 0
 
     def now(self) -> int:
-        """Return a number for a response, no lower than any change number so far."""
+        """Return the number to put in a response. It is at least that of every change so far."""
         self._last = max(self._last, self._wall_ms())
         return self._last
 
@@ -138,7 +138,7 @@ class Followed:
         return bool(self.listeners or self._waiters)
 
     def copy_of(self, key: ServiceKey) -> ServiceCopy:
-        """Return the copy of a service within the target; empty if the service does not exist."""
+        """Return the copy of one of the subscribed services; it is empty if there is none."""
         found = self.watch.views.get(key)
         return ServiceCopy(key) if found is None else cast("ServiceCopy", found)
 
@@ -182,7 +182,7 @@ class Catalogue:
         self._loop = asyncio.get_running_loop()
         self._watches: Watches | None = None
         self._followed: OrderedDict[Target, Followed] = OrderedDict()
-        """The least recently used comes first."""
+        """The subscriptions, with the least recently used first."""
         self._written: OrderedDict[ServiceKey, tuple[int, float]] = OrderedDict()
         """For each service recently written through this node: (revision, deadline).
 
@@ -202,7 +202,11 @@ class Catalogue:
         return self.peek(key) or (await self.follow(key)).copy_of(key)
 
     def peek(self, key: ServiceKey) -> ServiceCopy | None:
-        """Return a service's list, or None if it is not loaded or lacks a recent write."""
+        """Return the local copy of a service, without waiting.
+
+        Returns None if the copy is not loaded, or does not yet show a recent write through this
+        node.
+        """
         found = self._followed.get(key) or self._followed.get(Pattern(key.namespace, key.group, ""))
         if found is None or not found.watch.is_loaded or found.watch.error is not None:
             return None
@@ -235,7 +239,7 @@ class Catalogue:
     # --- reading one's own writes ----------------------------------------------------------
 
     def note_write(self, key: ServiceKey, revision: int) -> None:
-        """Make the next reads of a service wait for a revision that changed it."""
+        """Record a write to a service, so that the next reads wait until they see `revision`."""
         written, now_s = self._written, self._loop.time()
         before, _ = written.pop(key, (0, 0.0))
         written[key] = max(before, revision), now_s + limits.FOREIGN_OWN_WRITE_MS / 1000.0

@@ -32,7 +32,7 @@ from ssgovern.wire.pb import model_pb2, native_pb2
 class Lifetime(NamedTuple):
     """What happens to an instance whose client is silent. Times count from the last renewal.
 
-    With neither time, the instance has no lease and stays until it is deregistered.
+    If both times are 0, the instance has no lease and stays until it is deregistered.
     """
 
     unhealthy_after_ms: int = 0
@@ -47,7 +47,7 @@ class LeaseName(NamedTuple):
     key: ServiceKey
     id: str
     holder: str = ""
-    """Distinguishes several owners of one instance, such as connections."""
+    """Identifies the owner, such as a connection, if an instance can have several owners."""
 
 
 class Keeper:

@@ -16,7 +16,7 @@ from ssgovern.transport.worker_queue import WorkerQueue
 
 
 class Offloader:
-    """The worker, gateway and task group of one native server."""
+    """Holds what a native server needs for slow requests: a worker, a gateway and a task group."""
 
     def __init__(self, runtime: Runtime, gateway: Gateway | None = None) -> None:
         self.worker_queue = WorkerQueue(runtime)
@@ -26,7 +26,7 @@ class Offloader:
 
     @property
     def gateway(self) -> Gateway:
-        """The client for other nodes. Raises UnavailableError."""
+        """The client for querying other nodes. Raises UnavailableError if this node has none."""
         if self._gateway is None:
             raise UnavailableError("this node has no gateway to other nodes")
         return self._gateway

@@ -16,7 +16,7 @@ from ssgovern.wire.handmade import varint
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 _TEXT_THEN_CONTENT = b"\x1a\x04text\x22"
-"""The encoded field `type`, and the tag of `content`."""
+"""The bytes found in a request whose `type` is "text" and is followed by `content`."""
 
 PlainText = tuple[str, str, str, bytes]
 """An item's namespace, group and name, and its content."""

@@ -1,4 +1,4 @@
-"""Shows an instance of any protocol in Consul's documents. Pure.
+"""Converts an instance to the JSON of Consul's API, whichever protocol registered it. Pure.
 
 Invariant: an instance that is down, unhealthy or out of service has a critical check.
 """
@@ -35,7 +35,10 @@ Json: TypeAlias = dict[str, Any]
 
 PROTOCOL = "consul"
 REASON = "maintenance.reason"
-"""The metadata key of the reason for maintenance. Consul's own keys cannot contain a dot."""
+"""The metadata key that stores why an instance is in maintenance.
+
+It cannot collide with a client's keys, because Consul does not allow dots in them.
+"""
 NODE_CHECK = "serfHealth"
 _STATUS_NAMES = {state: name for name, state in STATES.items()}
 _TYPES = {
@@ -111,7 +114,10 @@ def _check_document(node: str, check_id: str, notes: CheckNotes, type_: str) -> 
 
 
 class ConsulEntry:
-    """One version of an instance. Its documents are built on first use and must not be changed."""
+    """One version of an instance, in the forms in which Consul's API shows it.
+
+    Each JSON document is built on first use. Callers must not change the documents.
+    """
 
     def __init__(self, service: str, instance: model_pb2.Instance, datacenter: str) -> None:
         self.service = service
@@ -241,7 +247,7 @@ class ConsulEntry:
         }
 
     def of_health(self) -> Json:
-        """Return an element of `health/service`."""
+        """Return this instance as one element of the response to `health/service`."""
         checks = [node_check(self.extras.node), *self.checks]
         return {"Node": self.node, "Service": self.of_node(), "Checks": checks}
 
@@ -250,7 +256,7 @@ class ConsulEntry:
         return json_bytes(self.of_health())
 
     def of_catalog(self) -> Json:
-        """Return an element of `catalog/service`."""
+        """Return this instance as one element of the response to `catalog/service`."""
         node, own = self.node, self.of_agent
         return {
             **{name: node[name] for name in ("ID", "Node", "Address", "Datacenter")},

@@ -27,7 +27,10 @@ from ssgovern.wire.pb import configuration_pb2 as pb
 
 
 class KeyCopy:
-    """The present version of each key, as followers receive it: long values are left out."""
+    """This node's copy of the current version of each key.
+
+    It is filled by a subscription, and subscriptions do not deliver long values.
+    """
 
     def __init__(self, gateway: Gateway, clock: ChangeClock, topics: Pattern) -> None:
         self._gateway = gateway
@@ -36,9 +39,10 @@ class KeyCopy:
         self._watch: Watch | None = None
         self.versions: dict[str, pb.ConfigVersion] = {}
         self.held: dict[str, str] = {}
-        """The session of each locked key."""
+        """For each locked key, the session that holds the lock."""
         self._changed_at: OrderedDict[str, int] = OrderedDict()
-        """The clock number of each key's last change, oldest first."""
+        """For each key, the `ChangeClock` number of its last change. The oldest change comes first.
+        """
         self._forgotten_at = 0
         """Changes up to this clock number may be missing from `_changed_at`."""
         self._waiters: dict[tuple[str, bool], dict[asyncio.Future[None], None]] = {}
@@ -72,7 +76,10 @@ class KeyCopy:
         self._forgotten_at = self._clock.tick()
 
     def has_changed(self, key: str, since: int, *, is_prefix: bool) -> bool:
-        """Whether a key, or one with this prefix, may have changed after a clock number."""
+        """Whether `key` may have changed after the `ChangeClock` number `since`.
+
+        With `is_prefix`, consider every key that starts with `key`.
+        """
         if since < self._forgotten_at:
             return True
         if not is_prefix:
@@ -117,8 +124,8 @@ class KeyCopy:
     def _wake(self, name: tuple[str, bool]) -> None:
         waiters = list(self._waiters.get(name, ()))
         if len(waiters) > limits.CONSUL_WOKEN_AT_ONCE_MAX:
-            # Wake one query now and the rest after a delay. The first query usually answers the
-            # others through `EqualQueries`, so they need not read at all.
+            # Wake one query now and the rest after a delay. `EqualQueries` usually passes the first
+            # query's response on to the others, so they need not read at all.
             delay_s = limits.CONSUL_HEAD_START_MS / 1000.0
             asyncio.get_running_loop().call_later(delay_s, _resume, waiters[1:])
             del waiters[1:]

@@ -16,7 +16,10 @@ _ALIVE = 1
 
 
 class StatusRoutes:
-    """Consul's leader is our controller, and its peers are our candidates."""
+    """Answers Consul's status and agent queries.
+
+    Our controller is reported as Consul's leader, and our candidates as its peers.
+    """
 
     def __init__(self, context: ProtocolContext, settings: ConsulSettings) -> None:
         self._context = context

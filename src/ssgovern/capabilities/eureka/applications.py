@@ -1,7 +1,8 @@
 """One namespace as Eureka clients see it: applications, their hash, and recent changes. Pure.
 
-Invariant: every response is rendered from one state, so the hash in a delta is always correct: a
-client gets that hash if it applies the delta to any list fetched within the delta window.
+Invariant: the hash in a delta is always correct, because every response is rendered from one state.
+A client that applies the delta to any list fetched within `DELTA_WINDOW_MS` will compute the same
+hash.
 """
 
 from __future__ import annotations

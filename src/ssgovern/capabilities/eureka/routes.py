@@ -155,7 +155,7 @@ class EurekaRoutes:
         if listed.extras is None or not (dirty.isascii() and dirty.isdigit() and len(dirty) < 20):
             dirty = "0"
         known_ms = 0 if listed.extras is None else listed.extras.dirty_ms
-        # If the registration had no timestamp, there is nothing to compare with.
+        # `known_ms` is 0 if the stored registration has no timestamp; then nothing is compared.
         if 0 < known_ms < int(dirty):
             raise NotFoundError("the client has a newer registration")
         return Response()
@@ -229,7 +229,8 @@ class EurekaRoutes:
         """
         access, principal = self._context.access, call.caller.principal
         reach = access.reach(principal, action)
-        # Reject early, or arbitrary namespace names could exhaust the node's subscriptions.
+        # Reject the request before it subscribes to the namespace. Otherwise a caller without
+        # rights could exhaust the node's subscriptions by naming arbitrary namespaces.
         if reach is not None and not _groups_of(reach).matches(call.key("*")):
             access.check(principal, action, *call.key("*"))
         return reach

@@ -15,13 +15,13 @@ from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 
 @dataclass(frozen=True, slots=True)
 class OldItem:
-    """An item of the old registry, under the names that it has in ours."""
+    """An item read from the old registry. Its group and name are already translated to ours."""
 
     group: str
     name: str
     content: bytes = field(repr=False)
     type: str | None = None
-    """None: the type follows from the name."""
+    """The content type, or None to derive it from the item's name."""
     labels: Mapping[str, str] = field(default_factory=dict)
 
     @property
@@ -37,20 +37,27 @@ class ItemStep(Enum):
     CREATE = "create"
     UPDATE = "update"
     ADOPT = "adopt"
-    """Both sides are equal again: mark our version as a copy, so that later changes are copied."""
+    """The contents are equal, but our version is not marked as a copy.
+
+    Mark it, so that later changes in the old registry are copied.
+    """
     CONFLICT = "conflict"
 
 
 def comment_for(origin: str) -> str:
-    """Return the comment that marks a version as a copy.
+    """Return the comment that marks a version as copied from the old registry.
 
-    The mark is a comment because later versions do not inherit comments.
+    The mark is a comment because later versions do not inherit comments. A version that someone
+    else publishes afterwards therefore does not count as a copy.
     """
     return f"copied from {origin}"
 
 
 def step_for(old: OldItem, ours: ConfigVersion | None, origin: str, *, on_trial: bool) -> ItemStep:
-    """Compare an old item with our present version, which may be a deletion."""
+    """Decide what to do with an item of the old registry, given our current version of it.
+
+    `ours` is None if we never had the item. It may also be a version that records a deletion.
+    """
     if ours is None:
         return ItemStep.CREATE
     is_copy = ours.comment == comment_for(origin) and not ours.deleted and not on_trial

@@ -1,5 +1,6 @@
-"""Compares the items that a client listens to with the node's copies, for both ports.
+"""Finds out which of the items that a Nacos client listens to have changed.
 
+It compares the client's MD5s with the node's copies, for both the HTTP and the gRPC port.
 Invariant: an item that the client may not read never counts as changed, so the client can still
 follow its other items.
 """

@@ -47,8 +47,9 @@ def is_installed() -> bool:
 def is_wanted(config: ServerConfig) -> bool:
     """Whether a node should run a collector.
 
-    With `start = "auto"`, only a node without seeds runs one. If a machine runs several node
-    `processes`, the first of them can be such a node.
+    With `start = "auto"`, a node runs one only if it has no seeds, the addresses of other nodes to
+    contact. If a machine runs several node `processes`, only the first of them can be without
+    seeds.
     """
     start: str = config.section("telemetry").start
     return start == "always" or (start == "auto" and not config.seeds)

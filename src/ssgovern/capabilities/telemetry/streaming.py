@@ -19,7 +19,7 @@ Document = dict[str, Any]
 _FIRST_SLICE_MS = 60_000
 _SLICE_FACTOR = 4
 _QUICK_S = 0.5
-"""A slice of time that is searched faster than this is followed by a longer one."""
+"""If searching one time slice takes less than this, the next slice is made longer."""
 
 
 def check_streamable(query: Mapping[str, Any]) -> None:
@@ -37,7 +37,7 @@ async def search_pages(
     since_ms: int,
     until_ms: int,
 ) -> AsyncGenerator[Document]:
-    """Yield all results of a search, as answers of which only the last has `more` false.
+    """Yield all results of a search, page by page. `more` is false only on the last page.
 
     `kind` is `logs` or `traces`. A page may be empty. Raises the errors of `ask`.
     """
@@ -47,7 +47,7 @@ async def search_pages(
     shown: OrderedDict[object, None] = OrderedDict()
     while until_ms > since_ms:
         start_ms, began_s = max(since_ms, until_ms - slice_ms), clock()
-        # Fewer than 11 digits would be read as seconds.
+        # Pad the times with zeros: a number with fewer than 11 digits would be read as seconds.
         scope = {"since": f"{start_ms:013}", "until": f"{until_ms:013}", "limit": limit}
         try:
             page = await ask({**query, **scope})
@@ -63,7 +63,8 @@ async def search_pages(
             continue
         next_ms = page["next_until_ms"] if page["more"] else start_ms
         if next_ms >= until_ms:
-            # A range cannot be narrower than this millisecond, so the rest of it is out of reach.
+            # One millisecond has more results than fit on a page. A time range cannot be split any
+            # further, so skip the remaining results of that millisecond and report them missing.
             next_ms = until_ms - 1
             reason = f"the millisecond {next_ms} has more results than a page of {limit}"
             page["missing"].append({"id": "search", "reason": f"{reason}: narrow the search"})
@@ -75,7 +76,11 @@ async def search_pages(
 
 
 def _is_new(result: Document, shown: OrderedDict[object, None]) -> bool:
-    """Remember a result. Pages overlap by a millisecond, and a trace may have spans in several."""
+    """Return whether a result is seen for the first time, and record it in `shown`.
+
+    Results can repeat because pages overlap by a millisecond, and because the spans of one trace
+    may fall on several pages.
+    """
     key = (result["time_us"], result["id"]) if "id" in result else result["trace_id"]
     is_new = key not in shown
     shown[key] = None

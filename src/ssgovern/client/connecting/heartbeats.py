@@ -22,7 +22,7 @@ from enum import Enum
 from ssgovern.wire.pb import native_pb2
 
 SILENT_BEATS_MAX = 2
-"""Consecutive requests without any message from the node before the connection is dropped."""
+"""The connection is dropped once the node has sent nothing during this many requests in a row."""
 _BEATS_PER_REQUEST_MAX = 5
 _INTERVAL_MS_MIN = 10
 _ACKNOWLEDGEMENT_S = 0.5
@@ -66,10 +66,17 @@ class HeartbeatSchedule:
         # keepalive probe, its acknowledgement and one request must fit into that time.
         room_s = hello.session_ttl_ms / 1000.0 - 2 * self.interval_s - _ACKNOWLEDGEMENT_S
         self.keepalive_s = max(0, min(math.ceil(2 * self.interval_s), math.floor(room_s)))
-        """The idle time before a keepalive probe. With 0, the connection must never be quiet."""
+        """The idle time after which TCP sends a keepalive probe.
+
+        It is 0 if the time to live leaves no room for a probe. The connection must then never be
+        quiet.
+        """
         self._one_way_left = 0
         self._quiet_until_s: float | None = None
-        """When the next request is due on a quiet connection; minus infinity after `probe`."""
+        """When the next request is due, or None if the connection is not quiet.
+
+        `probe` sets it to minus infinity, which makes the request due at once.
+        """
         self.silent = 0
         """Consecutive requests during which the node sent nothing."""
 
@@ -78,11 +85,14 @@ class HeartbeatSchedule:
 
     @property
     def is_silent(self) -> bool:
-        """Whether the connection must be dropped."""
+        """Whether the node has been silent for so long that the connection must be dropped."""
         return self.silent >= SILENT_BEATS_MAX
 
     def next_beat(self, now_s: float, *, only_follows: bool, last_packet_s: float = 0.0) -> Beat:
-        """Return the beat to send now. Report a request's outcome before the next call."""
+        """Return the kind of heartbeat to send now.
+
+        If the result is a request, call `on_response` or `on_timeout` before calling this again.
+        """
         if self._until_overdue_s(last_packet_s) <= 0.0:
             self.probe()
         if self._quiet_until_s is not None:

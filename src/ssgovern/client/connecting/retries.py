@@ -16,7 +16,10 @@ from ssgovern.runtime import Rng
 FIRST_S = 0.02
 MOST_S = 2.0
 MAP_WAIT_MAX_S = 0.5
-"""The longest pause while waiting for a new primary without a map change."""
+"""The longest pause between attempts while a call waits for a new primary.
+
+A change of the shard map ends the pause sooner.
+"""
 
 
 class RetrySchedule:
@@ -25,7 +28,10 @@ class RetrySchedule:
     __slots__ = ("_backoff", "_deadline", "_map_changed", "_next_change", "_rng")
 
     def __init__(self, map_changed: Callable[[], asyncio.Event], rng: Rng, deadline: float) -> None:
-        """`map_changed` returns the event set by the next map change; `deadline` is loop time."""
+        """Start the schedule of a call that must end by `deadline`, in event loop time.
+
+        `map_changed` returns an event that is set when the shard map next changes.
+        """
         self._map_changed = map_changed
         self._rng = rng
         self._deadline = deadline

@@ -90,7 +90,10 @@ class AccessAdministration:
         return merged_uses(answers, is_whole=not failed)
 
     async def secrets(self) -> dict[int, native_pb2.AcceptedSecrets]:
-        """Return the cluster secrets that each node accepts; omit failed and older nodes."""
+        """Return the cluster secrets that each node accepts.
+
+        Nodes that fail to answer, or that run a release without this query, are left out.
+        """
         deadline = asyncio.get_running_loop().time() + _TIMEOUT_S
         request = native_pb2.AccessRequest(question=native_pb2.AccessQuestion(secrets=True))
         answers, _ = await ask_all(

@@ -18,7 +18,7 @@ from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
 
 COMMAND_TIMEOUT_S = 15.0
-"""Long enough for a controller election and a commit to the metadata log."""
+"""The default timeout of a command. It allows for a controller election and a metadata commit."""
 _SETTINGS = frozenset(native_pb2.ChangeSettings.DESCRIPTOR.fields_by_name)
 
 

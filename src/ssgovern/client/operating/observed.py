@@ -32,7 +32,8 @@ class EventKind(StrEnum):
     IN_SERVICE = "in_service"
     CLUSTER = "cluster"
     MISSED = "missed"
-    """Stands for evicted events, or for a kind that this version does not know."""
+    """A placeholder for events that the node no longer keeps, or for an event of an unknown kind.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -244,7 +245,10 @@ class EventFilter:
         )
 
     def matches(self, event: Event) -> bool:
-        """Return whether an event passes. Needed because older nodes ignore the filter."""
+        """Return whether an event passes this filter.
+
+        The client must apply the filter too, because older nodes ignore it.
+        """
         text = self.text.casefold()
         service = event.key.service.casefold() if event.key is not None else ""
         return (
@@ -264,7 +268,10 @@ class SeenEvents:
         self._places: dict[int, tuple[LogPosition, dict[tuple[object, ...], None]]] = {}
 
     def record(self, event: Event) -> bool:
-        """Record an event; return whether it is new. Nodes send a shard's events in log order."""
+        """Record an event, and return whether it is new.
+
+        This relies on nodes sending the events of each shard in log order.
+        """
         place = -1 if event.is_cluster else event.shard
         # One log entry may yield several events, such as the end of a session with many instances.
         which = (event.reason,) if event.is_cluster else (event.key, event.instance_id)

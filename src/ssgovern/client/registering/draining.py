@@ -25,7 +25,7 @@ from ssgovern.model import (
 from ssgovern.wire.pb import model_pb2, native_pb2
 
 REMOVALS_MAX = 3
-"""The most attempts to remove an instance that keeps changing; it then stays registered."""
+"""How often a drain tries to remove an instance that keeps changing, before it gives up."""
 
 
 class DrainSteps(NamedTuple):
@@ -35,7 +35,7 @@ class DrainSteps(NamedTuple):
     wait: Callable[[LogPosition], Awaitable[Delivery]]
     """Waits until subscribers have applied a position, or time is up."""
     remove: Callable[[int], Awaitable[native_pb2.DeregisterResponse | None]]
-    """Removes the instance if it still has the given revision; returns None if it is kept."""
+    """Removes the instance if it is still at the given revision; otherwise returns None."""
     read: Callable[[], Awaitable[Instance | None]]
     """Reads the instance from its primary."""
 

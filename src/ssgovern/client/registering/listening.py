@@ -14,12 +14,13 @@ from ssgovern.model.hosts import is_loopback
 
 
 def listening_at(place: int | str) -> str | None:
-    """Return the address at which this process listens on a port, or the path of a Unix socket.
+    """Check whether this process listens at `place`, which is a port or a Unix socket's path.
 
-    Return None if the process does not listen there, or not yet.
+    Returns the host to which the port is bound, or the socket's path. Returns None if the process
+    does not listen there, or not yet.
     """
     for name in os.listdir("/dev/fd"):
-        # A socket may be closed meanwhile, and some have no address.
+        # Skip descriptors that were closed since the listing, and sockets that have no address.
         with suppress(OSError):
             if not stat.S_ISSOCK(os.fstat(int(name)).st_mode):
                 continue
@@ -35,7 +36,10 @@ def listening_at(place: int | str) -> str | None:
 
 
 def is_reached(host: str, address: str) -> bool:
-    """Return whether connections to `host` reach a server that is bound to `address`."""
+    """Return whether connections to `host` can reach a server that is bound to `address`.
+
+    They cannot if the server is bound to loopback and `host` is not a loopback address.
+    """
     return is_loopback(host) or not is_loopback(address)
 
 

@@ -139,10 +139,10 @@ class OwnHost:
             self._left[key, name] = None
 
     def _leave_tried(self, key: ServiceKey, name: str, id_: str) -> None:
-        """Schedule the removal of the instance that an unacknowledged move may have registered.
+        """Clean up after a move of the instance `name` that was sent but never acknowledged.
 
-        That instance is not removed if its id is still in use, as the old id `name` or the new id
-        `id_`.
+        The move may have registered an instance under a new id, so schedule the removal of that id.
+        Skip the removal if the id is still in use, which means that it equals `name` or `id_`.
         """
         tried = self._tried.pop((key, name), name)
         if tried not in (name, id_):

@@ -137,7 +137,10 @@ class Registration:
 
     @property
     def is_registered(self) -> bool:
-        """Whether a node has accepted `instance`. Until then it may lack host and id."""
+        """Whether a node has accepted the registration.
+
+        Until then, `instance` may have no host and no id.
+        """
         return self._pending is None or (self._pending.has_ended and self.error is None)
 
     @property
@@ -324,7 +327,7 @@ class Pending:
             raise self.error
 
     async def cancel(self) -> None:
-        """Send no more requests; an earlier one may have registered the instance."""
+        """Stop trying to register. A request that was already sent may still have succeeded."""
         if self._task is not None and not self.has_ended:
             self._task.cancel()
             await self._ended.wait()

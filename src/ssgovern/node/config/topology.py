@@ -13,7 +13,7 @@ from ssgovern.model.hosts import Address, is_any, is_loopback
 __all__ = ["Address", "is_any", "is_loopback"]
 
 CANDIDATE_COUNTS = (1, 3, 5)
-"""The allowed numbers of voters. An even number tolerates no more failures than one fewer."""
+"""The allowed numbers of voters. They are odd, because 4 tolerate no more failures than 3."""
 
 
 class CandidateAddress(NamedTuple):
@@ -26,7 +26,7 @@ class CandidateAddress(NamedTuple):
 def parse_address(text: str) -> Address:
     """Parse `host`, `host:port` or `[IPv6]:port`."""
     if not text.isascii():
-        # The likely cause is a full-width comma or a typographic quote.
+        # The likely cause is that the user typed a full-width comma or a typographic quote.
         raise ValueError("only letters, digits and signs of ASCII are allowed")
     if text.count(":") > 1 and "[" not in text and "://" not in text:
         raise ValueError("an IPv6 address has brackets: [IPv6]:port")

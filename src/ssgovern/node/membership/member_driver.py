@@ -3,10 +3,12 @@
 Finds the controller through local Raft, metadata pushes, redirects or the seeds; registers until it
 gets a session; then sends a heartbeat every half second.
 
-This node measures its lease from just before it sent the heartbeat that was answered with the
-lease. So the lease never ends later on this node than the controller assumes, however long the
-messages take. Heartbeats run concurrently, so that one unanswered heartbeat does not block the next
-ones until the lease expires.
+The controller grants the lease in its response to a heartbeat. This node counts the lease from the
+moment just before it sent that heartbeat. So the lease never ends later on this node than the
+controller assumes, however long the messages take.
+
+Heartbeats run concurrently, so that one unanswered heartbeat does not block the next ones until the
+lease expires.
 """
 
 from __future__ import annotations
@@ -313,7 +315,10 @@ class MemberDriver:
         return encode(request)
 
     def _unreported(self) -> dict[ShardId, LogPosition]:
-        """Return the log tails not yet reported to the controller, as many as fit a heartbeat."""
+        """Return the shards' last log positions that the controller has not been told yet.
+
+        The result is limited to as many as fit into one heartbeat.
+        """
         if self._reported_term != self._metadata.term:
             self._reported_term, self._reported = self._metadata.term, {}
         self._known.update(self._positions())
@@ -374,8 +379,8 @@ class MemberDriver:
             await self._behind.wait()
             self._behind.clear()
             if self._leader():
-                # The Raft leader will send the missing entries, so there is no need to fetch them.
-                # A former candidate no longer knows a Raft leader, so it does fetch them, below.
+                # The local Raft knows a leader, which will send the missing entries. A node that
+                # has stopped being a candidate knows no Raft leader, so it fetches them below.
                 continue
             after = self._metadata.index
             body = encode(peer_pb2.MetadataFetchRequest(after=after))
@@ -467,7 +472,11 @@ class MemberDriver:
         return None
 
     def _can_ask(self, target: _Target) -> bool:
-        """Whether a target can be contacted now. If not, a redirect may supply its address."""
+        """Whether this node can contact a target now.
+
+        A target is out of reach if its address is unknown and no link to it is open. A later
+        redirect may supply the address.
+        """
         return bool(target.address) or target.node == self._me or self._links.is_open(target.node)
 
     def _targets(self) -> list[_Target]:

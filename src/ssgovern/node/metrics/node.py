@@ -223,7 +223,7 @@ class ProcessMetrics:
     def __call__(self) -> Families:
         """Yield the metric families.
 
-        File descriptors are never listed, because listing 100,000 would stall the event loop.
+        This never lists the open file descriptors: with 100,000, that would stall the event loop.
         """
         used = resource.getrusage(resource.RUSAGE_SELF)
         cpu_s = used.ru_utime + used.ru_stime

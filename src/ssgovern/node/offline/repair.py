@@ -83,8 +83,9 @@ async def repair(
 ) -> Repaired:
     """Repair the log and the snapshots of a data directory, and a candidate's metadata.
 
-    Raises ConfigError if a single node lost data and `accept_loss` is false, DiskFullError (nothing
-    was changed), StorageFailedError (run the repair again).
+    Raises ConfigError if a single node lost data and `accept_loss` is false. May also raise
+    DiskFullError, after which nothing has changed, or StorageFailedError, after which the repair
+    must be run again.
     """
     root = open_disk(data_dir)
     identity = identities.read(root)
@@ -129,9 +130,10 @@ async def repair(
 
 
 async def finish_repair(open_disk: OpenDisk, data_dir: str) -> str:
-    """Execute `repair.json`, idempotently; return the folder of the removed files.
+    """Carry out the repair that is planned in `repair.json`. Repeating this is safe.
 
-    Raises CorruptionError if it cannot be understood, StorageFailedError.
+    Returns the folder that holds the removed files. Raises CorruptionError if the plan cannot be
+    understood, and StorageFailedError if the disk fails.
     """
     root = open_disk(data_dir)
     journal = markers.read_marker(root, markers.REPAIRING)

@@ -119,7 +119,9 @@ class ShardHost:
         self.receiving = True
         """Whether peers' messages are accepted. False at shutdown, so that the log can drain."""
         self._rows_revisited = False
-        """Whether all roles were rechecked once the metadata listed this node's new session."""
+        """Whether the roles of all shards have been rechecked since the metadata first listed this
+        node's current session.
+        """
         self.promotions = 0
 
     async def run(self) -> None:
@@ -365,10 +367,10 @@ class ShardHost:
         )
 
     def _follow_settings(self) -> None:
-        # Apply the new settings before the new rows. When an in-sync set shrinks below the new
-        # `min_in_sync`, the controller assumes that the primary has stopped committing, and
-        # therefore that the removed node still has every committed entry. Under its old settings,
-        # the primary might keep committing.
+        # New settings must be applied before new rows of the shard map. When an in-sync set shrinks
+        # below the new `min_in_sync`, the controller assumes that the primary has stopped
+        # committing. It concludes that the removed node still has every committed entry. A primary
+        # that still used the old settings might keep committing, and make that false.
         settings = self._settings()
         if settings != self._in_force:
             self._in_force = settings
@@ -389,8 +391,8 @@ class ShardHost:
         mine = self.shards.metadata_is_current
         self._applier.maybe_settle(hosted)
         if self._node not in row.holders:
-            # Stale metadata may date from before the shard moved to this node. So delete a
-            # replica's data only once the metadata contains this node's current session.
+            # Stale metadata may predate the move of the shard to this node. So delete a replica's
+            # data only if the metadata is current, which means that it lists this node's session.
             if mine or hosted.primary is not None:
                 self._leave(hosted)
         elif hosted.primary is not None:
@@ -416,7 +418,8 @@ class ShardHost:
 
     def _end_switch(self, hosted: HostedShard, finish: Callable[[HostedShard], None]) -> None:
         if hosted.installing:
-            # The replica's remaining effects wait for the snapshot to be installed.
+            # Try again later, because the replica still has effects to perform once its snapshot is
+            # installed.
             self._loop.call_later(_INSTALL_POLL_S, self._begin_switch, hosted, finish)
             return
         hosted.switching = False

@@ -1,7 +1,7 @@
 """A client that sends requests directly to primaries and records each request and response.
 
-Its shard map may be stale, and it never retries or repairs, so the history contains exactly the
-nodes' responses.
+Its shard map may be stale. Unlike the SDK, it never retries a request or restores a lost
+registration, so its history contains exactly what the nodes answered.
 """
 
 from __future__ import annotations

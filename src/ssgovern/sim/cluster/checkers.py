@@ -217,8 +217,8 @@ class ClusterChecker(Claims):
             )
         newest = self.ledger.shards[shard].position.epoch
         if epoch <= newest and watch.may_lead:
-            # `may_lead` exempts a node without a lease from this check. Such a node may act on
-            # stale metadata, but can neither serve nor commit.
+            # Only a node that `may_lead` is checked. A node without a lease may act on stale
+            # metadata, which is harmless because it can neither serve nor commit.
             self.fail(f"P1: {incarnation} leads shard {shard} in epoch {epoch}, {newest} has begun")
         self.counts["primary began" if newest == 0 else "promotion"] += 1
 
@@ -386,9 +386,9 @@ class ClusterChecker(Claims):
     def _owned_before(self, shard: ShardId, session_id: bytes, revision: int) -> bool:
         """Whether a session owns an instance that was last changed before `revision`.
 
-        Only such a session is owed a full TTL from the promotion. Any other session may be a lease
-        whose first registration waited for the epoch to start, and whose TTL therefore runs from
-        that request.
+        A new primary must give only these sessions a full TTL, counted from its promotion. Any
+        other session may be a new lease whose first registration was waiting for the epoch to
+        start. The TTL of such a lease counts from that request.
         """
         return any(
             owned.session_id == session_id and owned.instance.revision < revision

@@ -1,9 +1,9 @@
-"""A model of the metadata log that stands in for Raft when the control drivers are tested.
+"""A simple model of the metadata log, which replaces Raft when the control drivers are tested.
 
-It keeps one global order of entries and elects a candidate that can reach a majority. It behaves as
-badly as a correct consensus protocol may: a deposed leader keeps believing that it leads until it
-learns otherwise or times out; an append with an unknown outcome may commit later or never;
-candidates see entries late; and a lagging candidate may receive a snapshot instead.
+It keeps one global order of entries and elects a candidate that can reach a majority. It shows the
+worst behaviour that a correct consensus protocol is allowed: a deposed leader keeps believing that
+it leads until it learns otherwise or times out; an append with an unknown outcome may commit later
+or never; candidates see entries late; and a lagging candidate may receive a snapshot instead.
 """
 
 from __future__ import annotations

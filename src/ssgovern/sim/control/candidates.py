@@ -46,11 +46,14 @@ _HEAD: Final = struct.Struct(">IQ")
 _BACKLOG_BYTES: Final = 1 << 20
 _LEADER_WITHIN_S: Final = 4.0
 _CALM_S: Final = 14.0
-"""Time after healing for links to reconnect, a leader to be elected and appends to commit."""
+"""How long a run continues after the faults end.
+
+That is long enough for links to reconnect, a leader to be elected and appends to commit.
+"""
 
 
 class SimCandidate:
-    """One incarnation of a candidate: its Raft driver, its links and a stand-in controller."""
+    """One run of a candidate's process: its Raft driver, its links and a fake controller."""
 
     def __init__(self, run: CandidatesRun, node: NodeId, runtime: SimRuntime) -> None:
         self.run_ = run
@@ -175,7 +178,7 @@ class SimCandidate:
             self._proposals += 1
             body = b"%d.%d.%d" % (self.node, self.runtime.process.incarnation, self._proposals)
             body += bytes(self._rng.choice((0, 0, 100, 1500)))
-            # Occasionally append from a stale index.
+            # In 5 % of the appends, deliberately pass an outdated index as `after`.
             after = driver.applied_index - (self._rng.random() < 0.05)
             try:
                 index = await driver.append(body, after=max(after, 0))

@@ -63,7 +63,7 @@ class MessageBus:
 
 
 class BusLinks:
-    """A stand-in for the part of `PeerLinks` that the drivers use."""
+    """Replaces `PeerLinks` in the simulation, with only the methods that the drivers use."""
 
     def __init__(self, bus: MessageBus, me: ControlNode) -> None:
         self._bus = bus

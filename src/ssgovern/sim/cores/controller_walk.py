@@ -104,7 +104,7 @@ class ControllerWalk:
         self.zones = [f"z{number}" for number in range(zones)]
         copies = self.rng.choice((1, 2, 3, 3))
         self.machines_per_zone = self.rng.choice((0, 0, 0, 1, 2, 4))
-        """How many machines the nodes of a zone share; 0 if each node has its own."""
+        """The number of machines in each zone; 0 means that every node has a machine of its own."""
         settings = ClusterSettings(
             copies=copies,
             min_in_sync=self.rng.randint(1, min(copies, 2)),
@@ -325,7 +325,11 @@ class ControllerWalk:
         return process.session == (known.session if session is None else session)
 
     def write(self) -> None:
-        """Write to a random shard, if all current and proposed in-sync nodes can store it."""
+        """Try a write to a random shard.
+
+        The write succeeds only if every in-sync node can store it. That includes the nodes that a
+        pending request would add to the in-sync set.
+        """
         shard = ShardId(self.rng.randrange(SHARDS))
         row = self.state.rows[shard]
         if row.primary == NOBODY or len(row.in_sync) < self.state.settings.min_in_sync:

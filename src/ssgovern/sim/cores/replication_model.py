@@ -139,9 +139,9 @@ class ModelDisk:
         self.append(persist.entries)
 
     def append(self, entries: Sequence[LogItem]) -> None:
-        """Write entries.
+        """Write entries to the log.
 
-        An entry with an existing revision first truncates the log at that point.
+        If the log already has an entry's revision, it is first truncated to just before it.
         """
         for entry in entries:
             self.log.truncate(min(entry.revision - 1, self.log.tail_revision))

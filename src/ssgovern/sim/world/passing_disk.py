@@ -61,7 +61,7 @@ class AckBeforeSyncDisk(PassingDisk):
 
 
 class RetrySyncDisk(PassingDisk):
-    """Retries a failed sync and trusts the result (fsyncgate)."""
+    """A planted bug: retries a failed sync and trusts the result, as in PostgreSQL's fsyncgate."""
 
     async def append(self, name: str, chunks: Sequence[bytes], *, sync: bool) -> None:
         await self._disk.append(name, chunks, sync=False)

@@ -74,7 +74,10 @@ async def difference_of(
     new: int,
     shown: Callable[[str, str], Awaitable[T]],
 ) -> T | SsGovernError:
-    """Fetch two versions, compare their texts with `shown(old, new)`, and cache the result."""
+    """Return the difference between two versions of an item, and cache it.
+
+    `shown` receives the old and the new text, and computes the result.
+    """
 
     async def ask() -> T:
         texts = [

@@ -33,7 +33,7 @@ class SavedFile(NamedTuple):
 
     text: str
     form: str
-    """For example "GBK, CRLF"; empty for plain UTF-8 with LF."""
+    """The file's encoding and line ends, such as "GBK, CRLF"; empty for plain UTF-8 with LF."""
 
 
 def read_saved(raw: bytes, encoding: str = "") -> SavedFile:
@@ -53,8 +53,8 @@ def read_saved(raw: bytes, encoding: str = "") -> SavedFile:
         ) from None
     form = [] if codec == "utf-8" and not mark else [f"{name} with BOM" if mark else name]
     if codec != "utf-8":
-        # Make an XML declaration name UTF-8, the encoding that is stored. Programs write the stored
-        # bytes to files unchanged, so the old encoding name would be wrong there.
+        # Change the encoding in an XML declaration to UTF-8, because the text is stored as UTF-8.
+        # Programs write the stored bytes to files unchanged, so the old name would be wrong there.
         text = re.sub(_XML_ENCODING, r"\1UTF-8", text)
     if "\r" in text:
         form.append("CRLF" if "\r\n" in text else "CR")

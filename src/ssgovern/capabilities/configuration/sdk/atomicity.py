@@ -1,9 +1,9 @@
 """Makes releases atomic for a program: it uses all versions of a release or none. Pure.
 
-Each version of a release lists all member items, with the log position at which each was prepared.
-A member is missing if the client's copy of that item is older than that position, or is still
-marked as prepared for the release. In any other case the copy already reflects the release or a
-later change, even if it shows the item as deleted.
+Each version of a release lists all items of that release (its members), and the log position at
+which each member was prepared. The program must wait for a member in two cases: the client's copy
+of the item is older than that position, or the copy is still marked as prepared for the release.
+Any other copy already reflects the release or a later change, even if it shows the item as deleted.
 """
 
 from __future__ import annotations
@@ -31,7 +31,8 @@ def usable(
 ) -> dict[str, ItemState]:
     """Return the pending states that a program can switch to without seeing a partial release.
 
-    A release does not wait for member items for which `is_followed` returns False.
+    If the program does not follow an item (`is_followed` returns False), the rest of the release
+    does not wait for that item.
     """
     candidates = dict(pending)
 

@@ -76,7 +76,7 @@ def check_syntax(content: bytes, type_: str) -> None:
         if type_ == "xml":
             _check_xml(text)
         else:
-            # Some programs read multi-document YAML.
+            # Accept YAML with several documents, because some programs read such files.
             for _ in _yaml(text, several=True):
                 pass
     except _SyntaxError as fault:

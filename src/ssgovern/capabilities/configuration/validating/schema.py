@@ -91,7 +91,10 @@ def _best_error(validator: Any, value: Any) -> ValidationError | None:
 
 
 def _check_subschemas(name: str, part: Resource[Any], resolver: Any) -> None:
-    """Reject bad references and patterns, which jsonschema only reports when it uses them."""
+    """Reject invalid references and regular expressions anywhere in a schema.
+
+    The jsonschema library would report them only once a validation reaches them.
+    """
     contents = part.contents
     if isinstance(contents, dict):
         for keyword in ("$ref", "$dynamicRef", "$recursiveRef"):

@@ -1,4 +1,7 @@
-"""A Eureka server as one side of a bridge. Names and fields map as on our own Eureka port."""
+"""Reads and writes a Eureka server during a migration.
+
+Names and fields are translated in the same way as on our own Eureka port.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +38,7 @@ class EurekaSide:
     """Reads and writes Eureka's REST interface."""
 
     title = "Eureka"
-    # Eureka serves its list from a cache that is refreshed every 30 s.
+    # A write takes a while to appear in Eureka's list, which is cached and refreshed every 30 s.
     traits = TargetTraits(lag_s=65.0)
 
     def __init__(
@@ -61,9 +64,10 @@ class EurekaSide:
         return [each for each in read_eureka(self._http.json_of(answer)) if wanted(each.service)]
 
     async def put(self, copy: SideInstance, previous: SideInstance | None) -> bool:
-        """Register a copy.
+        """Register the copy of one of our instances in Eureka.
 
-        In Eureka, only a status override can switch an instance between UP and OUT_OF_SERVICE.
+        A registration alone cannot switch an instance between UP and OUT_OF_SERVICE. In Eureka,
+        that takes a status override.
         """
         info = eureka_info(copy, self._ttl_s, self._wall_ms())
         status, path = {"value": info["status"]}, _path(copy)
@@ -81,7 +85,7 @@ class EurekaSide:
         self._check_unless_gone(await self._send("DELETE", _path(copy)))
 
     async def renew(self, copies: Sequence[SideInstance]) -> list[SideInstance]:
-        """Send a heartbeat for each copy."""
+        """Send a heartbeat for each instance that was copied to Eureka."""
 
         async def renew_one(copy: SideInstance) -> bool:
             return self._check_unless_gone(await self._send("PUT", _path(copy)))
@@ -110,7 +114,7 @@ def read_eureka(document: object) -> list[SideInstance]:
 
 
 def eureka_info(copy: SideInstance, ttl_s: int, now_ms: int) -> dict[str, Any]:
-    """Return the InstanceInfo of a copy."""
+    """Return Eureka's `InstanceInfo` document for an instance that is copied to Eureka."""
     instance = copy.instance
     metadata = metadata_for_export(instance)
     if instance.weight not in (0.0, OUR_WEIGHT_OF_ONE):
@@ -191,7 +195,10 @@ def _port(value: object, *, is_open: bool) -> tuple[int, bool]:
 
 
 def _one_or_many(value: object, what: str) -> list[dict[str, Any]]:
-    """Old Eureka servers write a list of one as an object, and omit an empty list."""
+    """Return a JSON value as a list of objects.
+
+    Old Eureka servers write a list with one element as that element alone, and omit an empty list.
+    """
     return objects_in([value] if isinstance(value, dict) else [] if value is None else value, what)
 
 

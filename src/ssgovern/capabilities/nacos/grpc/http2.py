@@ -32,7 +32,7 @@ _REFUSED_STREAM = 7
 _HEAD = struct.Struct(">IBI")
 """A frame header: the length and the type in one 32-bit word, the flags, and the stream id."""
 _PREFIX = struct.Struct(">BI")
-"""Whether a message is compressed, and its length."""
+"""The prefix of a gRPC message: a flag that says whether it is compressed, and its length."""
 _FRAME_BYTES_MAX = 16_384
 _DEFAULT_WINDOW = 65_535
 _WINDOW_MAX = (1 << 31) - 1
@@ -95,14 +95,17 @@ class GrpcCall:
 
 
 class CallInput(NamedTuple):
-    """A message of a call, or None when the client has ended or reset the call."""
+    """One input of a call. `message` is None if the client has ended or reset the call."""
 
     call: GrpcCall
     message: bytes | None
 
 
 class Http2Server:
-    """One connection. The driver must `end` every call from which it has received an input."""
+    """The server side of one HTTP/2 connection.
+
+    The driver must call `end` for every gRPC call from which it has received an input.
+    """
 
     def __init__(self) -> None:
         self.buffered_bytes = 0
@@ -111,7 +114,8 @@ class Http2Server:
         self._has_preface = False
         self._decoder = HeaderDecoder()
         self._block: tuple[int, int, bytes] | None = None
-        """The stream, flags and bytes so far of a header block that awaits CONTINUATION."""
+        """A header block that is waiting for a CONTINUATION frame: (stream, flags, bytes so far).
+        """
         self._calls: dict[int, GrpcCall] = {}
         self._blocked: dict[GrpcCall, None] = {}
         self._last_id = 0

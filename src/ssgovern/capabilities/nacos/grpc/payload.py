@@ -24,7 +24,11 @@ _MESSAGES: dict[str, dict[str, tuple[int, str]]] = {
 
 
 def _payload_class() -> Any:
-    """Build the message class in a private pool, because Nacos's schema has no package name."""
+    """Build the protobuf class of Nacos's messages.
+
+    The class gets a private descriptor pool. Nacos's schema has no package name, so its message
+    names could collide with others in the default pool.
+    """
     file = descriptor_pb2.FileDescriptorProto(name="nacos.proto", syntax="proto3")
     scalars = {"string": _Field.TYPE_STRING, "bytes": _Field.TYPE_BYTES}
     for message_name, fields in _MESSAGES.items():

@@ -45,7 +45,10 @@ class _GrpcRequest(NamedTuple):
 
 
 _Handler = Callable[[_GrpcRequest], Awaitable[bytes]]
-"""Returns the JSON members specific to the response, each preceded by a comma."""
+"""Handles one type of request, and returns a JSON fragment for the response.
+
+The fragment holds the members that are specific to that type, each preceded by a comma.
+"""
 
 
 def _members(values: Mapping[str, object]) -> bytes:

@@ -1,7 +1,8 @@
-"""Runs a governed call: waits, attempts, mirror and fallback. Async and blocking.
+"""Runs a governed call, including its waits, attempts, mirroring and fallback.
 
-The governor decides and the `Exchange` sends; this module knows no library. Invariant: every call
-that begins is ended, here or by the response that it was handed over to.
+There is an asynchronous and a blocking version. The governor makes the decisions and an `Exchange`
+sends the requests, so this module depends on no HTTP library. Invariant: every call that begins is
+also ended, either here or by the response object that takes it over.
 """
 
 from __future__ import annotations
@@ -40,7 +41,10 @@ _logger = logging.getLogger("ssgovern.calls")
 
 
 class AsyncAttempts:
-    """Runs the calls of one asynchronous client. `services` maps hosts to other service names."""
+    """Runs the governed calls of one asynchronous client.
+
+    A URL's host is taken as the service name, unless `services` maps it to a different name.
+    """
 
     def __init__(self, registry: AnyRegistry | None, services: Mapping[str, str] | None) -> None:
         self._governor = governor_of(registry)
@@ -48,7 +52,7 @@ class AsyncAttempts:
         self._mirrors: dict[asyncio.Task[None], None] = {}
 
     async def run(self, host: str, exchange: AsyncExchange[Response]) -> Response:
-        """Return the response, or raise one of the library's errors."""
+        """Make a governed call and return its response, or raise the client library's error."""
         name, governor = self._services.get(host, host), self._governor
         exchange.target = target = governor.targets.get(name) or await governor.find(name)
         if target.is_external:
@@ -121,7 +125,7 @@ class BlockingAttempts:
         self._mirrors = threading.BoundedSemaphore(MIRROR_THREADS_MAX)
 
     def run(self, host: str, exchange: BlockingExchange[Response]) -> Response:
-        """Return the response, or raise one of the library's errors."""
+        """Make a governed call and return its response, or raise the client library's error."""
         name = self._services.get(host, host)
         exchange.target = target = self._governor.target(name) or self._governor.find_blocking(name)
         if target.is_external:

@@ -8,10 +8,11 @@ from urllib.parse import unquote_plus
 
 
 class LazyFacts:
-    """Base class of a hook's request. Subclasses implement `header`, and may add `query_string`.
+    """The base class through which a hook presents its library's request to the rules.
 
-    The class attributes are defaults, so that a request pays only for the fields it sets. The
-    governor assigns `caller`, `caller_labels` and `lane`.
+    Subclasses implement `header`, and may override `query_string`. The class attributes are
+    defaults, so a request needs to set only the fields that it has. The governor assigns `caller`,
+    `caller_labels` and `lane`.
     """
 
     method = ""
@@ -63,7 +64,7 @@ def raw_header(headers: Iterable[tuple[bytes, bytes]], name: str) -> str | None:
 
 
 def header_text(value: bytes) -> str:
-    """Decode a header: as UTF-8, in which rules are written, or else as Latin-1."""
+    """Decode a header as UTF-8, the encoding of rules. If that fails, decode it as Latin-1."""
     try:
         return value.decode()
     except UnicodeDecodeError:

@@ -17,7 +17,7 @@ class TcpStream(Protocol):
     """The connection below TLS. Its methods raise httpcore's errors."""
 
     async def read(self, max_bytes: int, timeout: float | None = None) -> bytes:
-        """Return the next bytes, or none at the end of the stream."""
+        """Return the next bytes; the result is empty at the end of the stream."""
 
     async def write(self, buffer: bytes, timeout: float | None = None) -> None:
         """Send bytes, and wait while the peer does not read."""
@@ -33,7 +33,10 @@ class TcpStream(Protocol):
 
 
 class TlsStream:
-    """httpcore's network stream. One task may read while another writes, as in HTTP/2."""
+    """A TLS connection with the interface of httpcore's network stream.
+
+    One task may read while another writes, which HTTP/2 needs.
+    """
 
     _session: ssl.SSLObject
 
@@ -43,7 +46,7 @@ class TlsStream:
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
 
     async def start(self, context: ssl.SSLContext, name: str, timeout_s: float | None) -> Self:
-        """Complete the handshake with a server of this name, or close the connection."""
+        """Perform the TLS handshake with the server `name`. On failure, close the connection."""
         core = self._core
         try:
             async with asyncio.timeout(timeout_s):
@@ -62,7 +65,8 @@ class TlsStream:
         if type(context) is ssl.SSLContext:
             self._session = context.wrap_bio(*arguments)
         else:
-            # The context of the truststore package reads the system's certificates here.
+            # Use a thread, because a context from the `truststore` package reads the system's
+            # certificates in `wrap_bio`.
             self._session = await asyncio.to_thread(context.wrap_bio, *arguments)
         while True:
             try:
@@ -75,15 +79,18 @@ class TlsStream:
                 return
 
     async def _receive(self, timeout_s: float | None) -> bool:
-        """Send the session's own messages, and pass it more bytes. Return False at the end."""
+        """Send any pending TLS output, then feed newly received bytes to the TLS session.
+
+        Returns False if the peer has closed the connection.
+        """
         if self._outgoing.pending:
             self._tcp.send(self._outgoing.read())
         return self._incoming.write(await self._tcp.read(_READ_BYTES, timeout_s)) > 0
 
     async def read(self, max_bytes: int, timeout: float | None = None) -> bytes:
-        """Return decrypted bytes, or none at the end of the stream.
+        """Return decrypted bytes; the result is empty at the end of the stream.
 
-        As in httpcore, a connection may end without TLS's closing message.
+        As in httpcore, it is no error if the connection ends without TLS's closing message.
         """
         while True:
             try:

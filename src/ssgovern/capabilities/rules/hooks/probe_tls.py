@@ -1,4 +1,4 @@
-"""The TLS settings of a client, as a context for the probes of its ejected instances."""
+"""Builds a TLS context from a client's TLS settings, for probing ejected instances."""
 
 from __future__ import annotations
 

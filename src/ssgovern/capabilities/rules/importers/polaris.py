@@ -72,7 +72,7 @@ def _rules_in(value: object, depth: int) -> Iterator[Plain]:
 
 
 def _patterns(condition: ForeignFields) -> str | list[str]:
-    """Convert a MatchString. The result is empty if it accepts everything."""
+    """Convert a Polaris `MatchString` to our patterns. The result is empty if any value matches."""
     comparison, value = condition.word("type", _COMPARISONS), condition.text("value")
     if condition.word("value_type", ("TEXT", "PARAMETER", "VARIABLE")) != "TEXT":
         raise NotCarriedError("it compares with a parameter or an environment variable")
@@ -104,7 +104,10 @@ def _labels(fields: ForeignFields, name: str) -> Plain:
 
 
 def _argument(fields: ForeignFields, types: tuple[str, ...]) -> tuple[tuple[str, ...], Any]:
-    """Return the match field that an argument converts to, and the argument's patterns."""
+    """Convert a Polaris argument, which is a condition on one property of a request.
+
+    Returns the path of our corresponding match field, and the patterns for its value.
+    """
     type_, key = fields.word("type", types), fields.text("key")
     patterns = _patterns(fields.child("value"))
     if type_ in _NAMED:
@@ -352,8 +355,8 @@ def _failure(fields: ForeignFields, conversion: Conversion) -> Plain:
             continue
         statuses = _statuses(condition)
         if not statuses or {"2xx", "200"} & set(statuses):
-            # These return codes are not HTTP statuses. For example, "not 0" read as a status would
-            # make every answer a failure.
+            # The rule's return codes cannot be meant as HTTP statuses, because they match no status
+            # or match success. "Not 0", for example, would make every answer a failure.
             conversion.note("its return codes are no HTTP statuses: 5xx counts as a failure")
             statuses = ["5xx"]
         failure.setdefault("status", []).extend(statuses)
@@ -361,7 +364,7 @@ def _failure(fields: ForeignFields, conversion: Conversion) -> Plain:
 
 
 def _statuses(condition: ForeignFields) -> list[str]:
-    """List the statuses that a condition accepts, whole classes as `5xx`."""
+    """List the HTTP statuses that a condition matches; a complete class is written like `5xx`."""
     if condition.word("type", _COMPARISONS) == "REGEX":
         raise NotCarriedError("it selects failures with a regular expression")
     patterns = as_list(_patterns(condition) or "500..599")

@@ -94,7 +94,11 @@ def check_service(service: str) -> None:
 
 
 def implied_rights(action: str, services: ServiceKey) -> Iterator[tuple[str, ServiceKey]]:
-    """Let the callers and the instances of services read the rules that they must obey."""
+    """Yield the rights that come with the right `action` on some services.
+
+    The right to read or register a service includes the right to read its rules and the
+    namespace-wide rules, because its callers and instances must obey them.
+    """
     if action in ("read", "register"):
         yield "config-read", services._replace(service=f"@{services.service}{MARK}*")
         wide = f"{item_prefix(EVERY_SERVICE)}*"

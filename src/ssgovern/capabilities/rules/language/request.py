@@ -56,7 +56,7 @@ class RequestFacts(Protocol):
 
 @dataclass(slots=True, kw_only=True)
 class PlainRequest:
-    """`RequestFacts` from values that are already parsed. Header names are in lower case."""
+    """Implements `RequestFacts` with already parsed values. Header names are in lower case."""
 
     method: str = ""
     path: str = ""

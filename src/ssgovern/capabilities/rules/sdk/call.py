@@ -1,9 +1,11 @@
-"""One governed call at the caller, from the rules' verdict to its last attempt.
+"""One governed call at the caller, from applying the rules to its last attempt.
 
-No I/O: a hook sends the attempts and reports their outcomes. The order is lane, switch, limits,
-breakers, route, balance. Invariants: a call is retried only if repeating it is safe; its attempts
-end by its deadline; after `end`, it holds no bulkhead place or probe permit, adds no load to an
-instance, and has been counted once.
+This module does no I/O: a hook sends the attempts and reports their outcomes. A call passes these
+steps in order: lane, switch, limits, breakers, route, load balancing.
+
+Invariants: a call is retried only if repeating it is safe, and its attempts end by its deadline.
+After `end`, the call has been counted once, holds no place in a bulkhead and no permit to probe a
+breaker, and no longer counts as load on an instance.
 """
 
 from __future__ import annotations
@@ -55,22 +57,25 @@ from ssgovern.capabilities.rules.sdk.surroundings import Surroundings
 from ssgovern.compiled import twin
 
 AttemptError = Literal["connect", "refused", "reset", "timeout"]
-"""`connect`: no connection was made. `refused`: the server declined the stream without processing
-it. After `reset` and `timeout`, the request may have been processed.
+"""The ways in which an attempt can fail without a response.
+
+`connect` means that no connection was made, and `refused` that the server declined the stream
+without processing it. After `reset` and `timeout`, the request may have been processed.
 """
 
 RETRIES_MIN = 3
-"""The minimum number of retries per window that any non-zero budget allows."""
+"""A retry budget allows at least this many retries per window, unless the budget is zero."""
 FAIR_ATTEMPT_S = 0.25
-"""A time-out does not count against the instance if it came sooner than this and was caused by an
-inherited deadline.
+"""The least time that an instance must get before a time-out counts against it.
+
+This applies only to time-outs that are caused by a deadline inherited from an incoming request.
 """
 _TIMER_SLACK_S = 0.01
 """Libraries round time-outs, so one may fire this much before the deadline."""
 _OPENTELEMETRY = "opentelemetry.trace"
 _TIMEOUT_MS_MAX = 999_999_999
 _ROUNDING_MS = 0.01
-"""Keeps floating-point error from sending 800 ms as 799."""
+"""Added before rounding down, so that floating-point error does not turn 800 ms into 799."""
 
 
 @lru_cache(maxsize=2048)
@@ -102,17 +107,17 @@ class CalledService(Protocol):
     def select(
         self, lane: str, destination: Destination, plan: CallPlan, group: BreakerGroup, now_s: float
     ) -> Selection:
-        """Return the instances for one kind of call."""
+        """Return the instances from which calls with this lane and destination may choose."""
 
     def pool_of(self, upstreams: Sequence[Upstream], plan: CallPlan, now_s: float) -> ZonedPool:
-        """Build a pool of some instances."""
+        """Group the given instances into a pool that the balancer can choose from."""
 
 
 class GovernedCall(Passage):
-    """One call, as a hook drives it.
+    """The state of one outgoing call. A hook drives it as follows.
 
-    The hook waits for `ticket` if it is set, and stops if `refusal` is set. Otherwise it sends the
-    request to `upstream` and reports the outcome. It must always call `end`.
+    If `ticket` is set, the call has to wait. If `refusal` is set, the hook stops. Otherwise the
+    hook sends the request to `upstream` and reports the outcome. In every case it must call `end`.
     """
 
     __slots__ = (
@@ -156,8 +161,9 @@ class GovernedCall(Passage):
     """The breaker of the attempt's instance. It is kept until the attempt has an outcome."""
     _permit: int
     _permits: tuple[tuple[Circuit, int], ...]
-    """The breakers of the service and the method, each with this call's permit. They are kept until
-    the call has an outcome.
+    """The service-level and method-level breakers, each with the permit that it gave this call.
+
+    They are kept until the call has an outcome.
     """
     _stalled: RoutePlan | None
     """While the call waits out an injected delay, the route that injected it; otherwise None."""
@@ -297,7 +303,11 @@ class GovernedCall(Passage):
             self._maybe_mirror(route, route.mirror, now_s)
 
     def _present_route(self) -> RoutePlan | None:
-        """Match the routes again, so that an outdated route is not applied to new instances."""
+        """Return the route that matches this call under the current rules.
+
+        The rules may have changed since the call began, and an outdated route must not be applied
+        to new instances.
+        """
         self._routes = routes = self._target.routes
         return next((each for each in routes if each.matches(self._facts)), None)
 
@@ -409,7 +419,7 @@ class GovernedCall(Passage):
         return headers
 
     def mirror_headers(self) -> list[tuple[str, str]]:
-        """Return the headers of the copy for `mirror`."""
+        """Return the headers for the copy of this request that is sent to `mirror`."""
         return [*self.headers(), ("ssg-mirror", "1")]
 
     def _rare_headers(self) -> list[tuple[str, str]]:
@@ -485,7 +495,10 @@ class GovernedCall(Passage):
         return self._on_outcome(0, error)
 
     def retry(self) -> None:
-        """Start the next attempt, on another instance if there is one; or set `refusal`."""
+        """Start the next attempt, on another instance if there is one.
+
+        If no attempt can be made, set `refusal` instead.
+        """
         target, facts = self._target, self._facts
         with self._surroundings.lock:
             if self._is_ended:
@@ -531,7 +544,8 @@ class GovernedCall(Passage):
                 if limit.bulkhead is not None:
                     limit.bulkhead.release(counter, now_s, now_s - self._admitted_s)
             facts = self._facts
-            # `_series` is inlined here: after a network wait, each Python call costs a microsecond.
+            # This repeats the code of `_series` to save a Python function call, which costs a
+            # microsecond right after a network wait.
             key = (
                 facts.caller,
                 self._target.name,
@@ -605,9 +619,10 @@ class GovernedCall(Passage):
                 circuit.record(permit, failed, now_s)
 
     def _is_cut_short(self, error: str, now_s: float) -> bool:
-        """Return whether the served request's deadline caused the error.
+        """Return whether the error came from a deadline inherited from the request being served.
 
-        One impatient caller up the chain must not open a breaker for all other callers.
+        Such an error is not the callee's fault. If it counted, one impatient caller further up the
+        chain could open a breaker for all other callers.
         """
         return (
             error in ("timeout", "connect")
@@ -627,7 +642,8 @@ class GovernedCall(Passage):
         if not is_safe and error not in ("connect", "refused"):
             return None
         if error == "timeout" and self._plan.attempt_timeout_s == inf:
-            # The application's own time-out has run out.
+            # No rule sets a time-out per attempt, so the time-out that ran out covers the whole
+            # call or is the application's own. Do not retry.
             return None
 
         if error == "connect" and now_s < self._deadline_s and self._has_untried(now_s):

@@ -86,15 +86,18 @@ class ServiceGuard:
             self.watches_lag = any(rule.adaptive and rule.adaptive.loop_lag_s for rule in own)
 
     def admit(self, facts: GovernedFacts, carried: Mapping[str, str]) -> Admission:
-        """Start a request. `carried` holds its headers that are in `context.CARRIED`."""
+        """Start handling an incoming request.
+
+        `carried` holds those headers of the request whose names are listed in `context.CARRIED`.
+        """
         return Admission(self, facts, carried)
 
 
 class Admission(Passage):
-    """One request at the callee.
+    """Tracks one incoming request from its admission to its end.
 
-    The middleware waits for `ticket` if it is set, and rejects the request if `refusal` is set. It
-    must always call `end`.
+    If `ticket` is set, the request is queued for a limit and the middleware must wait. If `refusal`
+    is set, the middleware rejects the request. In every case it must call `end`.
     """
 
     __slots__ = ("_guard", "_is_ended", "_started_s", "context", "has_other_span")
@@ -108,10 +111,10 @@ class Admission(Passage):
         self._started_s = now_s = surroundings.clock()
         self._is_ended = False
         self.has_other_span = False
-        """Set if the middleware found an OpenTelemetry span for this request.
+        """Whether the middleware found an OpenTelemetry span for this request.
 
-        The request then creates no span of its own. The flag is needed because the other span ends
-        before the request does.
+        If so, the request creates no span of its own. This must be remembered in a flag, because
+        the OpenTelemetry span has already ended when the request ends.
         """
         self._taken = []
         self.ticket = self.refusal = None

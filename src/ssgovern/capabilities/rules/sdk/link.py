@@ -24,12 +24,12 @@ _logger = logging.getLogger("ssgovern.calls")
 
 
 class RegistryLink:
-    """One client, and the tasks that a governor runs on its loop."""
+    """A governor's connection to the registry: one client, and the tasks that run on its loop."""
 
     def __init__(
         self, given: Registry | blocking.Registry | None, options: Mapping[str, Any]
     ) -> None:
-        """Without a client, `options` are passed to `ssgovern.blocking.connect`."""
+        """Use the client `given`. If it is None, `options` go to `ssgovern.blocking.connect`."""
         self._given = given
         self._options = options
         self._lock = threading.Lock()
@@ -38,8 +38,9 @@ class RegistryLink:
         self._opening: asyncio.Task[None] | None = None
         self._is_inherited = self._is_left = False
         self.unanswered: tuple[asyncio.Event, float] | None = None
-        """For the last lookup that timed out: an event that is set if the answer still arrives, and
-        the time of the time-out.
+        """Describes the last lookup that timed out, if any.
+
+        The event is set if the answer arrives late. The number is the time when the lookup gave up.
         """
 
     def note_fork(self) -> None:

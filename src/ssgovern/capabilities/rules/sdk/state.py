@@ -11,7 +11,10 @@ from ssgovern.capabilities.rules.sdk.target import CallTarget
 
 @dataclass(frozen=True, slots=True)
 class ServedPlace:
-    """The instance id and address of a served service, if the program has given them."""
+    """The instance id and address under which this process serves a service.
+
+    The fields are empty unless the program has supplied them.
+    """
 
     instance_id: str = ""
     host: str = ""
@@ -20,7 +23,11 @@ class ServedPlace:
 
 @dataclass(frozen=True, slots=True)
 class OpenBreaker:
-    """A breaker that is not closed. `subject` is an instance's id, a method and route, or ""."""
+    """A breaker that is open or half-open.
+
+    `subject` names what the breaker applies to: an instance by its id, or a method and route. It is
+    empty for the breaker of a whole service.
+    """
 
     service: str
     rule: str
@@ -32,7 +39,11 @@ class OpenBreaker:
 
 @dataclass(frozen=True, slots=True)
 class LimitUsage:
-    """A limit that this process applies. The last three fields are None for a rate."""
+    """The usage of one limit that this process applies.
+
+    `in_use`, `waiting` and `places` describe a limit on concurrent calls. They are None for a rate
+    limit.
+    """
 
     service: str
     rule: str
@@ -41,12 +52,12 @@ class LimitUsage:
     in_use: int | None = None
     waiting: int | None = None
     places: int | None = None
-    """With `by`, the lowest limit of any key."""
+    """How many calls may run at once. If the rule has one limit per key (`by`), the lowest one."""
 
 
 @dataclass(frozen=True, slots=True)
 class GovernorState:
-    """The called services, and the breakers and limits at one moment."""
+    """A snapshot of a governor: the services that it calls, its breakers and its limits."""
 
     services: tuple[str, ...]
     external_hosts: tuple[str, ...]

@@ -1,6 +1,7 @@
-"""Waits for the tickets of a call or an admission, in an event loop or in a thread.
+"""Waits while a call or an incoming request is queued, in an event loop or in a thread.
 
-If a wait is cancelled, the hook's `end()` returns the ticket.
+A ticket is its place in the queue. If the wait is cancelled, the hook's call to `end()` gives that
+place up.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from ssgovern.capabilities.rules.sdk.passage import Passage
 
 
 async def wait(passage: Passage) -> None:
-    """Return when the request may go on or has a refusal."""
+    """Wait until a request that is queued for a limit is either admitted or refused."""
     while (ticket := passage.ticket) is not None:
         await _settled(ticket)
         passage.resume()

@@ -1,8 +1,9 @@
-"""The driver of alarms. Every collector runs one, and the ledger names the active one.
+"""The driver that evaluates alarms. Every collector runs one, but only one of them is active.
 
-Invariants: every write of the ledger is conditional on the version last read or written, which
-fences a replaced evaluator; a message is sent, and a switch changed, only after a write that
-records the intent; after a failed write, nothing that was decided since the last write is kept.
+The ledger names the active collector. Invariants: every write of the ledger is conditional on the
+version last read or written, so a replaced evaluator can no longer write. The intent to send a
+message or change a switch is written to the ledger before the action is taken. If a write fails,
+everything that was decided since the last successful write is discarded.
 """
 
 from __future__ import annotations
@@ -39,7 +40,11 @@ _PROBLEMS_MAX = 20
 
 
 class Measurements(NamedTuple):
-    """Measured data by interval start and namespace, and the reasons for any gaps."""
+    """The measured data that alarms are evaluated on.
+
+    `intervals` is keyed by the start of an interval, and then by namespace. `problems` explains why
+    any data is missing.
+    """
 
     intervals: Mapping[int, Mapping[str, IntervalData]]
     problems: Sequence[str] = ()
@@ -70,7 +75,10 @@ class AlarmCluster(Protocol):
         """Return the data that the rules need, for consecutive intervals."""
 
     async def set_switch(self, hold: SwitchHold, *, on: bool) -> str:
-        """Turn a switch on, or off if an alarm turned it on. Describe the change, if any."""
+        """Turn a switch on or off, and return a description of the change, if any.
+
+        A switch is turned off only if an alarm had turned it on.
+        """
 
 
 class AlarmChannels(Protocol):
@@ -84,7 +92,10 @@ class AlarmChannels(Protocol):
 
 
 class AlarmEvaluator:
-    """Used from one task. `incarnation` differs each time that a collector starts."""
+    """Evaluates the alarms and acts on them, while this collector is the evaluator.
+
+    Use it from one task only. `incarnation` must differ each time that a collector starts.
+    """
 
     def __init__(
         self, own_id: str, incarnation: str, cluster: AlarmCluster, channels: AlarmChannels
@@ -94,7 +105,7 @@ class AlarmEvaluator:
         self._cluster = cluster
         self._channels = channels
         self._ledger: AlarmLedger | None = None
-        """The working copy, while this collector evaluates."""
+        """The ledger in memory, while this collector is the evaluator; otherwise None."""
         self._version = 0
         self._writes = 0
         self._written = b""
@@ -103,9 +114,10 @@ class AlarmEvaluator:
         self._is_contiguous = False
         """Whether this collector has evaluated an interval since it took over the ledger."""
         self._results: tuple[str, dict[str, SendResult]] = "", {}
-        """The results of the last attempt to send messages.
+        """The outcome of the last attempt to send messages, as a pair.
 
-        Holds the `writer` id of the ledger write that claimed them, and the result by receiver.
+        The first element is the `writer` id of the ledger write that recorded the intent to send.
+        The second maps each receiver to its result.
         """
         self._known = ReceiverList({}, [])
         self._data_problems: Sequence[str] = ()
@@ -178,10 +190,10 @@ class AlarmEvaluator:
             return
         rules = await self._cluster.rules()
         if is_far or not self._is_contiguous:
-            # Evaluate only the latest interval. After a takeover, the earlier ones may be
-            # incomplete: the previous evaluator collected some of their data, which is missing now
-            # that it has died. The same shortcut applies if the ledger's time is far from the
-            # clock.
+            # Evaluate only the latest interval, in two cases. One is that the ledger's time is far
+            # from the clock. The other is that this collector has just taken over. Earlier
+            # intervals may then be incomplete, because part of their data was on the previous
+            # evaluator, which has died.
             since_ms = until_ms - _STEP_MS
         starts_ms = range(since_ms, until_ms, _STEP_MS)
         found = await self._cluster.measure(rules, starts_ms)
@@ -201,9 +213,9 @@ class AlarmEvaluator:
     # --- acting ----------------------------------------------------------------------------
 
     async def _claim(self, ledger: AlarmLedger, batches: Collection[str]) -> None:
-        # Before writing, record the result "not sent" for these messages. The write may raise and
-        # still take effect. The next round then retries the messages instead of treating their
-        # outcome as unknown.
+        # The write below records the intent to send these messages. It may raise an error and still
+        # take effect, in which case nothing is sent. So note the result "not sent" first: the next
+        # round then retries the messages instead of treating their outcome as unknown.
         unsent = SendResult("retry", "the nodes did not confirm the attempt")
         if batches:
             self._results = self._next_writer(), dict.fromkeys(batches, unsent)
@@ -229,7 +241,10 @@ class AlarmEvaluator:
         outbox.settle(ledger, results, repeatable, self._cluster.wall_ms())
 
     async def _maybe_refresh(self, ledger: AlarmLedger) -> None:
-        """Repeat the open alarms to each Alertmanager, which would otherwise resolve them."""
+        """Send the open alarms to each Alertmanager again, when that is due.
+
+        An Alertmanager considers an alarm resolved unless it is repeated.
+        """
         now_ms = self._cluster.wall_ms()
         if 0 <= now_ms - self._refreshed_ms < REFRESH_MS:
             return
@@ -260,7 +275,11 @@ class AlarmEvaluator:
     # --- writing ---------------------------------------------------------------------------
 
     async def _maybe_write(self, ledger: AlarmLedger) -> None:
-        """Write events, intents and problems at once, and other changes now and then."""
+        """Store the ledger if a write is due.
+
+        Changes to events, to intended actions and to problems are stored at once. Other changes
+        wait until `limits.ALARMS_CHECKPOINT_MS` has passed since the last write.
+        """
         ledger.problems = [
             *self._known.problems,
             *self._refresh_problems,
@@ -300,9 +319,9 @@ def _urgent_part(ledger: AlarmLedger) -> object:
 
 
 def _lasting_part(ledger: AlarmLedger) -> bytes:
-    """Return the part of the ledger that is worth writing again when it changes.
+    """Return a summary of the ledger. The periodic write is skipped if this summary is unchanged.
 
-    While all alarms are `ok`, this part changes only if alarms or rules come or go.
+    While all alarms are `ok`, the summary changes only if alarms or rules are added or removed.
     """
     alarms = [
         (each.key, each.progress.phase, each.progress.streak_s, each.value)

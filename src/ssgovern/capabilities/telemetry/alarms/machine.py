@@ -19,9 +19,10 @@ STEP_S = 10
 def advance(
     alarm: AlarmProgress, is_met: bool | None, for_s: float, clear_after_s: float
 ) -> AlarmChange | None:
-    """Apply one interval, in which the condition was met, was not, or had no reading (None).
+    """Update an alarm's state with the result of one interval.
 
-    Returns the change that receivers should learn of.
+    `is_met` says whether the alarm's condition held, and is None if there was no reading. Returns
+    the change that receivers should be told about, if any.
     """
     if is_met is None:
         return _without_reading(alarm)

@@ -18,7 +18,7 @@ def amount_text(metric: str, value: float) -> str:
 
 
 def place_text(alarm: AlarmFacts) -> str:
-    """Name an alarm's service, and its instance or machine."""
+    """Return the service that an alarm is about, followed by its instance or machine, if any."""
     return " on ".join(each for each in (alarm.service, alarm.subject) if each not in ("", EVERY))
 
 
@@ -32,12 +32,15 @@ def reading_text(alarm: AlarmFacts) -> str:
 
 
 def title_text(event: AlarmEvent) -> str:
-    """Name an event's change and its alarm."""
+    """Return an event's title: the change, such as FIRING, and the alarm's name and service."""
     level = f" {event.level}" if event.change == "firing" else ""
     return f"{event.change.upper()}{level}: {event.name}, {event.namespace}/{place_text(event)}"
 
 
 def summary_text(event: AlarmEvent) -> str:
-    """Return the reading or the reason, and the rule's hint while it fires."""
+    """Return an event's summary: its `detail` or else the latest reading.
+
+    If the alarm is firing, the hint from its rule is appended.
+    """
     hint = event.hint if event.change == "firing" else ""
     return ". ".join(filter(None, (event.detail or reading_text(event), hint)))

@@ -22,7 +22,7 @@ Pair = tuple[str, str]
 
 
 class MergedCalls(NamedTuple):
-    """The histograms of a time range, cut off at the current time."""
+    """The call histograms for a time range. The range ends no later than the current time."""
 
     tallies: Sequence[CallTally]
     since_s: float
@@ -31,7 +31,10 @@ class MergedCalls(NamedTuple):
     cells: bool
 
     def figures(self, tallies: Sequence[CallTally], seconds: float = 0.0) -> dict[str, Any]:
-        """Return the figures of some tallies, by default over the whole range."""
+        """Return the statistics of some tallies.
+
+        Rates are computed over `seconds`, which defaults to the length of the whole time range.
+        """
         seconds = max(seconds or self.until_s - self.since_s, 1.0)
         return figures_of(tallies, seconds, cells=self.cells)
 
@@ -90,9 +93,9 @@ def _named_elsewhere(
 ) -> dict[Pair, list[CallTally]]:
     """Find the calls that appear twice: once from an unknown caller, and once from a named one.
 
-    A caller's own measurements name both ends of a call, but the callee's may lack the caller: a
-    callee's spans never name it, and a caller that uses only OpenTelemetry does not send its name
-    to the callee's SDK.
+    Both sides may measure a call. The caller's data names both ends, but the callee's data may lack
+    the caller. That is always so for the callee's spans. It is also so for the callee's SDK if the
+    caller uses only OpenTelemetry, and therefore does not send its name.
 
     Returns the named caller's tallies, keyed by the edge from the unknown caller.
     """
@@ -107,7 +110,10 @@ def _named_elsewhere(
 
 
 def _less(edge: answers.CallEdge, named: Sequence[CallTally]) -> answers.CallEdge:
-    """Subtract calls from an edge. The percentiles still include the subtracted calls."""
+    """Return an edge without the calls in `named`, which another edge already shows.
+
+    The counts and the rate are reduced, but the percentiles still include those calls.
+    """
     if not named:
         return edge
     calls = edge.calls - calls_in(named)
@@ -117,12 +123,16 @@ def _less(edge: answers.CallEdge, named: Sequence[CallTally]) -> answers.CallEdg
 
 
 def _hops(pairs: Collection[Pair], start: str, depth: int) -> dict[Pair, int]:
-    """Return the edges within `depth` hops of a service, in either direction, with their hop."""
+    """Return the edges within `depth` hops of the service `start`, in either direction.
+
+    Each edge is mapped to its distance, which is 0 for the edges that touch `start`.
+    """
     reached, hops = {start}, dict[Pair, int]()
     for hop in range(depth):
         near = [pair for pair in pairs if pair not in hops and not reached.isdisjoint(pair)]
         hops |= dict.fromkeys(near, hop)
-        # Unknown callers are not one service, so no path leads through them.
+        # Do not continue through the empty name. It stands for all unknown callers, which are not
+        # one service.
         reached.update(name for pair in near for name in pair if name)
     return hops
 

@@ -1,8 +1,9 @@
 """Forwards accepted requests to another OTLP/HTTP receiver, from a thread of its own.
 
-OTLP requests go on as they arrived; the SDK's spans and logs are converted. Invariants: the writer
-never waits for the receiver; the queue is bounded, and drops new requests when it is full; every
-item that the receiver has not accepted is counted.
+OTLP requests are passed on as they arrived. Spans and logs from our SDK are converted to OTLP.
+Invariants: the thread that writes to the store never waits for the receiver; the queue is bounded,
+and drops new requests when it is full; every item that the receiver has not accepted is counted as
+lost.
 """
 
 from __future__ import annotations
@@ -80,7 +81,7 @@ class OtlpForwarder:
         self._pauses_s = pauses_s
         self._changed = threading.Condition()
         self._queue: deque[ForwardedRequest] = deque()
-        """Requests stay here while they are being sent."""
+        """The pending requests. A request stays in the queue while it is being sent."""
         self._queued_bytes = 0
         self._losses: Counter[LossName] = Counter()
         self._problems: dict[Signal, str] = dict.fromkeys(("traces", "logs", "metrics"), "")
@@ -89,13 +90,16 @@ class OtlpForwarder:
 
     @property
     def problem(self) -> str:
-        """Why the latest request of some signal failed or was rejected; empty if none was."""
+        """Why forwarding is failing; empty if the latest request of every signal succeeded."""
         return next(filter(None, self._problems.values()), "")
 
     def requests_of(
         self, delivery: TelemetryDelivery, body: bytes, batch: TelemetryBatch
     ) -> list[ForwardedRequest]:
-        """Return the requests to forward once a batch is stored. `body` is its protobuf."""
+        """Return the requests to forward once a batch is stored.
+
+        `body` is the protobuf message from which the batch was read.
+        """
         request = partial(ForwardedRequest, namespace=delivery.namespace)
         if delivery.signal != "report" and not batch.denied:
             found = [
@@ -104,8 +108,8 @@ class OtlpForwarder:
                 )
             ]
         else:
-            # Forward the rows, not the body: the body includes services that the sender may not
-            # write.
+            # Rebuild the requests from the stored rows. The original body cannot be forwarded:
+            # either it is an SDK report, or it includes services that the sender may not write.
             spans, logs, emitters = batch.spans, batch.logs, batch.emitters
             resources_bytes = sum(len(each.resource) for each in emitters.values())
             found = [
@@ -180,7 +184,10 @@ class OtlpForwarder:
         self._receiver.close()
 
     def _next(self) -> list[ForwardedRequest]:
-        """Wait for a request; return the oldest, plus later ones of its signal and namespace."""
+        """Wait until a request is queued, and return the requests to send together.
+
+        They are the oldest request, and later ones that have the same signal and namespace.
+        """
         with self._changed:
             self._changed.wait_for(lambda: self._queue or self._is_closed)
             joined: list[ForwardedRequest] = []
@@ -232,7 +239,7 @@ class OtlpForwarder:
 
 def _rejected(signal: Signal, body: bytes) -> int:
     kind, field = RESPONSES[signal]
-    # Some receivers answer with JSON or text, which says nothing about single items.
+    # Some receivers answer with JSON or text, from which no count of rejected items is read.
     with suppress(DecodeError):
         return int(getattr(kind.FromString(body).partial_success, field))
     return 0

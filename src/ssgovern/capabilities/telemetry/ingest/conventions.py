@@ -1,4 +1,7 @@
-"""Reads a span's call from its attributes, in old and new semantic conventions of OpenTelemetry."""
+"""Finds out from a span's attributes which call it describes.
+
+Both the old and the new semantic conventions of OpenTelemetry are understood.
+"""
 
 from __future__ import annotations
 
@@ -37,7 +40,7 @@ OUTGOING_KEYS = (*INCOMING_KEYS, *_PEER, *_SYSTEM, *_HOST, *_PORT)
 
 
 def has_key(*keys: str) -> Callable[[bytes], object]:
-    """Return a test of whether an encoded attribute begins with one of the keys."""
+    """Return a function that tests whether an encoded attribute has one of these keys."""
     heads = (KeyValue(key=key).SerializeToString() for key in keys)
     return re.compile(b"|".join(map(re.escape, heads))).match
 
@@ -58,14 +61,14 @@ _CACHED_BYTES_MAX = 1024
 
 
 class SpanCall(NamedTuple):
-    """A span's call. Empty fields are unknown."""
+    """The call that a span describes. A field is empty if the span does not give it."""
 
     peer: str
     address: str
     route: str
     method: str
     status_class: int
-    """0 if the attributes name no status."""
+    """The class of the call's status, such as 5 for 5xx; 0 if the attributes give no status."""
     lane: str
     cluster: str
     """The upstream cluster to which Envoy passed the call."""
@@ -115,7 +118,10 @@ def _address(host: str, port: int | None) -> str:
 
 
 def address_in_url(encoded: bytes) -> str:
-    """Return the address in a span's URL, because old HTTP clients record it nowhere else."""
+    """Return the address in a span's URL attribute.
+
+    Old instrumentations of HTTP clients record the address nowhere else.
+    """
     for each in SpanFieldsView.Span.FromString(encoded).attributes[:]:
         if _is_url(each):
             url = short(KeyValue.FromString(each).value.string_value)

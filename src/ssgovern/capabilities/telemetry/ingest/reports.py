@@ -1,7 +1,7 @@
-"""Turns a report of the SDK into rows.
+"""Turns a telemetry report from the SDK into rows.
 
-Its spans are stored in OTLP's form like all others, but calls are never counted from them: the
-report has the exact counts.
+The report's spans are stored in OTLP's form, like all other spans. They are never used to count
+calls, because the report itself contains the exact counts.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ from ssgovern.wire.codec import decode
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
 _COUNT_MAX = 1 << 40
-"""Far above any real count, and low enough that sums fit into 64 bits."""
+"""The highest count accepted: far above any real count, but low enough for sums to fit 64 bits."""
 _LOSSES = ("calls", "spans", "logs", "samples")
 
 

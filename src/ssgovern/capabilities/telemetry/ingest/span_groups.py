@@ -25,17 +25,19 @@ from ssgovern.wire.handmade import varint
 from ssgovern.wire.pb.otlp_views_pb2 import EncodedSpansView, SpanFieldsView
 
 CallTraits = tuple[int, bool, bytes]
-"""The properties that the spans of a group share.
+"""The three properties that all spans of a group share.
 
-They are the kind, whether the span failed, and an encoded span that has only the attributes that
-name the call.
+The first is the span kind, and the second is whether the span failed. The third is an encoded span
+that contains only the attributes that identify the call.
 """
 SpanGroup = tuple[bytearray, list[str], list[bytes], CallHistogram, list[int]]
-"""The spans of one group.
+"""The spans of one group, as five fields.
 
-The first three fields hold each span's `SPAN_NUMBERS`, name and encoding. The fourth is the
-histogram of their durations. The last holds client span ids for the address book: for a server span
-the id of its parent, and for any other span its own id.
+The first three hold each span's `SPAN_NUMBERS`, name and encoding. The fourth is the histogram of
+the spans' durations.
+
+The fifth holds the ids with which the address book matches the two sides of a call. Each is the id
+of the caller's span: a server span contributes its parent's id, and any other span its own.
 """
 
 _ERROR = b"\x18\x02"
@@ -51,13 +53,14 @@ _names_incoming, _names_outgoing = has_key(*INCOMING_KEYS), has_key(*OUTGOING_KE
 def group_spans(
     encodings: list[bytes], earliest_us: int, now_us: int, latest_us: int, unjoined: int
 ) -> tuple[dict[CallTraits, SpanGroup], int, int]:
-    """Return the groups, the number of spans with invalid ids, and the number with wrong times.
+    """Group spans by their `CallTraits`, and count the faulty ones.
 
-    Spans with invalid ids are left out. A span that begins before `earliest_us`, or at `latest_us`
-    or later, is moved to end at `now_us`.
+    Returns the groups, the number of spans with invalid ids, and the number with wrong times. Spans
+    with invalid ids are left out. A span that begins before `earliest_us`, or at `latest_us` or
+    later, is moved to end at `now_us`.
 
-    A group always lists its first client span id. It lists a further id only if `id & unjoined` is
-    0.
+    `unjoined` is a bit mask that thins out the span ids in the last field of a `SpanGroup`. A
+    group's first id is always kept, and a further id only if `id & unjoined` is 0.
     """
     # Parse all spans as one message, which is faster than parsing them one by one.
     scope = EncodedSpansView.Scope(spans=encodings).SerializeToString()

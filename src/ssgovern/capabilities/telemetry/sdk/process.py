@@ -50,7 +50,10 @@ class ProcessSampler:
             self._loops.setdefault(loop, None)
 
     def probe(self) -> None:
-        """Measure how long each loop takes to run a callback, without leaving a timer in it."""
+        """Measure each event loop's lag: the time that it takes to run a callback.
+
+        The callback is sent from this thread, so no timer stays in the application's loop.
+        """
         now_s = time.monotonic()
         for loop, sent_s in self._loops.copy().items():
             if loop.is_closed():

@@ -1,7 +1,7 @@
-"""Gives numbers to the names of calls and samples, and bounds how many there are. Pure.
+"""Assigns numbers to the names of calls and samples, and limits how many names there are. Pure.
 
-The table is emptied once a day, so memory holds only the names in use. Queries group by the names,
-so it does not matter that one name gets several numbers over time.
+The table of numbers is emptied once a day, so that memory holds only the names in use. A name can
+therefore get several numbers over time. That is harmless, because queries group by name.
 """
 
 from __future__ import annotations
@@ -26,7 +26,8 @@ def own_service(name: CallName) -> str:
 class NameNumbers:
     """The numbers assigned to names since `since_s`.
 
-    The caller stores the contents of the `new_` lists and then clears them.
+    New assignments collect in `new_calls` and `new_samples`. The caller must store the contents of
+    these lists and then clear them.
     """
 
     def __init__(self, last: int, since_s: int) -> None:
@@ -39,7 +40,7 @@ class NameNumbers:
         self._by_service: Counter[tuple[str, str]] = Counter()
 
     def of_call(self, key: CallKey) -> int:
-        """Return the number of a kind of call, or 0 if there is no room for it."""
+        """Return the number assigned to this kind of call, or 0 if the table of names is full."""
         return self._calls.get(key) or self._add_call(CallName(*key))
 
     def _add_call(self, name: CallName) -> int:
@@ -58,7 +59,7 @@ class NameNumbers:
         return self._calls.get(name, 0)
 
     def of_sample(self, name: SampleName) -> int:
-        """Return the number of a series, or 0 if there is no room for it."""
+        """Return the number assigned to this series, or 0 if the table of names is full."""
         if name not in self._samples and len(self._samples) < limits.TELEMETRY_NAMES_MAX:
             self._samples[name] = self.last = self.last + 1
             self.new_samples.append((self.last, self.since_s, *name))

@@ -55,7 +55,10 @@ create table if not exists logs (
 _EMITTER = 5
 """The column of the emitter's id, in spans and in logs."""
 _FILES = 48
-"""A file holds this share of the retention's time or size. Searches scan the whole newest file."""
+"""The number of files into which the retention time and the size limit are divided.
+
+Files should be small, because a search scans the whole newest file.
+"""
 _EMITTERS_MAX = 100_000
 _WAL_BYTES = 32 << 20
 
@@ -70,7 +73,10 @@ class RecordFile:
     rows: Counter[str] = field(default_factory=Counter)
     """The number of rows in the tables `spans` and `logs`."""
     traces: TraceFilter | None = None
-    """Set by the first upkeep after the file was finished. Without it, searches scan the file."""
+    """The filter that locates traces in this file; without it, searches scan the whole file.
+
+    The first maintenance run after the file is finished sets it.
+    """
     needs_filter: bool = True
 
     @property
@@ -102,7 +108,10 @@ class DuckRecords:
         self._directory = directory
         self.database = Database(":memory:", memory_bytes, self._attach_all, _WAL_BYTES)
         self._files: tuple[RecordFile, ...] = ()
-        """Oldest first. Replaced as a whole, because readers use it without a lock."""
+        """The files, oldest first.
+
+        The tuple is always replaced as a whole, because readers use it without a lock.
+        """
         self._emitters: set[int] = set()
         """The ids of the emitters in the newest file."""
         self._is_full = True
@@ -220,7 +229,10 @@ class DuckRecords:
                 self._add_filter(file)
 
     def _add_filter(self, file: RecordFile) -> None:
-        """Load or build a finished file's filter. A failure only makes searches slower."""
+        """Load or build the filter that locates traces in a finished file.
+
+        If that fails, searches still work, but are slower.
+        """
         file.traces = TraceFilter.load(file.filter_path, file.rows.total())
         if file.traces is None:
             try:
@@ -313,7 +325,8 @@ class DuckRecords:
     ) -> Iterator[tuple[Emitter, Row]]:
         """Yield the first `limit` rows across all files, each with its emitter.
 
-        `order` is SQL plus a Python sort key.
+        `order` gives the sort order twice: as SQL for use within a file, and as a Python key for
+        merging the rows of several files.
         """
         since_us, until_us = scope.since_ms * 1000, scope.until_ms * 1000
         if trace := trace_numbers(trace_id) if trace_id else None:
@@ -328,7 +341,8 @@ class DuckRecords:
         hint = "materialized" if query is None else "not materialized"
         rows: list[Row] = []
         emitters: dict[int, Emitter] = {}
-        # A transaction does not see files that are attached after it begins.
+        # Take the list of files before the transaction begins, because a transaction cannot see
+        # files that are attached later.
         files = self._files
         with self.database.reading() as reader:
             for file in reversed(files):
@@ -336,7 +350,8 @@ class DuckRecords:
                     continue
                 scans = [f"select {columns} from {file.alias}.{table} where {where}"]
                 if trace and file.traces:
-                    # DuckDB skips row groups for one range of `rowid`, but not for several.
+                    # Scan each range separately. DuckDB skips the irrelevant row groups only if a
+                    # scan has a single range of `rowid`.
                     scans = [
                         f"{scans[0]} and rowid >= {each.start} and rowid < {each.stop}"
                         for each in file.traces.ranges_of(*trace)

@@ -1,8 +1,10 @@
 """A `RecordStore` in VictoriaLogs, which several collectors can share.
 
-Each span, log line and emitter is one entry; the field `ssg` tells them apart. Retention is
-VictoriaLogs' own. Invariants: text reaches LogsQL only as a quoted literal; a query fails rather
-than miss a storage node, unless its scope accepts gaps.
+Each span, log line and emitter is one entry, and the field `ssg` says which of these it is.
+VictoriaLogs deletes old entries by its own retention settings.
+
+Invariants: text reaches LogsQL only as a quoted literal. If one of VictoriaLogs' storage nodes is
+down, a query fails instead of returning partial results, unless `accepts_gaps` is set.
 """
 
 from __future__ import annotations
@@ -41,19 +43,19 @@ from ssgovern.model.hosts import is_loopback
 
 T = TypeVar("T")
 Entry = dict[str, str]
-"""VictoriaLogs returns every value as text, and leaves out empty ones."""
+"""One entry as VictoriaLogs returns it: every value is text, and empty fields are left out."""
 
 _INSERT = "/insert/jsonline?_stream_fields=ssg,namespace,service"
 _WRITE_S = 5.0
 _PAUSE_MS_MIN, _PAUSE_MS_MAX, _PAUSE_FACTOR = 1_000, 30_000, 5
-"""The pause in writing after a failed write: `_PAUSE_FACTOR` times as long as that write took.
+"""After a failed write, writing pauses for `_PAUSE_FACTOR` times as long as that write took.
 
-Without the pause, slow failures would delay the call counts, which the same thread writes.
+The same thread also writes the call counts. Without the pause, slow failures would delay them.
 """
 _EMITTER_REPEAT_S = 600
 _EMITTERS_MAX = 100_000
 _LINE_BYTES_MAX = 250_000
-"""VictoriaLogs skips lines over 256 KiB by default."""
+"""The longest line that is written. By default, VictoriaLogs skips lines over 256 KiB."""
 _READ_BYTES_MAX = 2 * limits.TELEMETRY_TRACE_SPANS_MAX * limits.TELEMETRY_RECORD_BYTES_MAX
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _LATEST_MS = 9 * 10**12
@@ -76,7 +78,7 @@ def store_id(remote: RemoteSystem, own_host: str) -> str:
 
 
 class VictoriaRecords:
-    """Spans and logs in a single VictoriaLogs, or behind the front of a cluster."""
+    """Stores spans and logs in VictoriaLogs, either on a single server or in a cluster."""
 
     disk_bytes = 0
     oldest_ms = 0
@@ -150,8 +152,9 @@ class VictoriaRecords:
         spans = self._select(scope, filters, f"sort by (_time) limit {limit}", _span_of)
         if not spans:
             return spans
-        # Widen the range to find the spans' emitters. An emitter's entry carries the time at which
-        # it arrived, which may be long after the times of its spans, or shortly before them.
+        # Widen the time range to find the entries that describe the spans' emitters. Such an entry
+        # is stamped with its arrival time, which may be long after its spans or shortly before
+        # them.
         early_s = _EMITTER_REPEAT_S + limits.TELEMETRY_FUTURE_S
         scope = scope._replace(
             since_ms=spans[0].row[0] // 1000 - (early_s + 1) * 1000,
@@ -213,7 +216,7 @@ class VictoriaRecords:
 
 
 def _head(id_: int, emitter: Emitter) -> str:
-    """Return the fields that all entries of an emitter have."""
+    """Return the JSON fields that are the same in all entries of one emitter, without braces."""
     named = zip(Emitter._fields, emitter[:-1], strict=False)
     return "".join(f'"{name}":{_quoted(value)},' for name, value in named) + f'"emitter":"{id_}"'
 
@@ -272,7 +275,7 @@ def _number(span_id: str) -> int:
 
 
 def _place(entry: Entry) -> tuple[int, int, int, int]:
-    """Return the fields that span rows and log rows both start with."""
+    """Return an entry's time, trace id and span id, which begin both span rows and log rows."""
     time_us = (datetime.fromisoformat(entry["_time"]) - _EPOCH) // timedelta(microseconds=1)
     return time_us, *trace_numbers(entry.get("trace_id", "")), _number(entry.get("span_id", ""))
 
@@ -309,7 +312,7 @@ def _time(time_ms: int) -> str:
 
 
 def _equal(**fields: str) -> list[str]:
-    """Require each field to have its value, unless that is empty."""
+    """Return an equality filter for each given field, skipping fields with an empty value."""
     return [f"{name}:={_quoted(value)}" for name, value in fields.items() if value]
 
 

@@ -14,11 +14,11 @@ from typing import Any
 from urllib.parse import quote
 
 SCALARS = (str, int, float, enum.Enum, uuid.UUID, decimal.Decimal, datetime.date, datetime.time)
-"""Types that fit into a path, a query or a header."""
+"""The types whose values can be written as text in a path, a query or a header."""
 
 
 def as_text(value: object) -> str:
-    """Return a scalar as servers parse it."""
+    """Format a scalar as the text that servers expect, such as `true` for True."""
     if isinstance(value, enum.Enum):
         value = value.value
     if isinstance(value, bool):

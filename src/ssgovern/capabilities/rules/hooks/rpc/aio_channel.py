@@ -180,7 +180,7 @@ class _AioExchange(RpcExchange, AsyncExchange[Any]):
         return self.is_streaming
 
     async def finish(self) -> None:
-        """Wait for the end of a stream, and end its call."""
+        """Wait until a streaming RPC has ended, and then end its `GovernedCall`."""
         if self._call is not None:
             self._end_stream(self._call, await self.outcome.code())
 
@@ -235,7 +235,7 @@ class _AioRpc(aio.Call):
         self._is_cancelled = False
 
     def __del__(self) -> None:
-        # As in the library, an unreferenced stream is cancelled.
+        # Cancel a stream that nothing refers to any more, as grpcio does with its own streams.
         if self._exchange.is_streaming and not self._task.done() and not self._loop.is_closed():
             self._loop.call_soon_threadsafe(self._task.cancel)
 
@@ -292,7 +292,10 @@ class _AioRpc(aio.Call):
 
 
 class _SettledAioRpc:
-    """An RPC that never reached an instance: messages from a rule or a fallback, or an error."""
+    """An RPC that is answered locally, without reaching an instance.
+
+    It either yields the messages that a rule or a fallback supplied, or raises an error.
+    """
 
     def __init__(self, messages: list[Any], error: BaseException | None) -> None:
         self._messages = iter(messages)

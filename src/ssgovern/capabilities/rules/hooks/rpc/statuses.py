@@ -38,5 +38,5 @@ def status_of(code: StatusCode) -> int:
 
 
 def code_of(status: int) -> StatusCode:
-    """Return the code for the status of a rule's answer."""
+    """Return the gRPC code for the HTTP status with which a rule answers a call."""
     return StatusCode.OK if 200 <= status < 300 else _CODES.get(status, StatusCode.UNKNOWN)
