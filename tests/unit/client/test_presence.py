@@ -68,3 +68,24 @@ def test_a_program_that_is_stopped_while_it_is_registered_is_drained() -> None:
             assert instance.status == model_pb2.STATUS_STOPPING
 
     stage.play(program)
+
+
+def test_a_shared_client_keeps_no_instance_whose_reply_was_in_flight() -> None:
+    """Leaving removes an instance that the node has registered but not yet acknowledged."""
+    stage = Stage()
+    stage.node.late_s[MessageType.REGISTER] = 1.0
+    orders = key("orders")
+
+    async def listens_at(_host: str) -> bool:
+        return True
+
+    async def program(runtime: SimRuntime) -> None:
+        async with connect(runtime) as registry:
+            async with Presence(
+                registry, "orders", 80, lambda *_: None, listens_at, owns_registry=False
+            ) as presence:
+                presence.want(Status.UP)
+                await until(lambda: bool(stage.node.services.get(orders)), 5.0)
+            await until(lambda: not stage.node.services.get(orders), 30.0)
+
+    stage.play(program)

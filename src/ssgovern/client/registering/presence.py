@@ -116,7 +116,8 @@ class Presence:
         traceback: TracebackType | None,
     ) -> None:
         try:
-            await self._stop_keeping()
+            # A shared client stays open, so it would keep an instance whose reply is in flight.
+            await self._stop_keeping(wait_s=0.0 if self._owns_registry else _AWAY_S)
         finally:
             if self._owns_registry:
                 await self._registry.close()
@@ -136,12 +137,7 @@ class Presence:
 
         Registry errors are reported through `log`, never raised.
         """
-        if self._registry.connection.connected:
-            # Wait for a request in flight: it may already have registered the instance.
-            with suppress(TimeoutError):
-                async with asyncio.timeout(min(timeout, _AWAY_S)), self._in_flight:
-                    pass
-        await self._stop_keeping()
+        await self._stop_keeping(wait_s=min(timeout, _AWAY_S))
         held = self._registration
         if held is None:
             return
@@ -162,10 +158,17 @@ class Presence:
             self._log(WARNING, f"after {timeout:g} s {_lacking(release.drained)} that {name} stops")
         await asyncio.sleep(grace)
 
-    async def _stop_keeping(self) -> None:
-        task, self._keeping = self._keeping, None
-        if task is not None:
-            await cancelled(task)
+    async def _stop_keeping(self, *, wait_s: float) -> None:
+        try:
+            if wait_s and self._registry.connection.connected:
+                # Wait for a request in flight: it may already have registered the instance.
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(wait_s), self._in_flight:
+                        pass
+        finally:
+            task, self._keeping = self._keeping, None
+            if task is not None:
+                await cancelled(task)
 
     async def _keep(self) -> None:
         """Bring the registry up to date whenever the wanted status changes."""
