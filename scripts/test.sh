@@ -117,7 +117,7 @@ simulations() {
 began=$SECONDS
 case ${1:-all} in
     lint) lint ;;
-    check) lint; fast ;;
+    check) lint; TEST_SAMPLE=1 fast ;;
     all)
         # Without its cache mypy takes most of a minute, on one core.
         concurrently before_tests types

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import os
 from typing import Any
 
 import pytest
+
+_IS_SAMPLE = bool(os.environ.get("TEST_SAMPLE"))
+"""Set by `make check`."""
 
 
 def slow(*values: object) -> list[Any]:
@@ -12,9 +16,6 @@ def slow(*values: object) -> list[Any]:
     return [pytest.param(value, marks=pytest.mark.slow) for value in values]
 
 
-def seed_ranges(count: int, *, fast: int) -> list[Any]:
-    """Return the seeds below `count` as two parameters: the first `fast`, and the slow rest."""
-    return [
-        pytest.param(range(fast), id="sample"),
-        pytest.param(range(fast, count), id="rest", marks=pytest.mark.slow),
-    ]
+def sampled(count: int) -> int:
+    """Return this number of cases, or a fifth of it in `make check`."""
+    return max(1, count // 5) if _IS_SAMPLE else count

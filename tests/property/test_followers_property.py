@@ -13,6 +13,7 @@ from hypothesis.stateful import (
     rule,
     run_state_machine_as_test,
 )
+from marks import sampled
 from rig import Answer, Follower, Rig, Wire
 
 from ssgovern.model import Pattern, ServiceKey
@@ -139,4 +140,6 @@ class Followers(RuleBasedStateMachine):
 
 def test_every_follower_converges() -> None:
     """All subscribers converge after any sequence of writes, stalls, reconnects and restarts."""
-    run_state_machine_as_test(Followers, settings=settings(max_examples=45, stateful_step_count=50))
+    run_state_machine_as_test(
+        Followers, settings=settings(max_examples=sampled(45), stateful_step_count=50)
+    )

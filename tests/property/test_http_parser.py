@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
+from marks import sampled
 from web import Site, in_loop
 
 from ssgovern.api.http.port.server import Bounds, HttpServer
@@ -38,6 +39,7 @@ _PIECES = st.sampled_from(
 )
 
 
+@settings(max_examples=sampled(60))
 @given(st.lists(st.one_of(_PIECES, st.binary(max_size=40)), max_size=12), st.booleans())
 def test_no_input_causes_an_internal_error(pieces: list[bytes], at_once: bool) -> None:
     """Any input, however chunked, gets a response or a close, and the next client is served."""

@@ -7,6 +7,7 @@ from dataclasses import replace
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
+from marks import sampled
 
 from ssgovern.capabilities.migrate.copies import ServiceAddress, SideInstance
 from ssgovern.capabilities.migrate.mirror import CopyChange, Mirror, PutCopy, TargetTraits
@@ -166,4 +167,4 @@ class Bridges(RuleBasedStateMachine):
 
 
 TestBridges = Bridges.TestCase
-TestBridges.settings = settings(max_examples=100, stateful_step_count=40, deadline=None)
+TestBridges.settings = settings(max_examples=sampled(100), stateful_step_count=40, deadline=None)

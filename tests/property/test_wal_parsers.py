@@ -6,6 +6,7 @@ import random
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from marks import sampled
 
 from ssgovern.errors import ConfigError, CorruptionError
 from ssgovern.model import LogPosition
@@ -120,7 +121,7 @@ def test_recovery_of_noise_is_a_documented_error(first: bytes, second: bytes) ->
     raise AssertionError("noise was taken for a log")
 
 
-@settings(max_examples=300)
+@settings(max_examples=sampled(300))
 @given(
     st.lists(st.lists(entries, min_size=1, max_size=3), min_size=1, max_size=5),
     st.integers(0, 2**32),

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from marks import slow
 
 from ssgovern.model import slots
 from ssgovern.sim.cluster.few_shards import few_shards
@@ -34,7 +33,15 @@ def _run(seed: int) -> Result:
     return _checked(simulate_cluster(seed, ends_early=True), "cluster --end-early")
 
 
-@pytest.mark.parametrize("seed", [7, *slow(0)])
+def test_a_short_run_of_a_cluster_finds_nothing() -> None:
+    """All invariants hold during a few seconds of faults, and the cluster recovers afterwards."""
+    result = simulate_cluster(7, minutes=0.1, ends_early=True)
+
+    assert _checked(result, "cluster --end-early --minutes 0.1").acknowledged
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [0, 7])
 def test_a_cluster_keeps_its_promises_through_faults(seed: int) -> None:
     """All invariants hold during faults, and the cluster recovers afterwards."""
     result = _run(seed)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from marks import seed_ranges
+from marks import sampled
 from seed_search import SeedSearch
 from walk_checks import check_clean, check_finds, check_seed_is_all, check_visits
 
@@ -24,10 +24,9 @@ WALKS_TO_FIND = {
 """Budgets: at least four times the worst of ten searches. A walk takes about 30 ms."""
 
 
-@pytest.mark.parametrize("seeds", seed_ranges(80, fast=6))
-def test_no_violation_without_planted_bugs(seeds: range) -> None:
+def test_no_violation_without_planted_bugs() -> None:
     """Invariants hold under faults and late requests, and the final placement is balanced."""
-    check_clean(WALKS, len(seeds), first_seed=seeds.start)
+    check_clean(WALKS, sampled(80))
 
 
 @pytest.mark.slow

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 from linked_nodes import ONE, PORT, TWO, Nodes
+from marks import sampled
 from peers import ASK, TELL, Answering
 
 from ssgovern import limits
@@ -113,7 +114,7 @@ def test_the_end_of_a_read_is_signalled_after_its_messages() -> None:
         assert two.reads == reads
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", range(sampled(8)))
 def test_corrupted_data_is_not_delivered(seed: int) -> None:
     """A flipped bit closes the link without delivering bad data, and the link reconnects."""
     with World(seed) as world:

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 import pytest
+from marks import sampled
 from seed_search import SeedSearch
 from subprocesses import subprocess_outputs
 from walk_checks import check_clean, check_finds, check_visits
@@ -120,7 +121,7 @@ def test_a_paused_node_does_not_campaign() -> None:
     with group() as run:
         leader, elections = leader_of(run), run.judge.elections
         sleeper = next(node for node in run.nodes if node != leader)
-        for _ in range(5):
+        for _ in range(sampled(5)):
             run.processes[sleeper].pause()
             run.advance(10.0)
             run.processes[sleeper].resume()

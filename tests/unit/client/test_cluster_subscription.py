@@ -7,7 +7,7 @@ from collections import Counter
 
 import pytest
 from fake_cluster import ClusterStage, Row, led_by
-from marks import seed_ranges
+from marks import sampled
 from stage import ids, instance, key
 from waiting import now, until
 
@@ -502,10 +502,9 @@ def keep_only(shard: int, row: Row, node: int, shards: range) -> bool:
     return True
 
 
-@pytest.mark.parametrize("seeds", seed_ranges(8, fast=2))
-def test_whatever_happens_lists_converge_and_nothing_is_left_behind(seeds: range) -> None:
+def test_whatever_happens_lists_converge_and_nothing_is_left_behind() -> None:
     """After random failures, moves and changes, every list is correct and current."""
-    for seed in seeds:
+    for seed in range(sampled(8)):
         stage = ClusterStage(seed, size=4, copies=2)
         names = [f"s{number}" for number in range(12)]
 

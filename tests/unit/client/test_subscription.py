@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 from fake_cluster import ClusterStage
-from marks import seed_ranges
+from marks import sampled
 from stage import ADDRESS, Stage, connect, ids, instance, key, shape
 from waiting import until
 
@@ -426,10 +426,9 @@ def test_a_prefix_is_not_entered_with_a_partial_list() -> None:
     stage.play(program)
 
 
-@pytest.mark.parametrize("seeds", seed_ranges(30, fast=6))
-def test_leaving_during_a_repair_leaks_no_subscription(seeds: range) -> None:
+def test_leaving_during_a_repair_leaks_no_subscription() -> None:
     """Leaving during a gap repair still unsubscribes on the node."""
-    for seed in seeds:
+    for seed in range(sampled(30)):
         stage = Stage(seed)
         stage.node.put(ORDERS, instance(1))
 

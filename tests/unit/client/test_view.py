@@ -6,6 +6,7 @@ from dataclasses import replace
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from marks import sampled
 from stage import ids, instance, key
 
 from ssgovern.client.following.changes import ChangeQueue, MergedChange
@@ -166,7 +167,7 @@ STEPS = st.lists(
 
 
 @given(STEPS)
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=sampled(300), deadline=None)
 def test_a_view_is_right_or_knows_that_it_is_not(
     steps: list[tuple[int, int | None, str]],
 ) -> None:

@@ -6,6 +6,7 @@ import random
 from collections.abc import Iterator
 
 import pytest
+from marks import sampled
 
 from ssgovern.capabilities.configuration.item import Item
 from ssgovern.capabilities.configuration.log import Items
@@ -250,7 +251,7 @@ def to_wire(release: str, began: LogPosition) -> pb.ConfigAttempt:
     return pb.ConfigAttempt(release=release, epoch=began.epoch, revision=began.revision)
 
 
-@pytest.mark.parametrize("seed", range(200))
+@pytest.mark.parametrize("seed", range(sampled(200)))
 def test_releases_are_atomic_under_crashes(seed: int) -> None:
     """Items in different shards get the same releases, however publishers interleave or die."""
     rng = random.Random(seed)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 
 import pytest
+from marks import sampled
 from storage_drive import IDENTITY, disk_on, entry, recover, run
 
 from ssgovern.model import LogPosition
@@ -61,7 +62,7 @@ def test_a_log_that_is_whole() -> None:
         assert not found.is_damaged, seed
 
 
-@pytest.mark.parametrize("seed", range(250))
+@pytest.mark.parametrize("seed", range(sampled(250)))
 def test_no_loss_goes_unreported(seed: int) -> None:
     """After random damage, every shard that lost an entry is flagged as in doubt.
 

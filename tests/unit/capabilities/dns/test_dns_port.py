@@ -14,6 +14,7 @@ import dns.rdatatype
 from foreign import GUARDED, Served, with_protocols
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from marks import sampled
 
 from ssgovern import Instance, Status
 from ssgovern.capabilities.dns import messages
@@ -194,7 +195,7 @@ def test_the_first_address_is_chosen_by_weight() -> None:
 VALID = dns.message.make_query("_a._tcp.b.c.d.ssg", "SRV", use_edns=0).to_wire()
 
 
-@settings(max_examples=1000)
+@settings(max_examples=sampled(1000))
 @given(st.integers(0, len(VALID)), st.integers(0, 4), st.binary(max_size=300), st.booleans())
 def test_any_packet_gets_a_valid_response_or_none(
     at: int, cut: int, inserted: bytes, ends: bool

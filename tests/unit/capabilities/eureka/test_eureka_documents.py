@@ -11,6 +11,7 @@ from xml.etree import ElementTree
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from marks import sampled
 
 from ssgovern.capabilities.eureka.applications import (
     Applications,
@@ -63,7 +64,7 @@ def assert_readable(instance: model_pb2.Instance) -> None:
     assert 0 <= int(element.findtext("lastDirtyTimestamp")) < 2**63
 
 
-@settings(max_examples=200)
+@settings(max_examples=sampled(200))
 @given(FIELDS)
 def test_no_registration_poisons_the_readers(fields: dict[str, Any]) -> None:
     """Any registration is rejected, or exported in a form that strict readers accept."""
@@ -91,7 +92,7 @@ PIECES = st.sampled_from(
 )
 
 
-@settings(max_examples=500)
+@settings(max_examples=sampled(500))
 @given(st.lists(PIECES | st.binary(max_size=4), max_size=30).map(b"".join))
 def test_any_bytes_are_xml_or_rejected(body: bytes) -> None:
     """The XML reader raises nothing but InvalidArgumentError."""
@@ -107,7 +108,7 @@ STEPS = st.tuples(
 )
 
 
-@settings(max_examples=200)
+@settings(max_examples=sampled(200))
 @given(st.lists(STEPS, max_size=30))
 def test_deltas_lead_every_client_to_the_full_list(steps: list[tuple[str, str, Any, int]]) -> None:
     """A client that applies deltas has the full list and its hash, also if spellings collide."""

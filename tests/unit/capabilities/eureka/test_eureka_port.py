@@ -9,6 +9,7 @@ from xml.etree import ElementTree
 
 import httpx
 from foreign import ADMIN, GUARDED, Served, with_protocols
+from marks import sampled
 
 from ssgovern import Instance, Status
 from ssgovern.client.operating.access import AccessAdministration
@@ -211,18 +212,19 @@ def test_clients_see_and_change_only_what_their_roles_allow(tmp_path: Path) -> N
 
 def test_a_large_namespace_is_one_consistent_view(tmp_path: Path) -> None:
     """While 10,000 instances arrive, every full list has the hash of its own content."""
+    total = sampled(10_000)
 
     async def body(served: Served) -> None:
         async def register() -> None:
             await served.registry.register_all(
-                (f"s{n % 500}", Instance(f"i{n}", "10.0.0.1", 1 + n)) for n in range(10_000)
+                (f"s{n % 500}", Instance(f"i{n}", "10.0.0.1", 1 + n)) for n in range(total)
             )
 
         async with asyncio.TaskGroup() as tasks:
             count = 0
             await read(served.http["eureka"], "apps")
             tasks.create_task(register())
-            while count < 10_000:
+            while count < total:
                 found = await read(served.http["eureka"], "apps")
                 count = sum(len(app["instance"]) for app in found["application"])
                 assert found["apps__hashcode"] == (f"UP_{count}_" if count else "")

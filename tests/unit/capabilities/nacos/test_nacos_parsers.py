@@ -16,6 +16,7 @@ import pytest
 from foreign import Served
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from marks import sampled
 from nacos_clients import connected, with_nacos
 
 from ssgovern import limits
@@ -139,7 +140,7 @@ def test_calls_and_messages_are_bounded() -> None:
         server.receive(client.data_to_send() + frame(DATA, 0, 9_999, prefix))
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=sampled(200), deadline=None)
 @given(
     st.lists(
         st.tuples(

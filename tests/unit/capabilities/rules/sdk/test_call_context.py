@@ -9,6 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from marks import sampled
 from opentelemetry import trace
 from ruled import Ruled
 
@@ -89,7 +90,7 @@ PIECES = st.sampled_from(
 ) | st.sampled_from(["\ud800", "\0", "x" * 3_000, "9" * 5_000, "/"])
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=sampled(200), deadline=None)
 @given(st.dictionaries(st.sampled_from(sorted(CARRIED)), st.lists(PIECES, max_size=5).map("".join)))
 def test_no_header_fails_a_request_or_poisons_the_next(carried: dict[str, str]) -> None:
     """For any incoming headers, the outgoing ones are bounded and printable ASCII."""

@@ -8,6 +8,7 @@ from random import Random
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from marks import sampled
 from ruled import WALL_S, Ruled, instance
 
 from ssgovern.capabilities.rules.language import model
@@ -234,7 +235,7 @@ def random_rules(rng: Random) -> model.RuleSet:
     )
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=sampled(100), deadline=None)
 @given(st.integers(0, 2**32))
 def test_no_rules_leave_a_healthy_service_without_callees(seed: int) -> None:
     """Unless a rule says `fail`, calls get a healthy instance if one exists, and no drained one."""
