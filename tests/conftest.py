@@ -63,8 +63,15 @@ def pytest_collection() -> Generator[None, object, object]:
         return (yield)
     finally:
         gc.freeze()
-        gc.set_threshold(100_000)
+        gc.set_threshold(1_000_000)
         gc.enable()
+
+
+def pytest_runtest_logfinish() -> None:
+    """Collect garbage between tests, when it is all dead and still in the processor's cache."""
+    new_objects, young_collections, middle_collections = gc.get_count()
+    if new_objects > 3000:
+        gc.collect(2 if middle_collections >= 10 else 1 if young_collections >= 10 else 0)
 
 
 CI_MAY_SKIP = ("this machine has no IPv6",)
