@@ -1,4 +1,4 @@
-"""Clients of httpx whose calls are governed: the host of a URL is the name of a service.
+"""Governed clients for the `httpx` library: the host of a URL is the name of a service.
 
 http = ssgovern.httpx.client()
 order = (await http.get("http://orders/orders/17")).json()

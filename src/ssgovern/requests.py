@@ -1,4 +1,4 @@
-"""Sessions of requests whose calls are governed: the host of a URL is the name of a service.
+"""Governed sessions for the `requests` library: the host of a URL is the name of a service.
 
 http = ssgovern.requests.session()
 order = http.get("http://orders/orders/17").json()

@@ -57,7 +57,7 @@ class CapabilityClient:
 
     @property
     def watches(self) -> Watches:
-        """The client's watches, keyed by `topic`."""
+        """The client's subscriptions, keyed by the names that the method `topic` returns."""
         self._client._session.check_started()
         return self._client._watches
 

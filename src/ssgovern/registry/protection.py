@@ -176,10 +176,10 @@ class Protection:
         )
 
     def _is_surely_gone(self, session: ServerSession, now_ms: float) -> bool:
-        """Whether the peer closed the connection and has not reconnected for a full TTL.
+        """Whether a client is certainly gone: it closed its connection and stayed away for a TTL.
 
-        The TTL starts only once enough other clients are connected, because their connections show
-        that this node is reachable.
+        The TTL is counted only from the time when enough other clients are connected, because their
+        connections show that this node is reachable.
         """
         closed_ms, reachable_ms = session.closed_at_ms, self._reachable_since_ms
         if closed_ms is None or reachable_ms is None or not session.closed_by_peer:
@@ -207,7 +207,10 @@ class Protection:
     def _protected_shards(
         self, due: Sequence[ServerSession], counts: SessionCounts
     ) -> tuple[int, int]:
-        """Return two masks: the shards that protect sessions, and those that protect leases."""
+        """Return the shards in which a mass expiry must be delayed, as two masks.
+
+        The first mask applies to client sessions, and the second to leases.
+        """
         policy = self._policy
         if len(due) + len(self._ended) <= policy.share * policy.sessions_min:
             return 0, 0

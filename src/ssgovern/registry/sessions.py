@@ -32,7 +32,7 @@ from ssgovern.errors import SsGovernError
 from ssgovern.model import SHARDS, SessionId, ShardId
 
 _HELD_PER_TICK = 20_000
-"""For every this many held sessions (those whose expiry is delayed), one tick is skipped.
+"""One tick is skipped per this many held sessions, which are those whose expiry is delayed.
 
 Each tick rescans all held sessions. To limit the CPU time spent on that, ticks are skipped after a
 tick that expires nothing.
@@ -100,7 +100,7 @@ class ServerSession:
         self.protected_at_ms = 0.0
         """When the session last qualified for protection against mass expiry."""
         self.ended = False
-        """Whether the session has ended but a shard's log rejected its end record.
+        """Whether the session has ended, although a shard's log rejected the entry that says so.
 
         Such a session must not be resumed.
         """
@@ -187,7 +187,7 @@ class SessionCounts:
             count_shards(self.closed_per_shard, shards, by)
 
     def remove(self, session: ServerSession, shards: int) -> None:
-        """Undo `add`. To be called before the session changes."""
+        """Take a session out of the counts. Call this before changing the session."""
         self.add(session, shards, -1)
 
 
@@ -239,9 +239,10 @@ class SessionTable:
         self._last_tick_ms: float | None = None
         self._stalled_ms = 0.0
         self._latest_ms = math.inf
-        """An upper limit on the result of `_running_ms`, which applies until the next tick.
+        """The highest value that `_running_ms` may return before the next tick.
 
-        If more time passes without a tick, the event loop has stalled, and the excess is ignored.
+        If more time passes without a tick, the event loop has stalled. The excess is ignored, so
+        that it does not count against sessions.
         """
         self.counts = SessionCounts()
 
@@ -263,7 +264,7 @@ class SessionTable:
 
     @property
     def quiet_ms(self) -> int:
-        """The longer heartbeat interval that `set_quiet` grants."""
+        """The longer heartbeat interval that `set_quiet` grants to clients that only subscribe."""
         return self._timing.quiet_ms
 
     def ids(self) -> Iterable[SessionId]:
@@ -368,10 +369,10 @@ class SessionTable:
         return dropped
 
     def drop_idle(self, session: ServerSession) -> bool:
-        """Drop a session that has neither shards nor a connection on this node.
+        """Drop a session that owns nothing on this node and has no connection to it.
 
-        This node proposes no log entry to end the session. The nodes on which the session owns
-        instances are responsible for expiring it.
+        Return whether it was dropped. No log entry is proposed to end the session: the nodes on
+        which it owns instances are responsible for expiring it.
         """
         if session.shards or session.connection is not None:
             return False

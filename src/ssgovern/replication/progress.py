@@ -86,10 +86,10 @@ class ReplicaProgress:
         self.commit_sent = -1
         """The last commit position sent to the replica."""
         self.commit_repeat_ticks = 0
-        """Ticks until `commit_sent` is sent again, or 0 if it need not be.
+        """The ticks until the commit position is sent again, or 0 if there is no need.
 
-        A commit position may be sent in a run (a short append) without entries. Such a run is not
-        acknowledged, so its loss would go unnoticed. The position is therefore sent again.
+        A commit position may be sent alone, in a run (a short append) without entries. The replica
+        does not acknowledge such a run, so the position is repeated in case it was lost.
         """
         self.quiet_ticks = 0
         self.answered = False
@@ -125,7 +125,10 @@ class ReplicaProgress:
             self.in_flight.popleft()
 
     def is_stale(self, prev_revision: int) -> bool:
-        """Whether a mismatch at `prev_revision` responds to an outdated append."""
+        """Whether a mismatch reported at `prev_revision` is outdated and can be ignored.
+
+        It is outdated if it answers an earlier append that no longer matters.
+        """
         if self.mode is ReplicaMode.STREAM:
             return prev_revision <= self.matched
         return self.mode is ReplicaMode.SNAPSHOT or prev_revision != self.probed
@@ -136,7 +139,8 @@ class ReplicaProgress:
         if self.commit_repeat_ticks:
             self.commit_repeat_ticks -= 1
             if not self.commit_repeat_ticks:
-                # Repeat the commit position in an append, which is resent until it is acknowledged.
+                # Mark the commit position as unsent, so that it goes out again in an append. An
+                # append is resent until the replica acknowledges it.
                 self.commit_sent = -1
         if self.answered or not (self.in_flight or self.mode is ReplicaMode.SNAPSHOT):
             self.answered = False
@@ -149,9 +153,10 @@ class ReplicaProgress:
             self.probe(self.next_revision)
 
     def lag_ms(self, tail: int, now_ms: int) -> int:
-        """Return how long the replica has been catching up to `goal` (as in Kafka's KIP-16).
+        """Return the replica's lag: how long it has been trying to reach the revision `goal`.
 
-        If it has reached `goal`, return 0 and make the current `tail` the new goal.
+        If it has reached `goal`, return 0 and make the current `tail` the new goal. Kafka measures
+        lag in the same way (KIP-16).
         """
         if self.confirmed and self.matched >= self.goal:
             lag_ms = 0

@@ -44,7 +44,7 @@ class Placement(Protocol):
     def map_update(self, since: int) -> native_pb2.ShardMapUpdate:
         """Return the shard map's changes after version `since`.
 
-        Returns the full map if that version is unknown.
+        Returns the full map if this node does not know version `since`.
         """
 
     @property

@@ -102,7 +102,7 @@ class Salvage:
 
 
 class _ShardSalvager:
-    """Replays one shard across the holes in the log."""
+    """Replays one shard's entries, continuing past the unreadable parts of the log."""
 
     __slots__ = ("_only_grows", "_replay", "_snapshot", "broken", "doubt")
 
@@ -164,11 +164,11 @@ def salvage(
 ) -> Salvage:
     """Read all undamaged data from a node's WAL and snapshots.
 
-    Raises ConfigError for files of a newer release or another node.
+    Set `clustered` for a node of a cluster, where replication may have overwritten entries. A
+    missing log counts as damage if `has_log` is set or there are snapshots. Like recovery, this
+    function holds all entries that are newer than the snapshots in memory.
 
-    `clustered` means that entries may have been overwritten by replication. With `has_log`, or if
-    there are snapshots, a missing log counts as damage. Like recovery, this keeps the entries after
-    the snapshots in memory.
+    Raises ConfigError for files of a newer release or another node.
     """
     found = Salvage([])
     good = _read_snapshots(snapshots, identity, found)
@@ -199,8 +199,8 @@ def _read_snapshots(disk: Disk, identity: bytes, found: Salvage) -> dict[int, Sn
     try:
         listed = listed_shards(disk, identity)
     except CorruptionError as error:
-        # The list of snapshots holds no shard data. Report its damage at position ORIGIN, so that
-        # no shard is suspected of having lost entries.
+        # The damaged file only lists the snapshots and holds no shard data. Report it with the
+        # position ORIGIN (an empty log), so that no shard is suspected of having lost entries.
         found.bad_snapshots.append(BadSnapshot(LIST, 0, ORIGIN, error.message))
     for name in disk.names():
         named = snapshot_named(name)
@@ -264,7 +264,8 @@ def _read_headers(
         check_identity(header.identity, identity, name=name)
         headers.append((name, header))
         found.end_lsn = max(found.end_lsn, header.base_lsn, header.synced_lsn)
-    # Segments with unreadable headers have unknown LSNs, so add all file sizes for an upper bound.
+    # A segment with an unreadable header has unknown LSNs. Add the sizes of all files, so that
+    # `end_lsn` is certainly beyond them.
     found.end_lsn += file_bytes
     return headers
 
@@ -291,7 +292,10 @@ def _read_past_damage(
     salvagers: list[_ShardSalvager],
     proven_lsn: int,
 ) -> int:
-    """Skip a damaged record by its length field and continue, if a valid record follows."""
+    """Try to continue reading after a damaged record, using its length field to skip it.
+
+    This works only if a valid record follows at that place.
+    """
     base_lsn, salt = file.header.base_lsn, salt_of(file.header.identity)
     end_lsn = base_lsn + file.file_bytes - SEGMENT_HEADER_BYTES
     if file.end_lsn is not None:

@@ -123,7 +123,10 @@ class Wal:
 
     @property
     def proven_lsn(self) -> int:
-        """The highest synced LSN that the log records. Damage below this LSN is data loss."""
+        """The LSN up to which the log itself proves that it was synced.
+
+        Damage below this LSN is data loss, not an unfinished write.
+        """
         return self._state.proven_lsn
 
     @property
@@ -173,7 +176,7 @@ class Wal:
         await self._run_exclusive(self._roll)
 
     async def mark(self) -> None:
-        """Append an unsynced record that proves the last synced batch durable.
+        """Append a record which proves that the last batch was synced. It is not synced itself.
 
         Without this record, damage to that batch looks like a torn write. Does nothing if a later
         record already proves the batch durable. Call when the log has been idle for a while.
@@ -309,7 +312,10 @@ class Wal:
             state.synced_lsn = state.end_lsn
 
     async def _reserve(self, segment: WalSegment, size: int) -> None:
-        """Preallocate space in steps: a sync is faster if the file's length is unchanged."""
+        """Preallocate file space ahead of the writes, a step at a time.
+
+        This helps because a sync is faster if the file's length has not changed.
+        """
         # Space beyond the segment size would be wasted.
         size = max(size, min(size + limits.WAL_RESERVE_BYTES, self._segment_bytes))
         self._reserved = (segment.name, size)

@@ -107,10 +107,11 @@ class PeerLinks:
         has_link_from: Callable[[NodeId], bool] = lambda _: False,
         tls: TlsDialler | None = None,
     ) -> None:
-        """`on_refused` is called whenever a dial ends in "connection refused".
+        """Set up the links of the node `me`.
 
-        `check` raises PeerRefusedError to reject a peer's identity. `has_link_from` returns whether
-        a given peer has an open link to this node.
+        `on_refused` is called whenever a dial ends in "connection refused". `check` raises
+        PeerRefusedError to reject a peer's identity. `has_link_from` returns whether a given peer
+        has an open link to this node.
         """
         self._me = me
         self._has_incoming_link = has_link_from
@@ -180,7 +181,7 @@ class PeerLinks:
         return hello is not None and hello.accepts_runs
 
     def is_refused(self, node: NodeId) -> bool:
-        """Whether the last dial was refused, which means that the node is dead, not slow.
+        """Whether the last dial ended in "connection refused", so the node is dead, not slow.
 
         The result is False if any of the peer's addresses timed out. It is also False if the peer
         has an open link to this node. The peer is then alive, so a firewall or a wrong address

@@ -36,7 +36,10 @@ class _Commit:
 
 
 class Shortcut:
-    """Proposes registrations to this node's log, with the same timeout as the gateway."""
+    """Writes registrations straight to this node's log, bypassing the gateway.
+
+    It uses the same timeout as the gateway.
+    """
 
     def __init__(self, server: NativeServer) -> None:
         self._server = server

@@ -42,9 +42,10 @@ class WaitingRequests:
             del self._waiting[wakeup]
 
     def check_room(self, caller: str) -> None:
-        """Raise OverloadedError if the caller's share is used up, or ShuttingDownError.
+        """Raise unless the caller may start another waiting request.
 
-        `caller` is the value of `ApiRequest.caller`.
+        Raises OverloadedError if the caller's share is used up, and ShuttingDownError if the node
+        is stopping. `caller` is the value of `ApiRequest.caller`.
         """
         if self.stopping:
             raise ShuttingDownError("this node is stopping")

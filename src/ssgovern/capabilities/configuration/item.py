@@ -64,7 +64,10 @@ def locate(namespace: str, group: str, name: str) -> Location:
 
 @lru_cache(maxsize=16_384)
 def topics_of(namespace: str, group: str, name: str) -> tuple[ServiceKey, ServiceKey]:
-    """Return an item's topic and its `Location.counterpart`, without validating the names."""
+    """Return the topics of an item and of its schema, without validating the names.
+
+    If the item is itself a schema, the second topic is that of the item which it describes.
+    """
     namespace, group, _ = _group_topic(namespace, group)
     other = name.removesuffix(SCHEMA) if name.endswith(SCHEMA) else name + SCHEMA
     return ServiceKey(namespace, group, name), ServiceKey(namespace, group, other)
@@ -72,7 +75,7 @@ def topics_of(namespace: str, group: str, name: str) -> tuple[ServiceKey, Servic
 
 @lru_cache(maxsize=16_384)
 def topics_named(encoded: bytes) -> tuple[ServiceKey, ServiceKey]:
-    """Decode an item's key, and return the result of `topics_of` for it."""
+    """Return the topics of the item whose encoded key is given; see `topics_of`."""
     name = model_pb2.ServiceKey.FromString(encoded)
     return topics_of(name.namespace, name.group, name.service)
 
@@ -139,11 +142,14 @@ class Item(Topic[PushedVersion]):
 
     @property
     def newest(self) -> int:
-        """The number that a publish's `if_version` must match; 0 if the item is deleted."""
+        """The number of the newest version, or 0 if the item is deleted.
+
+        A publish that gives `if_version` succeeds only if it equals this number.
+        """
         return self.last if PRESENT in self.documents or TRIAL in self.documents else 0
 
     def number_of(self, document_id: str) -> int:
-        """Return the number of the version that a document holds, or 0 if there is none."""
+        """Return the version number in a document such as `PRESENT`, or 0 if it is absent."""
         pushed = self.documents.get(document_id)
         return 0 if pushed is None else pushed.number
 
@@ -257,7 +263,7 @@ def clear_content(version: pb.ConfigVersion) -> None:
 
 
 def restore_from(version: pb.ConfigVersion, before: pb.ConfigVersion) -> None:
-    """Copy the content of `before` into `version`, unless `version` already has ciphertext."""
+    """Copy the content of `before` into `version`, unless `version` is already encrypted."""
     if version.key_id:
         return
     version.type = before.type

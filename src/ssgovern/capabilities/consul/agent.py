@@ -355,10 +355,10 @@ class AgentRoutes:
 
 
 def _check_complete(wanted: Definition) -> None:
-    """Raise if registering again would drop a check's headers or body.
+    """Raise if registering the service again would lose a check's HTTP headers or body.
 
-    This node's copy of an instance has neither headers nor bodies, so an edit based on that copy
-    cannot keep them.
+    This node's copy of an instance omits the headers and bodies of its checks, so an edit that is
+    based on that copy cannot keep them.
     """
     for check in wanted.instance.checks:
         if check.id in wanted.extras.private_checks and not (check.headers or check.body):

@@ -32,7 +32,7 @@ _DIGESTS = 1024
 
 
 def json_response(value: object, status: int = 200) -> Response:
-    """Return a JSON response without an index."""
+    """Return a JSON response without the `X-Consul-Index` header."""
     return Response(status, json_bytes(value), JSON)
 
 
@@ -66,7 +66,7 @@ def cached(rendered: dict[object, Any], variant: object, render: Callable[[], by
 
 
 class ConsulCall(NamedTuple):
-    """An authenticated request. Methods raise InvalidArgumentError."""
+    """An authenticated request. The methods that read parameters raise InvalidArgumentError."""
 
     request: Request
     caller: Caller
@@ -91,7 +91,10 @@ class ConsulCall(NamedTuple):
         return [value for each, value in self.request.pairs if each == name and value]
 
     def filter(self, sample: Mapping[str, object]) -> Predicate | None:
-        """Return the request's filter for documents like `sample`, if it has one."""
+        """Compile the request's `filter` parameters into a predicate; return None if it has none.
+
+        `sample` is an example of the documents that will be filtered.
+        """
         texts = [each for each in self.every("filter") if each.strip()]
         if not texts:
             return None
@@ -116,11 +119,14 @@ class ConsulCall(NamedTuple):
 
 ConsulHandler: TypeAlias = Callable[[ConsulCall], Awaitable[Response]]
 ConsulRoute: TypeAlias = tuple[str, str, ConsulHandler]
-"""Methods, the path after `/v1/`, and the handler."""
+"""A route: its HTTP methods, its path after `/v1/`, and its handler."""
 
 
 class BlockingQuery:
-    """The index and the deadline of one read. It does not block if `index` is 0."""
+    """A read that may wait for a change: the index that the client knows, and the deadline.
+
+    If `index` is 0, the read does not wait.
+    """
 
     __slots__ = ("_check", "_loop", "_request", "_until_s", "index", "is_over")
 
@@ -165,7 +171,7 @@ class BlockingQuery:
             raise ListenerLeft
 
     def permitted(self) -> Request | None:
-        """Return the request, unless its caller has lost the right to read."""
+        """Return the HTTP request, or None if its caller has since lost the right to read."""
         try:
             self._check()
         except SsGovernError:
@@ -182,7 +188,10 @@ class EqualQueries:
     async def wait(
         self, kind: object, query: BlockingQuery, change: Callable[[], Awaitable[object]]
     ) -> None:
-        """Call `query.wait`. Queries with the same `kind` must all accept the same response."""
+        """Wait with `query.wait`, as one of the group of queries named `kind`.
+
+        All queries of a group must accept the same response, because one may answer for all.
+        """
         equals = self._waiting.setdefault(kind, {})
         equals[query] = None
         try:
@@ -193,7 +202,7 @@ class EqualQueries:
                 del self._waiting[kind]
 
     def answer(self, kind: object, query: BlockingQuery, response: Response) -> Response:
-        """Send a changed response to all queries that wait under `kind`, and return it."""
+        """Send a new response to the queries that wait under `kind`, and return the response."""
         if equals := self._waiting.pop(kind, None):
             index = int(response.headers[_INDEX])
             requests = (each.permitted() for each in (query, *equals) if each.index < index)
@@ -204,9 +213,10 @@ class EqualQueries:
 class SpanningIndex:
     """The Consul index of a list that spans shards, and so has no single revision.
 
-    The index combines a `ChangeClock` number with a digest of the response. The clock number alone
-    is not enough, because a lagging node may return an old list with a recent number. When the
-    client sends that index to another node, the digest shows that its list is out of date.
+    The index combines a reading of the `ChangeClock` with a digest of the response. The reading
+    alone is not enough, because a lagging node may return an old list with a recent reading. When
+    the client sends such an index to another node, the digest shows that the client's list is out
+    of date.
     """
 
     __slots__ = ("_clock", "digest", "since")
@@ -216,17 +226,20 @@ class SpanningIndex:
         number, self.digest = divmod(known, _DIGESTS)
         self._clock = clock
         self.since = number if clock.observe(number) else 0
-        """The clock number in the client's index; 0 if this cluster cannot have issued it."""
+        """The reading of the change clock that is encoded in the client's index.
+
+        It is 0 if this cluster cannot have issued that reading.
+        """
 
     def is_known(self, body: bytes) -> bool:
-        """Whether the client probably has this response."""
+        """Whether the client probably has this response already, judging by its checksum."""
         return self.since > 0 and zlib.crc32(body) % _DIGESTS == self.digest
 
     def mark(self) -> int:
-        """Return the clock number for a new response. Call it before reading the list."""
+        """Return the change clock's reading for a new response; call it before reading the list."""
         now = self._clock.now()
         return now if now > self.since else self._clock.tick()
 
     def of(self, body: bytes, mark: int) -> int:
-        """Return the index of a new response."""
+        """Return the Consul index of a new response, made of its clock number and its checksum."""
         return mark * _DIGESTS + zlib.crc32(body) % _DIGESTS

@@ -56,7 +56,7 @@ def undecodable(reason: str) -> InvalidArgumentError:
 
 
 def field_names(names: str) -> frozenset[str]:
-    """Return space-separated names in the form that `BodyFields` compares."""
+    """Turn space-separated field names into the lower-case set that `BodyFields` expects."""
     return frozenset(names.lower().split())
 
 
@@ -69,7 +69,7 @@ class BodyFields:
     __slots__ = ("values",)
 
     def __init__(self, value: object, known: Container[str] | None = None) -> None:
-        """Without `known`, any field is accepted."""
+        """Wrap a JSON object. `known` lists the allowed field names; None allows any field."""
         if not isinstance(value, dict):
             raise undecodable("expected an object")
         self.values: dict[str, object] = {}
@@ -90,7 +90,7 @@ class BodyFields:
         return cls({} if value is None else value, known)
 
     def get(self, name: str, kind: type[T]) -> T:
-        """Return a field of exactly this type."""
+        """Return a field, which must have exactly the type `kind`; if absent, `kind()`."""
         value = self.values.get(name)
         if value is None:
             return kind()
@@ -124,7 +124,10 @@ class BodyFields:
         return BodyFields(self.values.get(name, {}), known)
 
     def duration_ms(self, name: str) -> int:
-        """Return a duration given as text or in nanoseconds, cut to 32 bits (49 days)."""
+        """Return a field's duration in milliseconds, capped to fit 32 bits (49 days).
+
+        The client may give it as text or as a number of nanoseconds.
+        """
         value = self.values.get(name) or 0
         found = None
         if isinstance(value, str):

@@ -42,9 +42,10 @@ def identity_of(
 
 
 class _ItemView(ServiceView):
-    """A view of an item.
+    """A subscription's view of a configuration item.
 
-    The class is separate only so that items get their own gateway client and subscription limit.
+    It adds nothing to `ServiceView`. It is a separate class only so that items get their own
+    gateway client and their own limit on subscriptions.
     """
 
     __slots__ = ()
@@ -56,7 +57,10 @@ class ItemCopy:
     def __init__(self, key: ServiceKey, watches: Watches) -> None:
         self.key = key
         self.listeners: dict[Callable[[], None], None] = {}
-        """Called after every change, and when the subscription fails. They must not raise."""
+        """Functions to call after every change, and when the subscription fails.
+
+        They must not raise.
+        """
         self.md5s: dict[int, str] = {}
         """Cached MD5s by version number, for the current version and the trial version."""
         self.fetching = asyncio.Lock()
@@ -75,7 +79,7 @@ class ItemCopy:
 
     @property
     def lacks_write(self) -> bool:
-        """Whether this copy still lacks a change made through this node."""
+        """Whether a write that was made through this node has yet to reach this copy."""
         return self.watch.views[self._topic].position.revision < self.written[0]
 
     def version_for(self, identity: AudienceIdentity) -> ConfigVersion | None:
@@ -113,7 +117,7 @@ class ItemCopies:
         self._loop = asyncio.get_running_loop()
         self._watches: Watches | None = None
         self._copies: OrderedDict[ServiceKey, ItemCopy] = OrderedDict()
-        """The least recently used comes first."""
+        """The copy of each item, with the least recently used one first."""
         self._derived: list[DerivedItems] = [
             derived_items(context) for _, derived_items in with_piece("derived_items")
         ]

@@ -24,10 +24,10 @@ PROTOCOL = "nacos"
 DEFAULT_CLUSTER = "DEFAULT"
 
 _WEIGHT_FACTOR = 100.0
-"""Nacos's default weight is 1, and ours is 100."""
+"""Converts a Nacos weight to ours: the default weight is 1 in Nacos and 100 here."""
 _NACOS_WEIGHT_MAX = 10_000.0
 _NO_PORT = 1
-"""Replaces port 0: Dubbo registers consumers with port 0, but our model rejects it."""
+"""The port that is stored in place of 0, which our model rejects but Dubbo's consumers use."""
 
 
 class NacosExtras(NamedTuple):

@@ -38,7 +38,10 @@ class AnswerBytes:
 
     @contextmanager
     def share(self) -> Iterator[Callable[[int], None]]:
-        """Yield a function that reserves bytes until the block ends, or raises OverloadedError."""
+        """Yield a function that reserves bytes, which stay reserved until the block ends.
+
+        The function raises OverloadedError if there is not enough room.
+        """
         reserved = 0
 
         def reserve(size_bytes: int) -> None:
@@ -63,9 +66,10 @@ async def post(
     timeout_ms: int,
     reserve: Callable[[int], None],
 ) -> bytes:
-    """Return the body of the response, whose size is passed to `reserve` before it is read.
+    """Send a POST request to a collector and return the body of the response.
 
-    Raises the collector's error, UnavailableError, DeadlineExceededError or OverloadedError.
+    Before the body is read, `reserve` is called with its size. Raises the collector's error,
+    UnavailableError, DeadlineExceededError or OverloadedError.
     """
     address = instance_id(collector.host, collector.port)
     head = (

@@ -1,7 +1,7 @@
 """Jaeger's read API, as far as Grafana's Jaeger data source uses it.
 
-The paths are at the root of the port, because Grafana 12.0 drops the path of a data source's URL
-when it searches. A header names the namespace.
+The paths have no common prefix, because Grafana 12.0 drops the path of a data source's URL when it
+searches. A request header selects the namespace.
 """
 
 from __future__ import annotations
@@ -42,7 +42,8 @@ _HOUR_MS, _DAY_MS = 3_600_000, 86_400_000
 _MICROSECONDS_MIN = 10**13
 """A time below this value is read as milliseconds instead of microseconds.
 
-The value is in the year 2286 as milliseconds, and in 1970 as microseconds.
+No real time is ambiguous: as milliseconds the value is in the year 2286, and as microseconds it is
+in 1970.
 """
 _TRACES_MAX = 100
 _SPANS_MAX = 10_000
@@ -230,7 +231,7 @@ def _trace_of(trace: answers.WholeTrace) -> JaegerTrace:
 
 
 def _only(hit: answers.SpanSummary) -> answers.WholeTrace:
-    """Return a trace of which only one span was read."""
+    """Return an incomplete trace that holds only the span that a search found."""
     span = answers.TraceSpan(**dict(hit), message="", attributes={}, events=[], resource="p1")
     empty: dict[str, Any] = {"since_ms": 0, "until_ms": 0, "missing": [], "logs": []}
     return answers.WholeTrace(trace_id=hit.trace_id, spans=[span], resources={}, more=True, **empty)

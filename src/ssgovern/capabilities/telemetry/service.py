@@ -67,7 +67,7 @@ def as_final() -> Iterator[None]:
 
 
 class TelemetryService:
-    """One per node. Used from the node's loop only."""
+    """The telemetry service of one node. Use it only from the node's event loop."""
 
     def __init__(self, registry: RegistryService) -> None:
         self.registry = registry
@@ -82,7 +82,11 @@ class TelemetryService:
     # --- collectors ------------------------------------------------------------------------
 
     def admit(self, request: pb.AdmitCollectorRequest) -> pb.AdmitCollectorResponse:
-        """Return the proof for a collector's registration, and the keys of queries."""
+        """Admit a collector.
+
+        Return the proof that it must put into its registration, and the keys that authenticate
+        queries to it.
+        """
         return pb.AdmitCollectorResponse(
             is_access_controlled=self.access.enforced,
             proof=",".join(self._proofs(request.id, request.host, request.port)),
@@ -191,9 +195,9 @@ class TelemetryService:
 
 
 def visible_in(reach: Reach, namespace: str) -> list[str]:
-    """Return the patterns of the services of a namespace that are within reach.
+    """Return the name patterns of the services in `namespace` that `reach` covers.
 
-    Telemetry has no groups, so a pattern counts if it covers the default group.
+    Telemetry has no groups, so a pattern counts if it applies to the default group.
     """
     probe = ServiceKey(namespace, DEFAULT_GROUP, "")
     return [

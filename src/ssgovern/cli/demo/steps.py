@@ -265,7 +265,7 @@ def console_port(port: int, others: Sequence[int] = ()) -> int:
 
 
 def spare_ports(nodes: Sequence[int], count: int) -> list[int]:
-    """Return the `count` ports that follow the first node's port. A busy port is replaced."""
+    """Return `count` free ports, preferably those that follow the first node's port."""
     ports = []
     with contextlib.ExitStack() as probes:
         for port in range(nodes[0] + 1, nodes[0] + 1 + count):

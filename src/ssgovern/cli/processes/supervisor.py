@@ -32,7 +32,10 @@ log = logging.getLogger("ssgovern.supervisor")
 _FIRST_DELAY_S = 0.5
 _DELAY_S_MAX = 10.0
 _STEADY_S = 30.0
-"""A node that ran this long is restarted at once. Otherwise the restart delay doubles each time."""
+"""A node that dies after running at least this long is restarted at once.
+
+If it keeps dying sooner, the delay before each restart doubles, up to `_DELAY_S_MAX`.
+"""
 
 
 class NodeProcessHandle:
@@ -128,7 +131,7 @@ class ProcessSupervisor:
         on_progress: Callable[[StartProgress], None],
         on_ready: Callable[[list[NodeReady]], None],
     ) -> None:
-        """`on_ready` is called once, when every node has been ready."""
+        """Set up the nodes. `on_ready` is called once, after each of them has become ready."""
         self._nodes = [NodeProcessHandle(number, config) for number, config in configs.items()]
         self._failpoints = failpoints
         self._on_progress = on_progress
@@ -138,7 +141,10 @@ class ProcessSupervisor:
         self._failure: ConfigError | None = None
 
     def run(self) -> int:
-        """Return the exit code. Raises ConfigError if a node's configuration prevents the start."""
+        """Supervise the nodes until they have stopped, and return the exit code.
+
+        Raises ConfigError if a node's configuration prevents the start.
+        """
         woken, waker = socket.socketpair()
         waker.setblocking(False)  # noqa: FBT003 - the standard library's signature
         signal.set_wakeup_fd(waker.fileno())

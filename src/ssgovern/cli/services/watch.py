@@ -57,7 +57,7 @@ async def watch(target: Target, pattern: str, changes: int | None) -> int:
 
 
 class _Follower:
-    """Prints each change relative to the instance's previous state."""
+    """Prints each change, showing how it differs from the instance's previous state."""
 
     def __init__(self, target: Target, services: tuple[str, ...]) -> None:
         self._json = target.json

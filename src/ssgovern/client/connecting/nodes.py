@@ -51,9 +51,9 @@ MAP_TIMEOUT_S = 1.0
 MAP_PAUSE_S = 0.2
 MAP_STUCK_FETCHES = 3
 MAP_STUCK_WITHIN_S = 2.0
-"""After a pause of this length, the count of map fetches that changed nothing is reset.
+"""Map fetches count as consecutive only if less than this time passes between them.
 
-The map counts as stuck once that count reaches `MAP_STUCK_FETCHES`.
+The map counts as stuck once `MAP_STUCK_FETCHES` consecutive fetches have changed nothing.
 """
 MAP_SOURCES_MAX = 3
 """While the map is stuck, further nodes are dialled until this many are connected."""
@@ -62,7 +62,10 @@ CONNECT_WARNING_S = 0.5
 
 
 class Nodes:
-    """Implements `LinkOwner` for the connections and `FeederHost` for the watches."""
+    """A client's view of the cluster: the shard map and the connections to the nodes.
+
+    It implements `LinkOwner` for the connections and `FeederHost` for the watches.
+    """
 
     def __init__(
         self,
@@ -83,7 +86,7 @@ class Nodes:
         self._watches = watches
         self._on_state = on_state
         self.on_moved = on_moved
-        """Called with the old and the new address of this machine."""
+        """Called with the old and the new address when the client's own machine changes address."""
         self.map = ClientMap()
         self.spread = Spread(hello.session_id, self.map, lambda: holdings().shards())
         self.links = NodeLinks(hello, runtime, self, tls, credential)
@@ -99,7 +102,7 @@ class Nodes:
         self.changed = asyncio.Event()
         """Wakes requests that are waiting for a connection."""
         self.map_changed = asyncio.Event()
-        """Set, and replaced, when the map changes."""
+        """Wakes the tasks that wait for a new shard map. Each change installs a fresh event."""
         self._map_wanted = asyncio.Event()
         self._consulted: NodeLink | None = None
         """A node that is being dialled only for its map."""
@@ -164,14 +167,16 @@ class Nodes:
                 if fruitless >= MAP_STUCK_FETCHES:
                     self._consult_another()
                 if self.home is not None and not self.home.follows and not self.map.is_single:
-                    # The home node pushes map changes only after it has received a map request with
-                    # `follow` set. Keep fetching the map until the home node has received such a
-                    # request.
+                    # The home node pushes map changes only after a map request with `follow` set,
+                    # and it has not had one yet. So fetch the map again.
                     self.want_map()
             await asyncio.sleep(MAP_PAUSE_S)
 
     def _consult_another(self) -> None:
-        """Dial one more node for its map, because the few connected ones may all be cut off."""
+        """Dial one more node to ask for the shard map.
+
+        The few nodes that the client is connected to may all be cut off from the cluster.
+        """
         connected = [link.node_id for link in self.links.ready()]
         if len(connected) >= MAP_SOURCES_MAX or self._consulted is not None:
             return
@@ -241,7 +246,10 @@ class Nodes:
         self.changed.set()
 
     def _schedule_claims(self) -> None:
-        """Connect, with jitter, to the primaries of our instances, and trigger pending claims."""
+        """Connect to the primaries of this client's instances, and send the claims that are due.
+
+        New connections are opened after a random delay.
+        """
         for node in dict.fromkeys(map(self.map.primary_of, self._holdings_of().shards())):
             if node:
                 link = self.links.of(node)
@@ -261,8 +269,9 @@ class Nodes:
             shard = shard_of(*key)
             link = self.links.by_node.get(self.map.primary_of(shard))
             if link and not link.feeder.is_wanted and self._holdings_of().has_shard(shard):
-                # Our instance keeps us connected to this node anyway. Moving subscriptions to this
-                # node may therefore save a connection to another node.
+                # This client has an instance in the shard, so it stays connected to the primary
+                # anyway. Moving its subscriptions to the primary may save a connection to another
+                # node.
                 self._watches.rebalance_later()
             row = self.map.rows.get(shard)
             if row is not None and position.epoch < row.epoch and self._claims.on_led([shard]):
@@ -282,7 +291,10 @@ class Nodes:
         )
 
     def only_follows(self, link: NodeLink) -> bool:
-        """Return whether neither instances nor the shard map depend on the connection."""
+        """Return whether the connection serves only subscriptions.
+
+        That is so if neither this client's instances nor its shard map depend on it.
+        """
         return link is not self.home and link.ready is not None and not self._claims.holds_at(link)
 
     def addresses_of(self, link: NodeLink) -> list[Address]:
@@ -305,14 +317,18 @@ class Nodes:
         return Feeder(node_id, self._watches, self._runtime)
 
     def feeder_of(self, node: NodeId) -> Feeder:
-        """Return a node's feeder. The caller must add a feed before yielding to the loop."""
+        """Return the object that runs the client's subscriptions at a node.
+
+        The caller must add a subscription (a feed) to it before yielding to the event loop.
+        """
         link = self.links.of(node)
-        # The new task checks `is_needed` when it first runs, after the feed is added.
+        # `ensure` may start a task that keeps the link only while it is needed. That task first
+        # runs after the caller has added its feed, so it finds the link needed.
         self.links.ensure(link)
         return link.feeder
 
     def feeding(self) -> list[NodeId]:
-        """Return the nodes that have a feed."""
+        """Return the nodes from which the client wants updates for its subscriptions."""
         return [node for node, link in self.links.by_node.items() if link.feeder.is_wanted]
 
     def on_hello(self, link: NodeLink, address: Address, hello: native_pb2.HelloResponse) -> None:
@@ -445,7 +461,10 @@ class Nodes:
             self.want_map()
 
     def spread_best(self, links: list[NodeLink]) -> NodeLink:
-        """Return the preferred link, which probably also serves the subscriptions."""
+        """Return the link to the node that this client ranks highest.
+
+        That node probably also serves the client's subscriptions.
+        """
         best = self.spread.best([link.node_id for link in links])
         return next(link for link in links if link.node_id == best)
 

@@ -108,7 +108,10 @@ class ClientMap:
         return self._merge(nodes or self.nodes, rows)
 
     def assume_single(self, node_id: NodeId, name: str, address: Address) -> MapChange:
-        """Assign all shards to one node, which has no shard map or is too old to send one."""
+        """Assign all shards to one node.
+
+        This is used when that node has no shard map, or is too old to send one.
+        """
         node = MapNode(node_id, name, address, "", live=True)
         row = ShardRoute(0, node_id, (node_id,), (node_id,))
         self.version = 0

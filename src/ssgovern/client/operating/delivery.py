@@ -1,8 +1,9 @@
 """Lists the subscribers of a topic, and waits until all of them have applied a change.
 
 Each node reports only on its own subscribers, so all live nodes are queried. Invariants: no call
-outlives its deadline; a delivery is complete only if all live nodes confirmed it within one period
-of `CONFIRM_S`, so that no subscriber can have moved between two nodes unnoticed.
+outlives its deadline. A delivery is complete only if all live nodes confirmed it within the same
+`CONFIRM_S` seconds. Otherwise a subscriber could be missed by moving from one node to another
+between their answers.
 """
 
 from __future__ import annotations
@@ -42,9 +43,9 @@ from ssgovern.wire.pb import applied_pb2
 OnDelivery = Callable[[Delivery], None]
 
 CONFIRM_S = 1.0
-"""All nodes must confirm within this time.
+"""The longest time over which the nodes' confirmations of one delivery may be spread.
 
-A node remembers a disconnected subscriber only for the close grace period. If this time were
+A node remembers a disconnected subscriber only for the close grace period. If `CONFIRM_S` were
 longer, a subscriber that moves between two nodes could be missed by both.
 """
 ROUND_S = 0.8
@@ -146,7 +147,7 @@ async def wait_for_delivery(
 async def _poll(
     session: ClientSession, key: ServiceKey, position: LogPosition, wait_s: float, deadline: float
 ) -> tuple[_Answers, list[NodeId]]:
-    """Run one round; return the responses and the nodes that were queried."""
+    """Ask the nodes once how far their subscribers are; return the answers and who was asked."""
     request = applied_pb2.AwaitAppliedRequest(
         service=key_to_wire(key),
         epoch=position.epoch,
@@ -186,8 +187,8 @@ def _delivery(
         and all(each.applied for each in responses.values()),
         subscribers=sum(each.subscribers_total for each in responses.values()),
         lacking=merged(lacking),
-        # Two nodes may count the same subscriber. Subtract the duplicates that can be seen in the
-        # subscribers that the nodes list by name.
+        # A subscriber may be counted by two nodes. Duplicates can be recognised only among the
+        # subscribers that the nodes list by name, so subtract those.
         lacking_total=sum(each.lacking_total for each in responses.values())
         - (len(lacking) - len(named)),
         silent=merged(silent),

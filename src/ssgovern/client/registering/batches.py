@@ -107,7 +107,10 @@ class BatchRegistration:
         outcomes: list[Outcome],
         deadline: float,
     ) -> None:
-        """Send the instances of one node; node 0 means that their shards have no primary."""
+        """Send the instances that go to one node, and fill in their outcomes.
+
+        `node` is 0 for instances whose shards have no primary.
+        """
         # Encode lazily, batch by batch, so that many instances do not delay heartbeats.
         items = (registration(*wanted[index]) for index in indices)
         answered = 0

@@ -26,7 +26,7 @@ from ssgovern.runtime.tasks import cancelled
 DRAIN_S = 5.0
 """How long a drain waits for subscribers; below the 10 s that Docker allows for stopping."""
 GRACE_S = 1.0
-"""The time allowed for calls that were in flight when the last subscriber applied the change."""
+"""How long a drain still waits, once all subscribers know of it, for calls in flight to end."""
 _PAUSE_S = 2.0
 _AWAY_S = 2.0
 """How long shutdown waits for a connection; enough for a node to restart."""

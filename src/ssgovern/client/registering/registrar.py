@@ -45,7 +45,7 @@ RenewLocally = Callable[[ServiceKey, native_pb2.RenewRequest], native_pb2.RenewR
 """Renews leases in this process if it is the primary of the key's shard; otherwise returns None."""
 
 AdmitChecks = Callable[[model_pb2.Instance, str], Awaitable[None]]
-"""Validates an instance's checks and sets their origin to the given client address."""
+"""Validates an instance's health checks, and records the given client address as their origin."""
 
 
 class PrimaryCaller(Protocol):
@@ -91,7 +91,7 @@ class LeaseGrant:
 
 
 class InstanceRef(NamedTuple):
-    """An instance to change, with the owner and the condition of the request."""
+    """The instance that a request changes, who asks for it, and under which conditions."""
 
     key: ServiceKey
     id: str
@@ -253,7 +253,7 @@ class Registrar:
             lease=None if target.lease is None else target.lease.to_wire(),
             tell_before=True,
         )
-        # A removal whose only condition is a revision is safe to retry, because revisions are never
+        # A deregistration is safe to retry even with `if_revision`, because revisions are never
         # reused.
         response = await self._call(
             target.key,
@@ -316,7 +316,10 @@ class Registrar:
 
 
 class _Renewals(NamedTuple):
-    """One request for leases of one shard, with their indices in the caller's list."""
+    """A request that renews leases of one shard.
+
+    `indices` gives the position of each of these leases in the caller's list.
+    """
 
     key: ServiceKey
     request: native_pb2.RenewRequest

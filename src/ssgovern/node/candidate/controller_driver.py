@@ -103,8 +103,10 @@ class ControllerDriver:
         inherited: Callable[[], tuple[NodeRegistration, ShardMap] | None] = lambda: None,
         addresses: Mapping[NodeId, str] | None = None,
     ) -> None:
-        """`settings`, `claims` and `inherited` are passed to `Founder`. `addresses` are the
-        candidates' configured addresses, used for redirects.
+        """Set up the driver of the candidate `me`.
+
+        `settings`, `claims` and `inherited` are only passed on to `Founder`. `addresses` are the
+        candidates' configured addresses, used to redirect requests to the controller.
         """
         self._me = me
         self._log = consensus
@@ -119,7 +121,7 @@ class ControllerDriver:
         self._woken = Signal()
         self._last_run_ms = self._now_ms()
         self._changing_candidates = False
-        # Nodes that the entry being appended will fence. Their leases must not be renewed.
+        # The nodes whose fencing is being written to the log. Their leases must not be renewed.
         self._ending: dict[NodeId, None] = {}
         self._feed = MetadataFeed(metadata, links, self._members)
         self._founder = Founder(

@@ -200,7 +200,10 @@ class RaftDriver:
     # --- requests --------------------------------------------------------------------------
 
     async def append(self, body: bytes, *, after: int) -> int:
-        """Commit an entry, unless the log has a record after `after`. See `MetadataLog.append`."""
+        """Commit an entry, provided that the log has no record beyond the index `after`.
+
+        See `MetadataLog.append`.
+        """
         assert body, "an empty body is reserved for Raft's internal entries"
         if len(body) > limits.METADATA_ENTRY_BYTES_MAX:
             raise LimitExceededError(
@@ -261,8 +264,9 @@ class RaftDriver:
         return True
 
     async def confirm_read(self) -> int:
-        """Return a locally applied index that covers everything committed before this call.
+        """Confirm that this node still leads, and return the log index that a read may rely on.
 
+        That index has been applied locally, and covers everything committed before this call.
         Raises NotControllerError if this node is not the leader.
         """
         if self._closed:

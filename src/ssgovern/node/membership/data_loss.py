@@ -19,7 +19,10 @@ log = logging.getLogger("ssgovern.node")
 
 
 class DataLoss:
-    """The content of `damaged.json`, loaded at startup. Raises CorruptionError if malformed."""
+    """Records which data this node has lost, as loaded from `damaged.json` at startup.
+
+    Raises CorruptionError if that file is malformed.
+    """
 
     def __init__(self, root: Disk) -> None:
         self._root = root

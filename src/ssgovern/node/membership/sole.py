@@ -30,7 +30,11 @@ from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.wire.pb import native_pb2
 
 _SESSION = 1
-"""Node sessions let peers tell a node's processes apart. Without peers, one number is enough."""
+"""The fixed number of a single node's session.
+
+In a cluster, peers use this number to tell a restarted node from its earlier process. A single node
+has no peers, so the number never needs to change.
+"""
 
 
 class NoLinks:

@@ -135,7 +135,7 @@ def _state_of(saved: ShardSaved, chunks: Iterator[bytes]) -> ShardState:
 
 
 async def _begin(root: Disk, wal: Disk, snapshots: Disk, backup_id: bytes) -> None:
-    # A partly written marker file means that the restore never started.
+    # Ignore the marker's temporary file. If only that exists, the restore never started.
     names = [name for name in root.names() if name != markers.RESTORING + TEMPORARY_SUFFIX]
     is_ours = markers.RESTORING in names and identities.FILE not in names
     if not is_ours and (names or wal.names() or snapshots.names()):
@@ -143,9 +143,8 @@ async def _begin(root: Disk, wal: Disk, snapshots: Disk, backup_id: bytes) -> No
             "the data directory is not empty: a restore makes a new one and replaces nothing"
         )
     await markers.write_marker(root, markers.RESTORING, {"backup_id": backup_id.hex()})
-    # Remove the leftovers of an interrupted restore, which may have used another backup. Remove its
-    # access file, and also its log and snapshots, which belong to a node identity that was
-    # discarded.
+    # Remove what an interrupted restore left behind: the access file, the log and the snapshots.
+    # That restore may have used another backup, and its node identity was discarded.
     of_access = [access_store.FILE, access_store.FILE + TEMPORARY_SUFFIX]
     left = ((root, of_access), (wal, wal.names()), (snapshots, snapshots.names()))
     for disk, names in left:

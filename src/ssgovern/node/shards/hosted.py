@@ -57,11 +57,11 @@ class HostedShard:
         self.primary: ReplicatedPrimary | None = None
         self.replica: ReplicaLog | None = None
         self.switching = False
-        """Whether a role change is waiting for pending writes."""
+        """Whether a role change is waiting for the shard's pending writes to reach the disk."""
         self.backlog: deque[Message] = deque(maxlen=limits.REPLICATION_BACKLOG_MAX)
         """Messages received during a role change. If the queue overflows, the peer resends them."""
         self.writes = 0
-        """The number of the replica's effect lists that are waiting for a disk write."""
+        """How many of the replica's lists of effects are queued behind a disk write."""
         self.last_sent: tuple[ReplicaLog | None, NodeId, Message | Held] | None = None
         """The replica's last message to a primary, as (sending core, target node, message)."""
         self.installing = False
@@ -71,7 +71,7 @@ class HostedShard:
         self.led = 0
         """The highest epoch in which this process was primary. It never leads an epoch twice."""
         self.resigned = 0
-        """The version of the shard's row in the map at the time when the primary resigned.
+        """The version that the shard's row had when this node resigned as its primary.
 
         After a resignation, the successor may take over immediately. A later row version cancels
         the resignation.
@@ -81,9 +81,8 @@ class HostedShard:
         self.settled = False
         """Whether this copy is recent enough to read.
 
-        That is the case once two conditions hold. The copy has been in the in-sync set at some time
-        since this process started. And it has applied all entries that were committed before the
-        epoch of that in-sync set.
+        That is so once the copy has been in the in-sync set since this process started, and has
+        applied everything that was committed before the epoch in which it was in that set.
         """
 
     @property
@@ -107,7 +106,10 @@ class HostedShard:
         return epoch > self.led and epoch >= self.promised_now and epoch > self.log.tail.epoch
 
     def may_read(self, now_ms: int) -> bool:
-        """Return whether this node is the primary and no other node can have been promoted yet."""
+        """Return whether this node may serve reads as the shard's primary.
+
+        It may do so only while it is certain that no other node has been promoted in its place.
+        """
         primary = self.primary
         return (
             primary is not None
@@ -131,7 +133,7 @@ class HostedShard:
 
 
 class HostedShards:
-    """All shards of this node: the state that the host and its parts share."""
+    """All shards of this node: the state that `ShardHost` and its helper objects share."""
 
     def __init__(
         self,
@@ -168,7 +170,7 @@ class HostedShards:
 
     @property
     def metadata_is_current(self) -> bool:
-        """Whether the metadata has been replayed up to this node's current session."""
+        """Whether this node's copy of the metadata already includes its current node session."""
         return self._session_of(self.node) == self.session
 
     def assigned(self, shard: ShardId) -> Assigned:

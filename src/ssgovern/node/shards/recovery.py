@@ -68,7 +68,10 @@ OnRecovered = Callable[[StartProgress], None]
 
 
 class _RewrittenError(Exception):
-    """The log has truncations or replaced entries, so it must be read fully before applying it."""
+    """Signals that the log has truncations or replaced entries.
+
+    Such a log must be read to its end before any entry is applied.
+    """
 
 
 async def recover(
@@ -84,9 +87,11 @@ async def recover(
     """Rebuild every shard, yielding to the event loop between chunks.
 
     If `apply_all` is true, every entry is treated as committed. If `is_member` is true, the node
-    belongs to a cluster, so it must have a log. Entries that were replaced or cut, or contradict
-    the snapshot, are left out. Raises CorruptionError (also for a gap between a snapshot and its
-    log), ConfigError, DiskFullError, StorageFailedError.
+    belongs to a cluster, so it must have a log. An entry is left out if it was later replaced or
+    truncated, or if it contradicts the snapshot.
+
+    Raises CorruptionError (also for a gap between a snapshot and its log), ConfigError,
+    DiskFullError, StorageFailedError.
     """
     if is_member and not find_segments(wal_disk):
         # Do not create an empty log. It would look complete, so this node could become primary
@@ -130,13 +135,16 @@ async def recover(
 
 
 class _LogReplay:
-    """Replays WAL records in order. Pass every record to `apply`, or every record to `collect`."""
+    """Replays WAL records in order.
+
+    Use it in one of two ways, never mixed: pass all records to `apply`, or all to `collect`.
+    """
 
     def __init__(self, states: list[ShardState]) -> None:
         self._states = states
         self._shards = [ShardReplay(state.shard, state.position) for state in states]
         self.found = 0
-        """Number of entries after the snapshots."""
+        """The number of log entries found that are newer than their shard's snapshot."""
 
     def apply(self, record: WalRecord) -> None:
         """Apply an entry now. Raises _RewrittenError on a truncation, gap or replaced entry."""
@@ -172,7 +180,10 @@ class _LogReplay:
         return log
 
     def missing_cuts(self) -> list[LogEntry]:
-        """Return the truncation records left unwritten by a crash while installing a snapshot."""
+        """Return the truncation records that are missing from the WAL.
+
+        One is missing if the node crashed while it was installing a snapshot.
+        """
         return [cut for replay in self._shards if (cut := replay.missing_cut()) is not None]
 
 

@@ -68,7 +68,7 @@ class _Work(NamedTuple):
     hosted: HostedShard
     replica: ReplicaLog
     mark: int
-    """The number of the last `Persist` that the effects depend on.
+    """The number of the last disk write (`Persist`) that must finish before the effects run.
 
     That `Persist` may belong to an earlier `_Work`.
     """
@@ -76,11 +76,15 @@ class _Work(NamedTuple):
 
 
 _AcceptedRun = tuple[HostedShard, ReplicaLog, int, Held | None, Sequence[LogItem]]
-"""A shard, its core, its `Persist` number, the acknowledgement, and the entries to apply."""
+"""A run of entries that a replica has accepted and that waits for the disk.
+
+The fields are the shard, its replica core, the core's `persist_mark` at that time, the
+acknowledgement to send (if any), and the entries to apply.
+"""
 
 
 class _RunsWork(NamedTuple):
-    """The runs of one message that wait for the disk."""
+    """The runs (short appends) that arrived in one message and are waiting for the disk."""
 
     group: TaskGroup
     source: NodeId
@@ -128,7 +132,7 @@ class ReplicaDriver:
         runs: Iterable[ReceivedRun],
         shards: Sequence[HostedShard],
     ) -> list[ReceivedRun]:
-        """Accept each run that continues a replica's log; return the runs that were rejected."""
+        """Accept each run of entries that continues its replica's log; return the other runs."""
         others: list[ReceivedRun] = []
         accepted: list[_AcceptedRun] = []
         records: list[LogEntry] = []
@@ -268,7 +272,10 @@ class ReplicaDriver:
     async def _install(
         self, group: TaskGroup, hosted: HostedShard, snapshot: InstallSnapshot
     ) -> None:
-        """Durably replace state and log by a snapshot, then resume the held effects."""
+        """Durably replace the shard's state and log by a snapshot.
+
+        Then perform the effects that were waiting for the snapshot.
+        """
         replica, shard, position = hosted.replica, hosted.shard, snapshot.position
         chunks = list(chunks_of(snapshot.state))
         state = ShardState(shard)
@@ -316,7 +323,10 @@ class ReplicaDriver:
 
 
 def _one_by_one(works: Iterable[_Work | _RunsWork]) -> Iterator[_Work]:
-    """Split rejected work into one item per shard, dropping the acknowledgements of runs."""
+    """Split rejected work into one item per shard.
+
+    An item that is made from a run keeps the entries to apply, but not the acknowledgement.
+    """
     for work in works:
         if isinstance(work, _Work):
             yield work

@@ -49,10 +49,11 @@ class SnapshotDriver:
         is_gone: Callable[[int], bool] | None = None,
         uncommitted: Callable[[int], Sequence[LogEntry] | None] | None = None,
     ) -> None:
-        """`is_gone` identifies shards that left this node and need no log or snapshot.
+        """Set up the driver.
 
-        `uncommitted` returns a shard's unapplied entries on disk, or None if they are not known
-        now.
+        `is_gone` returns whether a shard has left this node, and so needs no log or snapshot.
+        `uncommitted` returns a shard's entries that are on disk but not applied, or None if they
+        are not known now.
         """
         self._disk = disk
         self._identity = identity
@@ -96,8 +97,8 @@ class SnapshotDriver:
             # is that low because replaying a byte of the log is several times slower than loading a
             # byte of a snapshot.
             usual_bytes = max(self._wal_bytes, state_bytes // 4)
-            # Even when disk space is short, wait for this much growth, because a pass rewrites
-            # every changed shard.
+            # When disk space is short, snapshots are taken earlier, but never before the log has
+            # grown by `least_bytes`, because each pass rewrites every changed shard.
             least_bytes = max(limits.WAL_RESERVE_BYTES, state_bytes // 8)
             if grown_bytes < min(usual_bytes, max(self._log.free_bytes // 2, least_bytes)):
                 continue
@@ -116,9 +117,9 @@ class SnapshotDriver:
     async def snapshot_all(self, *, empty_too: bool = True) -> int:
         """Bring the snapshots of all shards up to date; return how many were taken.
 
-        Without `empty_too`, empty shards are skipped. Their entries then keep old segments from
-        being released, but are quick to replay. If a snapshot does not fit on the disk, the
-        remaining shards are still processed, and then DiskFullError is raised.
+        If `empty_too` is false, shards that hold no data get no snapshot. Their log entries then
+        keep old segments from being released, but are quick to replay. If a snapshot does not fit
+        on the disk, the remaining shards are still processed, and then DiskFullError is raised.
         """
         async with self._pass_lock:
             before_bytes, _ = self._log.wal_size
@@ -146,7 +147,10 @@ class SnapshotDriver:
             return taken
 
     async def _release_held(self) -> int:
-        """Release segments that are pinned only by entries that cannot be committed."""
+        """Free the WAL segments that are kept only for entries that cannot be committed now.
+
+        Those entries are written again at the end of the log, so that their old segments can go.
+        """
         uncommitted = self._uncommitted
         if uncommitted is None or not self._log.holding(self._covered()):
             return 0

@@ -112,7 +112,7 @@ def key_of(service: str) -> ServiceKey:
 
 
 class Life:
-    """One incarnation of a process that uses the SDK."""
+    """A simulated program that uses the SDK, from one start of its process until it ends."""
 
     def __init__(self, plan: ClientPlan, stage: Stage, runtime: SimRuntime) -> None:
         self.plan = plan
@@ -236,7 +236,10 @@ class Life:
     def _check_first(
         self, key: ServiceKey, floor: tuple[int, int], subscription: Subscription
     ) -> None:
-        """R2: an initial list includes this client's acknowledged writes, or is marked stale."""
+        """Check that a subscription's first list has this client's acknowledged writes.
+
+        This is the guarantee R2. A list that is marked stale is exempt.
+        """
         if subscription.is_current:
             check_read(self.checker, self.plan.name, key, floor, subscription.instances)
 
@@ -459,7 +462,10 @@ class Life:
     # --- following -------------------------------------------------------------------------
 
     async def _follow_one(self) -> None:
-        """Subscribe to one service after another, checking read-your-writes on each first list."""
+        """Subscribe to one service after another.
+
+        Check that the first list of each subscription includes this client's acknowledged writes.
+        """
         while True:
             key = key_of(self._service())
             subscription = self.registry.subscribe(key.service)

@@ -260,7 +260,7 @@ def no_full_ttl_after_promotion(taps: Taps) -> None:
 
 
 def lease_taken_for_a_session(taps: Taps) -> None:
-    """A new primary gives leases the time to live of a client's session."""
+    """A new primary gives each lease the TTL of a client session instead of the lease's own."""
 
     def make(claim_shards: Method) -> object:
         def without_times(
@@ -305,7 +305,7 @@ def client_ignores_changes(taps: Taps) -> None:
 
 
 def client_never_asks(taps: Taps) -> None:
-    """A client sends only one-way heartbeats to a node on which it has instances."""
+    """A client never asks for a reply to its heartbeats at a node where it has instances."""
 
     def make(next_beat: Method) -> object:
         def one_way(self: HeartbeatSchedule, now_s: float, **state: float) -> object:
@@ -322,7 +322,7 @@ def client_consults_no_other(taps: Taps) -> None:
 
 
 def quiet_time_not_granted(taps: Taps) -> None:
-    """A node grants slow heartbeats, but expires the session after the usual time."""
+    """A node lets a client send heartbeats less often, but does not extend its TTL to match."""
 
     def make(deadline: Method) -> object:
         def usual(self: SessionTable, session: ServerSession) -> float:

@@ -167,7 +167,10 @@ class ClusterScenario:
 
     @property
     def only_nodes_fail(self) -> bool:
-        """Whether the faults spare clients, links and disks, so that no session should end."""
+        """Whether only node processes suffer faults, in which case no session should end.
+
+        It is false, for example, if the scenario has faults of clients, links or disks.
+        """
         suspects = (*NETWORK_FAULTS, *CLIENT_FAULTS, *DISK_FAULTS, "slow_node", "power_all", "mute")
         is_drawn = not (self.lasting or self.is_scripted or self.is_one_node)
         return is_drawn and self.loss == 0.0 and not set(self.faults) & set(suspects)
@@ -256,7 +259,8 @@ def _draw_faults(seed: int, rng: random.Random, later: random.Random) -> tuple[s
     if not only_crashes and later.random() < 0.5:
         drawn += later.sample(LATER_FAULTS, later.randint(1, 2))
     if not only_crashes and random.Random(f"{seed}/cluster/latest").random() < 0.15:
-        # Random voter changes would interfere with the replacement of the lost node.
+        # `LATEST_FAULT` loses a node for good and replaces it. Leave out random changes of the
+        # voters, which would interfere with that replacement.
         drawn = [fault for fault in drawn if fault != "change_candidates"] + [LATEST_FAULT]
     return tuple(sorted(drawn, key=FAULTS.index))
 

@@ -1,7 +1,8 @@
 """The interface through which a capability plugs into the simulator.
 
-Its clients run alongside all other clients, under the same faults. Its ledger is an independent
-interpretation of its log entries, and reports where a node's state differs.
+A capability supplies simulated clients and a ledger. The clients run alongside all other clients,
+under the same faults. The ledger computes the expected state from the capability's log entries,
+independently of the node's code, and reports where a node's state differs.
 """
 
 from __future__ import annotations

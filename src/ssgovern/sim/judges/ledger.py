@@ -80,7 +80,7 @@ class OperatorDecisions:
         )
 
     def hidden(self, instance: Instance) -> tuple[object, ...]:
-        """Return the registered values that an operator has overridden.
+        """Return the values that the instance registered but an operator's overrides now hide.
 
         Subscribers receive these original values too, so a change to them counts as a change of the
         instance.
@@ -336,12 +336,12 @@ class ShardLedger:
 
 
 class Ledger:
-    """The ledgers of all shards, and the proposed entries not yet seen to commit."""
+    """The ledgers of all shards, plus the proposed entries that are not known to be committed."""
 
     def __init__(self) -> None:
         self.shards = [ShardLedger() for _ in range(SHARDS)]
         self.branches: list[list[ShardLedger]] = [[] for _ in range(SHARDS)]
-        """For each shard, the ledgers as they were just before each loss of data.
+        """For each shard, a copy of its ledger from just before each time that it lost data.
 
         Only the losses that the `durability` setting permits are kept here.
         """
@@ -355,14 +355,14 @@ class Ledger:
         return self.shard(key).revision
 
     def states_at(self, key: ServiceKey, revision: int) -> Iterator[Mapping[str, Instance]]:
-        """Yield a service's state at a revision, in the current log and in each lost branch."""
+        """Yield a service's state at a revision, in the current log and each log before a loss."""
         shard = shard_of(*key)
         for branch in (self.shards[shard], *reversed(self.branches[shard])):
             if revision <= branch.revision:
                 yield branch.at(key, revision)
 
     def entries_at(self, shard: int, revision: int) -> Iterator[LedgerEntry]:
-        """Yield the entry at a revision, in the current log and in each lost branch."""
+        """Yield the entry at a revision, from the current log and from each log before a loss."""
         for branch in (self.shards[shard], *reversed(self.branches[shard])):
             entry = branch.entry(revision)
             if entry is not None:
@@ -408,7 +408,10 @@ def _effective_owner(owners: list[Owned]) -> Owned:
 
 
 def _acting_owner(history: ServiceHistory, name: str, session_id: bytes) -> bytes | None:
-    """Return the owner on whose behalf a session may change an instance, or None."""
+    """Return the owner as which a session may change an instance, or None if it may not.
+
+    That is the session itself if it is an owner, or else the owner with the empty session id.
+    """
     owners = [each.session_id for each in history.owners[name]]
     return next((each for each in (session_id, b"") if each in owners), None)
 

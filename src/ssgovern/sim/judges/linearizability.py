@@ -59,7 +59,7 @@ class Judgement(NamedTuple):
     placed: int
     """Number of answered operations in the longest valid order found."""
     stuck: tuple[str, ...]
-    """The operations that could not extend that order."""
+    """The operations that were tried after the longest valid order, but did not fit there."""
 
 
 def judge(
@@ -69,7 +69,10 @@ def judge(
     *,
     steps_max: int = STEPS_MAX,
 ) -> Judgement:
-    """Search for a valid order of all answered operations and any of the unanswered ones."""
+    """Search for a valid sequential order of the operations.
+
+    The order must include every answered operation, and may include any unanswered ones.
+    """
     return _Search(history, model, steps_max).run(initial)
 
 
@@ -128,11 +131,13 @@ class _Search(Generic[StateT, RequestT, AnswerT]):
     def _candidates(self, placed: int) -> list[int]:
         """Return the operations that may come next without violating real-time order.
 
-        Unanswered ones are listed first and therefore tried last: most histories need few of them.
+        Unanswered operations are listed first, so that the search, which uses a stack, tries them
+        last. Most histories can be explained with few of them.
         """
         first_return = math.inf
         found: list[int] = []
-        # Start at the lowest unset bit: all earlier operations are placed.
+        # Start at the first operation that is not in the order yet: the lowest unset bit of
+        # `placed`.
         index = (~placed & (placed + 1)).bit_length() - 1
         operations, returns = self._operations, self._returns
         while index < len(operations) and operations[index].invoked <= first_return:

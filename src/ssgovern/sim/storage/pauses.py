@@ -1,4 +1,7 @@
-"""Suspension points for coroutines that the crash fuzz steps without an event loop."""
+"""Points at which a coroutine pauses until the crash fuzzer resumes it.
+
+The fuzzer runs its coroutines step by step, without an event loop.
+"""
 
 from __future__ import annotations
 

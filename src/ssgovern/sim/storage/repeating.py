@@ -1,8 +1,8 @@
 """Models shards that cannot commit, and the rewrites that free their old WAL segments.
 
-Such a shard's entries after its snapshot are rewritten at the end of the log, by the same rules as
-in a node's snapshot driver: the snapshot task requests the rewrite, and the writer performs it
-between two writes, possibly with other changes queued.
+The entries after such a shard's snapshot are written again at the end of the log. This follows the
+same rules as in a real node: the snapshot task requests the rewrite, and the writer performs it
+between two writes, when other changes may already be queued.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ class Repeating:
         busy: dict[int, None],
         trace: Callable[[str, object], None],
     ) -> None:
-        """`busy` holds the shards whose log may soon be replaced by a snapshot."""
+        """Set up a run. `busy` holds the shards whose log a snapshot may soon replace."""
         self._rng = random.Random(f"storage repetitions {seed}")
         self._chance = self._rng.choice((0.0, 0.0, 0.3, 1.0))
         self._truth = truth
@@ -42,7 +42,11 @@ class Repeating:
         self._snapshotted: dict[int, LogPosition] = {}
         self._requested = False
         self._covered: dict[int, LogPosition] = {}
-        """The shards whose entries were rewritten. They need no segment before `_before`."""
+        """The shards whose entries were last written again at the end of the WAL.
+
+        The new copies begin in the segment numbered `_before`, so these shards need no older
+        segment.
+        """
         self._before = 0
 
     def begin(self, wal: Wal, snapshotted: dict[int, LogPosition]) -> None:
@@ -79,7 +83,10 @@ class Repeating:
             self._trace("release of what was held", f"{freed_bytes} bytes")
 
     async def write(self) -> None:
-        """Perform a requested rewrite. Call only when no write is in flight."""
+        """Write the uncommitted entries again at the end of the WAL, if that was requested.
+
+        Call it only when no write is in flight. It postpones the work at random.
+        """
         wal = self._wal
         if not self._requested or wal is None or self._rng.random() < 0.5:
             return
@@ -98,7 +105,10 @@ class Repeating:
         self._requested = True
 
     def _gather(self) -> dict[int, list[LogEntry]]:
-        """Return the written entries after the snapshot, for each shard that pins segments."""
+        """For each shard that keeps old segments in use, return its entries after the snapshot.
+
+        Only entries that have already been written are included.
+        """
         assert self._wal is not None, "rewrites are requested only after recovery"
         gathered: dict[int, list[LogEntry]] = {}
         for shard in sorted(self._wal.holding(self._snapshotted)):

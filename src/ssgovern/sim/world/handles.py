@@ -8,7 +8,7 @@ from contextvars import Context, copy_context
 
 
 class HandleLoop(AbstractEventLoop):
-    """The base of a loop that runs these handles."""
+    """The base class of an event loop that runs `SimHandle` and `SimTimer` callbacks."""
 
     def _signal(self, handle: SimHandle) -> None:
         """Queue a reader or writer that the kernel found ready."""

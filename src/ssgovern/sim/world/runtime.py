@@ -30,7 +30,7 @@ Ts = TypeVarTuple("Ts")
 
 
 class SimRuntime:
-    """The runtime of one incarnation."""
+    """The runtime of one simulated process, from one start until it ends."""
 
     def __init__(
         self,
@@ -70,7 +70,10 @@ class SimRuntime:
 
 
 class _ProcessDisk(SimDisk):
-    """One incarnation's disk handle: operations are queued, and stop when the process dies."""
+    """A disk as one run of a process sees it.
+
+    Operations wait in a queue, and they stop when the process dies.
+    """
 
     def __init__(self, loop: SimLoop, machine: Machine, path: str) -> None:
         super().__init__(machine.disk(path), self._delay)

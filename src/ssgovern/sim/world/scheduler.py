@@ -49,7 +49,10 @@ class ProcessExit:
 
 
 class Scheduler:
-    """The base class of `World`: the only part that loops, machines and sockets depend on."""
+    """The virtual clock and its queue of events.
+
+    This is the base class of `World`. Loops, machines and sockets depend only on this class.
+    """
 
     def __init__(
         self, seed: int | str, *, trace: bool, callback_cost: float, wake_jitter: float
@@ -68,7 +71,8 @@ class Scheduler:
         self.trace = Trace(keep=trace)
         self.errors: list[ProcessError] = []
         self.exits: list[ProcessExit] = []
-        # Called after every event. They may read any state; any change they make affects the run.
+        # Observers are called after every event. They may read any state, but if they change any,
+        # they change the run.
         self.observers: list[Callable[[], None]] = []
         self._heap: list[tuple[float, int, Callable[..., object], tuple[object, ...]]] = []
         self._sequence = 0

@@ -21,7 +21,7 @@ SEGMENT_BYTES_MAX: Final = 64 * 1024
 
 @dataclass(slots=True)
 class TcpSegment:
-    """The sequence range `[start, end)` of a stream. Retransmissions never re-split it."""
+    """The bytes `[start, end)` of a stream. A retransmission resends exactly the same segment."""
 
     start: int
     end: int
@@ -63,7 +63,10 @@ class SendStream:
 
     @property
     def is_outstanding(self) -> bool:
-        """Whether a timer is needed, for a retransmission or a window probe."""
+        """Whether data is still unsent or unacknowledged.
+
+        If so, a timer is needed to retransmit it or to probe the peer's window.
+        """
         return bool(self.unacked) or bool(self._unsent)
 
     def write_through(self, payload: Bytes) -> TcpSegment | None:

@@ -70,7 +70,7 @@ class QueryCache:
         *,
         with_cluster: bool = False,
     ) -> EventPage | SsGovernError:
-        """Return the newest events of a service, of a namespace, or of all services in a reach."""
+        """Return the newest events of a service, a namespace, or all services in `reach`."""
 
         async def ask() -> EventPage:
             client = await self.gateway.registry(key.namespace if key else namespace, reach)

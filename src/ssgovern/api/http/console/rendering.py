@@ -175,7 +175,10 @@ def dom_id(kind: str, *names: str) -> str:
 
 
 def part(name: str) -> str:
-    """Quote a name as one path segment, including `.` and `..`, which browsers would resolve."""
+    """Quote a name as one segment of a URL's path.
+
+    The names `.` and `..` are escaped too, because browsers would treat them as relative paths.
+    """
     return quote(name, safe="").replace(".", "%2E") if set(name) <= {"."} else quote(name, safe="")
 
 

@@ -26,7 +26,10 @@ def _nothing(_call: ConsoleCall) -> dict[str, object]:
 
 
 class Page(NamedTuple):
-    """A live page: its template, its view builder, and extra template values."""
+    """A console page that updates itself.
+
+    `make` builds its view, and `also` returns extra values for its template.
+    """
 
     template: str
     make: Callable[[ConsoleCall], Awaitable[View]]

@@ -1,7 +1,8 @@
-"""Proposes the begin, decide and settle entries of releases.
+"""Proposes the log entries that begin, decide and settle a release.
 
-`service` proposes the prepare entry, because it needs the validation of a publish. Outcomes are
-decided when the entries are applied (see `releases` and `preparing`).
+The entry that prepares an item is proposed by the module `service` instead, because it needs the
+same validation as a publish. Outcomes are decided when the entries are applied (see `releases` and
+`preparing`).
 """
 
 from __future__ import annotations

@@ -123,8 +123,8 @@ class ReleasePublisher:
             else:
                 members.append(found)
         if failed:
-            # Prefer any other error to a conflict with another release. `publish` retries after
-            # such a conflict, which is pointless if another item has failed permanently.
+            # Report a conflict with another release only if there is no other error. `publish`
+            # retries after such a conflict, which is pointless if another item has failed for good.
             raise min(failed, key=lambda error: "release" in error.fields)
         return members
 
@@ -140,7 +140,10 @@ class ReleasePublisher:
         await self._send("decide_release", self._key, decided)
 
     async def _is_published(self, attempt: pb.ConfigAttempt) -> bool:
-        """Try to abandon a failed attempt; return True if it turns out to be published already."""
+        """Return whether an attempt that seemed to fail was in fact published.
+
+        This tries to abandon the attempt, which is refused if it has been published.
+        """
         try:
             abandoned = pb.ConfigReleaseDecided(release=self._wire_key, attempt=attempt)
             await self._send("decide_release", self._key, abandoned)

@@ -12,7 +12,7 @@ from ssgovern.capabilities.nacos.names import Spelled
 from ssgovern.capabilities.nacos.shared import NacosParts
 
 NO_RESOURCE, NO_INSTANCE, NO_SERVICE = 20004, 21003, 21008
-"""Error codes of versions 2 and 3."""
+"""Error codes of versions 2 and 3 of the Nacos API."""
 
 
 class NacosCall(NamedTuple):

@@ -1,6 +1,7 @@
 """Checks the text of a rule document completely, and compiles it for clients. Pure.
 
-`FORMAT` is the hook through which the configuration centre checks and compiles every new version.
+Rule documents are stored as configuration items. The configuration capability uses `FORMAT` to
+check and compile every new version of such an item.
 """
 
 from __future__ import annotations
@@ -134,7 +135,7 @@ def _check_rules(document: RuleDocument, data: Any) -> None:
 
 
 def _expressions(data: Any, path: DataPath) -> Iterator[tuple[DataPath, str]]:
-    """Yield the regular expressions among the patterns of a valid document."""
+    """Yield each regular expression (a pattern with `~`) in a valid document, with its path."""
     if isinstance(data, str) and data.removeprefix("!")[:1] == "~":
         yield path, data.removeprefix("!")[1:]
     elif isinstance(data, list):

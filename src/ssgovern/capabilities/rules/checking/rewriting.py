@@ -58,8 +58,9 @@ def flow(value: Any) -> str:
         return "[" + ", ".join(map(flow, value)) + "]"
     if not isinstance(value, str):
         return json.dumps(value)
-    # Leave a string unquoted only if it would be read back as the same string. Test that as if
-    # inside a `json` field, where the most spellings count as numbers or booleans.
+    # Leave a string unquoted only if it would be read back as the same string. Test it by the rules
+    # for a `json` field, which are the strictest: they read the most spellings as numbers or
+    # booleans.
     plain = SourceNode(_NOWHERE, _NOWHERE, value, is_plain=True)
     if _PLAIN.fullmatch(value) and plain.data(is_json=True) == value:
         return value
@@ -91,7 +92,10 @@ def _entry(value: Any, *, is_block: bool) -> Iterator[str]:
 
 
 def _edits(text: str, node: SourceNode, wanted: Any, is_json: bool = False) -> Iterator[_TextEdit]:
-    """Yield edits towards `wanted`. Apply only the first: it shifts the offsets of the rest."""
+    """Yield text edits that bring `node` closer to the value `wanted`.
+
+    Apply only the first edit, because it makes the offsets of the others wrong.
+    """
     if _is_alike(node, wanted) and node.fields is not None:
         for name, (key, value) in node.fields.items():
             if name not in wanted:
@@ -128,7 +132,7 @@ def _edits(text: str, node: SourceNode, wanted: Any, is_json: bool = False) -> I
 
 
 def _is_alike(node: SourceNode, wanted: Any) -> bool:
-    """Whether a collection can become `wanted` without being replaced."""
+    """Whether `node` is a mapping or list that can be edited in place to equal `wanted`."""
     if node.fields is not None:
         return isinstance(wanted, dict) and bool(wanted)
     return (
@@ -141,7 +145,10 @@ def _children(node: SourceNode) -> list[SourceNode]:
 
 
 def _end(text: str, node: SourceNode) -> int:
-    """Return the offset after a node's last character; for a block, `node.end` is later."""
+    """Return the offset just after a node's last character.
+
+    `node.end` cannot be used, because for a YAML block it lies further on.
+    """
     if node.is_plain and (children := _children(node)):
         return max(_end(text, each) for each in children)
     return node.start.offset + len(text[node.start.offset : node.end.offset].rstrip())

@@ -28,14 +28,14 @@ class RuleRow(NamedTuple):
 
     @property
     def conditions(self) -> list[str]:
-        """The requests that the rule applies to."""
+        """Phrases that say which requests the rule applies to."""
         if "enter" in self.written:
             return _phrases("enter", self.written["enter"])
         return [f"{name}: {flow(each)}" for name, each in self.written.get("match", {}).items()]
 
     @property
     def effects(self) -> list[str]:
-        """The fields that state the rule's effect."""
+        """Phrases that say what the rule does, made from its fields."""
         implied = {"members": {"lane": self.rule.name}} if self.stored.name.kind == "lane" else {}
         fields = [e for e in (implied | self.written).items() if e[0] not in _SHOWN_APART]
         return [phrase for name, value in fields for phrase in _phrases(name, value)]

@@ -15,7 +15,10 @@ from typing import Any
 
 
 class ConnectionStack:
-    """The subset of `ConnectionPool` that an `Exchange` uses. `connect` takes an origin."""
+    """A connection pool with only those methods of `ConnectionPool` that `Exchange` needs.
+
+    `connect` creates a connection to the origin that it is given.
+    """
 
     def __init__(self, core: ModuleType, connect: Callable[[Any], Any], size_max: int) -> None:
         self._core = core
@@ -23,7 +26,10 @@ class ConnectionStack:
         self._size_max = size_max
         self._open: set[Any] = set()
         self._idle: deque[Any] = deque()
-        """The most recently used connection is last. Deque operations are atomic: no lock."""
+        """The idle connections, with the most recently used one last.
+
+        They need no lock, because the operations of a deque are atomic.
+        """
         self._changed = threading.Condition()
         self._waiting = 0
 

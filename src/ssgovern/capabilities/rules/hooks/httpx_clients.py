@@ -24,7 +24,7 @@ from ssgovern.capabilities.rules.language.model import ConnectionPolicy
 from ssgovern.capabilities.rules.sdk.balancing import Upstream
 
 SERVICES = "ssgovern.services"
-"""The request extension by which an `Api` maps its host to its service."""
+"""The key of the httpx request extension that maps hosts to service names. `Api` sets it."""
 
 _OF_OTHER_HOSTS = ("http1", "http2", "limits", "mounts", "proxy", "transport")
 """The httpx options that configure connections.

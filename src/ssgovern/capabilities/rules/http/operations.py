@@ -1,6 +1,7 @@
 """The HTTP operations on rules: read, explain, list followers, publish, and set a switch.
 
-History, rollback, trials and deletion are the configuration centre's operations on the items.
+Rules are stored as configuration items, so the operations for items provide their history,
+rollback, trials and deletion.
 """
 
 from __future__ import annotations
@@ -17,7 +18,10 @@ from ssgovern.errors import ErrorCode
 
 
 def _lazily(name: str) -> Handle:
-    """Import a handler at its first request, so that nodes start without YAML and the checks."""
+    """Return a handler that imports the real one, `name`, at its first request.
+
+    Nodes can then start without importing YAML and the checks of rules.
+    """
 
     async def handle(context: ApiContext, request: ApiRequest) -> Answer | Stream:
         handler: Handle = getattr(import_module("ssgovern.capabilities.rules.http.handlers"), name)

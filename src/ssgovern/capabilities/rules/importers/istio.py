@@ -174,8 +174,8 @@ def _virtual_service(
     if "mesh" not in gateways:
         raise NotCarriedError("it is for a gateway, not for calls between services")
     routes = as_list(spec.take("http"))
-    # Find the routes that set a time-out or retries. Every route up to the last of them needs its
-    # own call rule. Otherwise its requests could match the call rule of a later route.
+    # Find the routes that set a time-out or retries, which become call rules. Every earlier route
+    # needs a call rule too, or its requests could match the rule of a later route.
     tuned = [n for n, r in enumerate(routes) if ForeignFields(r).has("timeout", "retries")]
     services: dict[str, None] = {}
     for host in as_list(spec.take("hosts")):

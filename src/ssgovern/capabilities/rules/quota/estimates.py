@@ -1,7 +1,8 @@
 """A client's estimates of the counters of one small limit, from the primary's last answers.
 
-Pure, and not thread-safe. The estimates have three uses: rejecting calls without asking while a
-counter is certainly full, deciding alone when no answer comes, and restoring a lost counter.
+Pure, and not thread-safe. The estimates have three uses. While a counter is certainly used up, the
+client rejects calls without asking the primary. If the primary does not answer, the client decides
+alone. If the primary has lost a counter, the estimate restores it.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from ssgovern.capabilities.rules.quota.shares import COLD_S
 _EXCESS = 0.02
 """Under steady overload, the calls of one second may exceed the rate by this fraction."""
 _FULL_S = 1.0
-"""If a counter is full and other clients use it too, it is assumed to stay full for this long."""
+"""How long a counter is assumed to stay used up, if other clients are using it too."""
 _FULL_PART = 0.9
 
 
@@ -36,9 +37,10 @@ class Estimate:
     used: float = 0.0
     """A lower bound on the counter's value at the primary: other clients may have added to it."""
     used_alone: float = 0.0
-    """`used` plus the calls admitted locally since the primary's last answer.
+    """The estimated value of the counter while this client decides without the primary.
 
-    Each such call counts as `1 / share` calls, because the other clients admit calls too.
+    It is `used` plus the calls admitted locally since the primary's last answer. Each such call
+    counts as `1 / share` calls, because the other clients admit calls too.
     """
     asked: float = 0.0
     asked_here: float = 0.0
@@ -49,7 +51,7 @@ class Estimate:
     node: int = 0
     """The node that answered last, or 0 if the client has decided a call alone since then."""
     full_until_s: float = 0.0
-    """Until this time, other clients probably keep the counter full."""
+    """Until this time, the counter is probably still used up by other clients' calls."""
 
     def on_decided_alone(self, verdict: CallVerdict) -> None:
         """Record a call that no node has counted."""
@@ -58,12 +60,13 @@ class Estimate:
 
 
 class Estimates:
-    """The most recently used counters of one rule."""
+    """A client's estimates for the most recently used counters of one rule."""
 
     def __init__(self, rule: LimitRule, *, is_divided: bool = False) -> None:
-        """`is_divided` is True for a limit that is normally divided into shares.
+        """Start with no estimates.
 
-        Such a limit uses a counter only while it has many clients.
+        `is_divided` is True for a limit that is normally divided among its clients in shares. Such
+        a limit uses a counter at the primary only while it has many clients.
         """
         self._is_divided = is_divided
         self._known: OrderedDict[bytes, Estimate] = OrderedDict()
@@ -108,18 +111,18 @@ class Estimates:
         return estimate
 
     def certain_rejection(self, estimate: Estimate) -> CallVerdict | None:
-        """Return the rejection that the primary would send, or None if it may have room."""
+        """Return a rejection if the primary would certainly reject the call, and else None."""
         return None if self.bucket.has_room(estimate.used) else self._rejection(estimate.used)
 
     def take_alone(self, estimate: Estimate) -> CallVerdict:
-        """Decide a call locally, by the rule's `alone` setting.
+        """Decide a call without the primary, in the way that the rule's `alone` field says.
 
         The primary's next answer overwrites the local count.
         """
         if self.alone != "last-share":
             return ADMITTED if self.alone == "open" else CLOSED
-        # Require room for one call from every client, not just for this call. Otherwise all clients
-        # would see the same free place and admit a call at the same moment.
+        # Every client makes this decision alone, so require room for one call from each of them.
+        # Otherwise they would all see room for one last call, and all admit one at the same moment.
         before = estimate.used_alone + min(1.0 / estimate.share, self.bucket.burst) - 1.0
         if not self.bucket.has_room(before):
             return self._rejection(before)

@@ -25,10 +25,10 @@ RETRIED_SIDE = 3
 NO_ANSWER = 0
 REFUSED = 6
 SWITCHED = 7
-"""Status classes besides 1 to 5 (1xx to 5xx).
+"""The status classes other than 1 to 5, which stand for 1xx to 5xx.
 
-`NO_ANSWER` means an error or a cancellation. `SWITCHED` means that a switch answered the call, and
-`REFUSED` that another rule did.
+`NO_ANSWER` means an error or a cancellation. `SWITCHED` means that a switch answered the call.
+`REFUSED` means that a rule other than a switch refused or answered it.
 """
 STATUS_CLASSES = {status: status // 100 for status in range(100, 600)}
 
@@ -38,7 +38,7 @@ SHORTEST_S = 1e-6
 SLOW_FACTOR = 5.0
 """A call is slow if it takes this many times its series' p99, as measured at the last `drain`."""
 SLOW_CALLS_MIN = 100
-"""With fewer calls there is no p99, and `SLOW_DEFAULT_S` applies."""
+"""A series needs this many calls to have a p99. With fewer, "slow" means `SLOW_DEFAULT_S`."""
 SLOW_DEFAULT_S = 1.0
 
 _METHOD_CHARS_MAX = 16
@@ -54,7 +54,10 @@ SeriesKey = tuple[str, str, str, str, int, str, str, int]
 
 
 class CallSeries(NamedTuple):
-    """The calls of one kind since the last drain. `version` is the callee's."""
+    """The calls of one kind since the counts were last collected with `drain`.
+
+    `version` is the version of the called instance.
+    """
 
     caller: str
     callee: str
@@ -73,7 +76,10 @@ class CallSeries(NamedTuple):
 
 
 class CallSpan(NamedTuple):
-    """One call. Ids are hex digits. `kept` is `sampled`, `error`, `slow` or `related`."""
+    """The span of one call, with its ids in hexadecimal.
+
+    `kept` is the reason why it is reported: `sampled`, `error`, `slow` or `related`.
+    """
 
     trace_id: str
     span_id: str
@@ -86,11 +92,15 @@ class CallSpan(NamedTuple):
     lane: str
     version: str
     address: str
-    """The address of the other side, if it is known."""
+    """The address of the other party to the call, if it is known."""
     status: int
     """0 if there was no answer."""
     error: str
-    """`connect`, `refused`, `reset`, `timeout`, `cancelled`, the kind of a refusal, or ""."""
+    """Why the call failed, or "" if there was no error.
+
+    One of `connect`, `refused`, `reset`, `timeout` and `cancelled`, or the kind of a rule's
+    refusal.
+    """
     rule: str
     attempts: int
     started_s: float
@@ -129,7 +139,7 @@ class CallCounts:
         cells[cell] = cells.get(cell, 0) + 1
 
     def why_kept(self, key: SeriesKey, duration_s: float, is_sampled: bool) -> str:
-        """Return why a call's span goes to the sink; "" if it does not."""
+        """Return the reason for reporting a call's span, or "" if the span is not reported."""
         if is_sampled:
             return "sampled"
         if key[4] in (NO_ANSWER, 5):

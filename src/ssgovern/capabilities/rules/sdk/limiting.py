@@ -19,8 +19,9 @@ from ssgovern.capabilities.rules.language.model import AdaptivePolicy, LimitRule
 ADAPTIVE_START = 20
 ADAPTIVE_WINDOW_S = 0.1
 ADAPTIVE_WINDOW_CALLS = 10
-"""An adaptive limit is adjusted once a window has lasted `ADAPTIVE_WINDOW_S` and has this many
-calls.
+"""The fewest calls that a measuring window needs before an adaptive limit is adjusted.
+
+The window must also have lasted `ADAPTIVE_WINDOW_S`.
 """
 ADAPTIVE_DECREASE = 0.9
 ADAPTIVE_INCREASE = 0.02
@@ -59,10 +60,14 @@ class Ticket:
 
 
 class Limiter(Protocol):
-    """The counters of one rule. A limit that all instances share implements this too."""
+    """The counters of one limit rule, whether the limit is local or shared by all instances."""
 
     def take(self, key: str, now_s: float, /) -> Ticket | float | None:
-        """Return None to admit, a ticket to wait, or the seconds after which to try again."""
+        """Decide whether a call may go on.
+
+        Return None if it is admitted, or a ticket if it must wait. If it is rejected, return the
+        number of seconds after which to try again.
+        """
 
     def give_back(self, key: str, /) -> None:
         """Undo an admission, because the call was rejected by a later rule."""
@@ -137,11 +142,14 @@ class RateLimiter:
         self._room_s = (burst - 1 + _ROUNDING_CALLS) * interval_s
 
     def close(self) -> None:
-        """Do nothing: delayed calls go on when their time has come."""
+        """Do nothing: a delayed call needs no waking, because it goes on after its delay."""
 
 
 class BulkheadPlaces:
-    """The bulkhead state of one key, including the current window of an adaptive limit."""
+    """The concurrency limit of one key, with its running and waiting calls.
+
+    For an adaptive limit, it also holds the measurements of the current time window.
+    """
 
     __slots__ = ("calls", "in_use", "limit", "peak", "queue", "slow_calls", "window_s")
 
@@ -156,8 +164,9 @@ class BulkheadPlaces:
 class Bulkhead:
     """Limits concurrent calls, either to a fixed number or adaptively for a target latency.
 
-    The adaptive limit grows additively and shrinks multiplicatively. It does not learn a normal
-    latency, because a process that starts under overload would learn the wrong one.
+    The adaptive limit grows additively and shrinks multiplicatively. The target latency is
+    configured and not learned from the calls, because a process that starts under overload would
+    take the overloaded latency for normal.
     """
 
     __slots__ = ("_loop_lag_s", "_places", "_rule", "_sweep_at")
@@ -206,7 +215,7 @@ class Bulkhead:
             self._serve(places)
 
     def give_back(self, key: str) -> None:
-        """Free a place without a sample of latency."""
+        """Free a place whose call was never made, so there is no latency to record."""
         places = self._places[key]
         places.in_use -= 1
         self._serve(places)
@@ -255,8 +264,8 @@ class Bulkhead:
             return
         lags = policy.loop_lag_s is not None and self._loop_lag_s() > policy.loop_lag_s
         if lags or 2 * places.slow_calls >= places.calls:
-            # Decrease from the peak concurrency if that is below the limit. Lowering a limit that
-            # was never reached would have no effect.
+            # Lower the limit, starting from the peak concurrency if the calls never reached the
+            # limit. Otherwise the new limit might still be above the peak and have no effect.
             places.limit = self._bounded(min(places.limit, places.peak) * ADAPTIVE_DECREASE)
         elif 2 * places.peak >= places.limit:
             places.limit = self._bounded(places.limit + max(1.0, places.limit * ADAPTIVE_INCREASE))

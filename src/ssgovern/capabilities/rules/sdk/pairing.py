@@ -1,8 +1,8 @@
 """Gives a caller the instances and the rules of a service at one revision of their shard.
 
-Instances and rules are separate topics, so either can arrive first. Each push names the earlier
-revisions of the other topic, and is held until those revisions have arrived; then both changes take
-effect together.
+Instances and rules are separate topics, so either can arrive first. A push for one topic says which
+revisions of the other topic came before it. The push is held back until those revisions have
+arrived; then both changes take effect together.
 
 After `HOLD_S`, rule changes and removals of instances take effect without waiting further, because
 a switch or a drain must not hang. Invariant: a new or changed instance never takes effect before an
@@ -39,22 +39,27 @@ class RulePairing:
         feed: RuleFeed,
         on_list: Callable[[tuple[Instance, ...]], object],
     ) -> None:
-        """`feed.on_rules` must both set the rules and call `pass_list` under the same lock."""
+        """Pair the instances in `view` with the rules in `feed`.
+
+        The callback `feed.on_rules` must set the rules and call `pass_list` without releasing its
+        lock in between.
+        """
         self.has_passed = asyncio.Event()
-        """Set once a whole list has taken effect."""
+        """Set once an instance list has taken effect in full, with nothing held back."""
         self._watches = watches
         self._view = view
         self._feed = feed
         self._on_list = on_list
         self._passed: tuple[Instance, ...] | None = None
-        """The last whole list that took effect."""
+        """The last instance list that took effect in full, with nothing held back."""
         self._in_force: tuple[Instance, ...] = ()
         self._waiting: asyncio.Task[None] | None = None
         self._overdue: asyncio.TimerHandle | None = None
         self._is_overdue = False
         self._is_holding = False
         """True while the disk cache must not store this service's instance list."""
-        # Start by holding, because the first instance list arrives before its rules are requested.
+        # Keep the list out of the disk cache at first, because the first instance list arrives
+        # before its rules are requested.
         self._set_holding(is_holding=True)
         view.users += (self._usage,)
         feed.on_received = self.step
@@ -63,7 +68,7 @@ class RulePairing:
         return f"<RulePairing {self._view.key} waiting={self._waiting is not None}>"
 
     def close(self) -> None:
-        """Stop waiting. A list that is held never takes effect."""
+        """Stop waiting. An instance list that is still held back never takes effect."""
         self._stop_waiting()
         self._view.users = tuple(each for each in self._view.users if each != self._usage)
         self._feed.on_received = self._feed.apply
@@ -118,8 +123,8 @@ class RulePairing:
         return self._feed.missing(view.companions)
 
     def _usage(self, _name: str) -> Usage | None:
-        # While a list is held, return None so that the client does not acknowledge it. An
-        # acknowledgement would end a drain too early.
+        # While an instance list is held back, return None so that the client does not report it as
+        # applied. That report would end a drain too early.
         return None if self._waiting is not None and not self._is_overdue else UNVERSIONED
 
     def _set_holding(self, *, is_holding: bool, agrees: bool = True) -> None:
@@ -147,10 +152,10 @@ class RulePairing:
             self._watches.report_again(self._view.key)
 
     async def _look(self) -> None:
-        """Poll for the awaited changes.
+        """Poll for the changes that a held push is waiting for.
 
-        A push may never come: a topic's revision can advance without a change, and a deleted item
-        is not pushed.
+        Polling is needed because their own push may never come: a topic's revision can advance
+        without a change, and a deleted item is not pushed.
         """
         pause_s = _LOOK_FIRST_S
         while True:

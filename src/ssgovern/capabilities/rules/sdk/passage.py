@@ -1,7 +1,7 @@
 """Applies the limits to one request, in the same way at the caller and at the callee.
 
-Invariant: a request's tokens and places are returned exactly once, whether it is rejected by a
-later rule, cancelled while it waits, or ends.
+Invariant: what a request took from its limits (tokens of a rate, places in a bulkhead) is returned
+exactly once, whether the request is rejected by a later rule, is cancelled while it waits, or ends.
 """
 
 from __future__ import annotations
@@ -25,7 +25,10 @@ LOG_EVERY_S = 60.0
 
 
 class GovernedFacts(RequestFacts, Protocol):
-    """A request's properties. The core fills in the three attributes below from the context."""
+    """The properties of a request that rules can match.
+
+    The core fills in the three attributes below from the call's context.
+    """
 
     lane: str
     caller: str
@@ -33,7 +36,7 @@ class GovernedFacts(RequestFacts, Protocol):
 
 
 class Passage:
-    """The base of `GovernedCall` and `Admission`.
+    """One request on its way through the limits; the base of `GovernedCall` and `Admission`.
 
     For speed, it has no `__init__`: the subclasses initialize these slots.
     """
@@ -76,11 +79,14 @@ class Passage:
                 self._reject(awaited[0], 0.0)
 
     def _proceed(self, now_s: float) -> None:
-        """Continue after a wait that was granted."""
+        """Continue with a request that has waited and was then admitted."""
         raise NotImplementedError
 
     def _pass_limits(self, ahead: Iterator[LimitPlan], now_s: float) -> bool:
-        """Return True once all limits admitted the request; else set `ticket` or `refusal`."""
+        """Take the request through the limits in `ahead`; return True if all of them admit it.
+
+        Otherwise set `ticket` if the request must wait, or `refusal` if it is rejected.
+        """
         facts = self._facts
         for limit in ahead:
             if limit.matches is always or limit.matches(facts):
@@ -108,7 +114,7 @@ class Passage:
         self.ticket, self._awaited = ticket, awaited
 
     def _end_wait(self) -> bool:
-        """Return whether the ticket was granted."""
+        """End the request's wait for a limit, and return whether it was admitted."""
         ticket, self.ticket = self.ticket, None
         assert ticket is not None, "only a request with a ticket waits"
         granted = ticket.granted
@@ -137,7 +143,7 @@ class Passage:
         self._give_back()
 
     def _give_back(self) -> None:
-        """Return the tokens and places of a request that was never made."""
+        """Give back what the request took from its limits, because it will not be made."""
         if self.ticket is not None:
             self._end_wait()
         while self._taken:
@@ -168,4 +174,4 @@ PASSAGE_NEEDS: dict[str, Any] = {
     "known_template": counts.known_template,
     "template_of": counts.template_of,
 }
-"""The objects that `compiled/c/passage.c` needs, for the twins of calls and of requests."""
+"""The Python objects that the C versions of this code, in `compiled/c/passage.c`, need."""

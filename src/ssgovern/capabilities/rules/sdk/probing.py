@@ -1,4 +1,7 @@
-"""The two measurements that rules need besides calls: `probe.http`, and the lag of event loops."""
+"""Probes instances over HTTP (`probe.http`), and measures the lag of event loops.
+
+Rules need these two measurements in addition to the results of calls.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,10 @@ _STATUS_BYTES = len("HTTP/1.1 200")
 
 
 async def probe_until_closed(target: CallTarget, circuit: Circuit) -> None:
-    """After a circuit's pause, GET its rule's path until `probe.calls` in a row succeed."""
+    """Probe an open circuit until `probe.calls` probes in a row succeed.
+
+    Probing starts after the circuit's pause. A probe is a GET of the path that the rule names.
+    """
     surroundings, group = target.surroundings, circuit.group
 
     def is_wanted() -> bool:
@@ -83,7 +89,10 @@ async def _responds(upstream: Upstream, service: str, path: str, tls: SSLContext
 
 
 class LoopLag(threading.local):
-    """Measures how late a timer fires in the event loop of each thread that reads it."""
+    """Measures an event loop's lag, which is how late a timer fires.
+
+    Each thread has its own measurement, of its own loop.
+    """
 
     _loop: asyncio.AbstractEventLoop | None = None
     _due_s = _read_s = _worst_s = 0.0

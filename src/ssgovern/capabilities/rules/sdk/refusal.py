@@ -30,7 +30,10 @@ _ERRORS: dict[RefusalKind, tuple[type[SsGovernError], str]] = {
 
 
 class CallRefusal(NamedTuple):
-    """Why a call was refused. A hook tries `fallback`, then `answer`, then raises `error()`."""
+    """The reason why a call was refused, and what to do instead.
+
+    A hook tries `fallback` first, then `answer`. If neither applies, it raises `error()`.
+    """
 
     kind: RefusalKind
     service: str

@@ -1,7 +1,8 @@
 """Selects the instances that may receive a call: lane first, then route, then health.
 
-Pure. Invariants: an instance that is drained, disabled or has weight 0 is never a candidate; if any
-other instance exists, there is a candidate unless the lane or the route says `fail`.
+Pure. Invariants: an instance that is drained, disabled or has weight 0 is never selected. As long
+as the service has an instance that is none of these, some instance is selected, unless the lane or
+the route says `fail`.
 """
 
 from __future__ import annotations

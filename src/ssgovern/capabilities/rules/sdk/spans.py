@@ -9,13 +9,16 @@ from ssgovern.capabilities.rules.sdk.counts import CALLER_SIDE, CallSpan, Series
 from ssgovern.capabilities.rules.sdk.refusal import CallRefusal
 
 RELATED = "related"
-"""The reason for keeping a span whose parent or child span was kept."""
+"""The value of `CallSpan.kept` for a span that is kept because its parent or child was."""
 RELATED_CALLS_MAX = 32
 
 EndedCall: TypeAlias = tuple[
     str, SeriesKey, str, Upstream | None, int, str, CallRefusal | None, int, float, float
 ]
-"""The fields are named in `span_of_call`. A plain tuple, because every call builds one."""
+"""A finished call, from which `span_of_call` builds a span; see there for the fields' names.
+
+It is a plain tuple for speed, because every call builds one.
+"""
 
 
 def span_of_call(call: EndedCall, parent_id: str, wall_ahead_s: float) -> CallSpan:

@@ -25,23 +25,22 @@ OF_MACHINES: Mapping[str, Sequence[str]] = {
     "memory": ("container.memory.utilization", "system.memory.utilization"),
     "disk": ("system.filesystem.utilization",),
 }
-"""For each metric, the possible names of its samples. The first name that a sender reports is used.
-"""
+"""For each metric, the names that its samples can have, in order of preference."""
 OF_RULES: Mapping[str, Sequence[str]] = {
     "refused-ratio": ("process.calls.refused",),
     "open-breakers": ("process.breakers.open", "process.instances.ejected"),
 }
 ADDS_UP = ("cpu", "load")
-"""The metrics of a load that instances share: with more instances, each has a lower value."""
+"""The metrics of a load that is spread over the instances, so adding instances lowers them."""
 
 Subject = tuple[str, str]
-"""A service or `*`, and its instance or machine, if any."""
+"""What a reading is about: a service or `*`, and an instance or machine ("" for none)."""
 
 
 class AlarmReading(NamedTuple):
     """A metric's value in one interval.
 
-    `instances` is the number of instances whose samples it combines; 0 for other readings.
+    If the value combines the samples of instances, `instances` is their number. Otherwise it is 0.
     """
 
     value: float
@@ -190,7 +189,10 @@ def _of_machines(when: AlarmCondition, interval: IntervalData) -> dict[Subject, 
 
 
 def _used(series: SampleSeries, value: float) -> float | None:
-    """Return the share in use. OpenTelemetry sends one series for each state or mode."""
+    """Return the fraction of a resource that is in use, or None if this series does not say.
+
+    OpenTelemetry sends one series for each state or mode, such as `used` or `idle`.
+    """
     state = next((v for k, v in _labels(series).items() if k.endswith(("state", "cpu.mode"))), "")
     return {"": value, "used": value, "idle": 1.0 - value}.get(state)
 

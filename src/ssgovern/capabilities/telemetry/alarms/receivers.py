@@ -46,7 +46,7 @@ class AlarmReceiver:
     repeat_if_unsure: bool = False
 
     def redacted(self, text: str) -> str:
-        """Return a peer's text without the secrets that it may echo."""
+        """Return the text of a server's reply, with this receiver's secrets hidden."""
         url = urlsplit(self.url)
         parts = [*url.path.split("/"), *(value for _, value in parse_qsl(url.query))]
         long_parts = [each for each in parts if len(each) >= _SECRET_CHARS_MIN]
@@ -63,9 +63,10 @@ class ReceiverList(NamedTuple):
 
 
 def parse_receivers(content: bytes) -> ReceiverList:
-    """Parse the file.
+    """Parse the file of receivers.
 
-    Raises ValueError for invalid TOML. A bad table disables only its receiver.
+    Raises ValueError for invalid TOML. A mistake in one receiver's TOML table disables only that
+    receiver.
     """
     if len(content) > limits.ALARMS_RECEIVERS_BYTES_MAX:
         raise ValueError(f"it exceeds {limits.ALARMS_RECEIVERS_BYTES_MAX} bytes")

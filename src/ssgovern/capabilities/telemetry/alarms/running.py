@@ -12,7 +12,7 @@ from ssgovern.runtime import Runtime
 
 
 class CollectorAlarms:
-    """One per collector. Used from the collector's loop only."""
+    """The alarms of one collector. Use this object only from the collector's event loop."""
 
     def __init__(
         self, receivers_file: str, membership: CollectorMembership, runtime: Runtime
@@ -22,7 +22,10 @@ class CollectorAlarms:
         self._sender = AlarmSender(receivers_file, runtime.wall_ms)
 
     async def run(self, federation: Federation) -> None:
-        """Take part in evaluating until cancelled. The collector must have registered."""
+        """Evaluate alarms whenever this collector is the evaluator, until cancelled.
+
+        The collector must have registered before this is called.
+        """
         membership, runtime = self._membership, self._runtime
         cluster = RealAlarmCluster(membership.registry, federation.ask, runtime.wall_ms)
         incarnation = runtime.random_bytes(8).hex()
@@ -32,7 +35,7 @@ class CollectorAlarms:
             self._sender.close()
 
     async def test_json(self, receiver: bytes) -> bytes:
-        """Send a test message for a node; return the result."""
+        """Send a test message to a receiver at a node's request; return the result as JSON."""
         verdict, error = await self._sender.send_test(receiver.decode(errors="replace"))
         status = "failed" if verdict == "retry" else verdict
         result = ReceiverTest(collector=self._membership.own.id, status=status, error=error)

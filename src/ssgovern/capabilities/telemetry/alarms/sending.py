@@ -35,7 +35,10 @@ _MAIL_PORTS = {"smtp": 25, "smtp+starttls": 587, "smtps": 465}
 
 
 class AlarmSender:
-    """Used from the collector's loop only. Each attempt runs in a thread."""
+    """Sends alarm messages to their receivers.
+
+    Call it only from the collector's event loop. Each attempt to send runs in a thread.
+    """
 
     def __init__(
         self, file: str, wall_ms: Callable[[], int], timeout_s: float = limits.ALARMS_SEND_S
@@ -79,7 +82,7 @@ class AlarmSender:
             return SendResult("unknown", "the receiver did not finish its answer in time")
 
     async def send_test(self, name: str) -> SendResult:
-        """Send one message that belongs to no alarm."""
+        """Send a test message to the named receiver."""
         known = self.receivers()
         if name not in known.receivers:
             names = ", ".join(known.receivers) or "none: set telemetry.receivers_file"

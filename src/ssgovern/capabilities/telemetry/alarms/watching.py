@@ -27,9 +27,9 @@ from ssgovern.capabilities.telemetry.alarms.readings import AlarmReading, Interv
 from ssgovern.capabilities.telemetry.alarms.wording import amount_text
 
 _LOAD_WANTED, _OF_THRESHOLD = 0.6, 0.8
-"""The load that scale-out advice aims at.
+"""The load per instance that the advice to add instances aims at.
 
-The advice uses `_LOAD_WANTED`, or `_OF_THRESHOLD` times the alarm's threshold if that is lower.
+The target is `_LOAD_WANTED`, or `_OF_THRESHOLD` times the alarm's threshold if that is lower.
 """
 _HINT_CHARS_MAX = 500
 
@@ -187,7 +187,7 @@ def _announce(
 
 
 def watched_rules(ledger: AlarmLedger, rules: AlarmRules, now_ms: int) -> list[WatchedRule]:
-    """Describe each alarm rule in force, and name its unknown receivers."""
+    """Describe each alarm rule in force, noting any receivers that it names but are not defined."""
     fine = Counter(rules.key_of(e.key) for e in ledger.alarms if e.progress.phase == "ok")
     found = []
     for key, rule in rules.in_force(now_ms):

@@ -1,7 +1,8 @@
 """Writes the running totals of all collectors in Prometheus's text format. Pure.
 
 Each collector has its own series, so that Prometheus sees a collector's restart as a reset of its
-counters. The two sides of a call have different names, so that no sum counts a call twice.
+counters. The caller's and the callee's counts have different metric names, so that no sum counts a
+call twice.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Answers a query for all collectors: merges the local part with the other collectors' parts."""
+"""Answers a query from the data of all collectors, by merging their partial answers."""
 
 from __future__ import annotations
 
@@ -42,7 +42,10 @@ Ts = TypeVarTuple("Ts")
 
 
 class Federation:
-    """Answers queries. Use it only from the collector's loop; it reads and merges in `threads`."""
+    """Answers queries from the data of all collectors.
+
+    Use it only from the collector's event loop. The reading and merging run in `threads`.
+    """
 
     def __init__(
         self,
@@ -63,7 +66,10 @@ class Federation:
         self._answers = AnswerBytes()
 
     async def ask(self, query: TelemetryQuery[A]) -> A:
-        """Answer a query of this process, which may see everything. Raises SsGovernError."""
+        """Answer a query that the collector itself asks, with no limit on what it may see.
+
+        Raises SsGovernError.
+        """
         return await self._answer(query, query.question(self._wall_ms(), None))
 
     async def answer_json(self, body: bytes) -> bytes:

@@ -46,7 +46,10 @@ _OPTIONS = (
 
 
 class OtlpGrpcPort:
-    """Call `start` until it succeeds, and then `stop`, on the collector's loop."""
+    """The port on which a collector receives OTLP over gRPC.
+
+    Call `start` until it succeeds, and `stop` at the end, both on the collector's event loop.
+    """
 
     def __init__(self, intake: Intake, membership: CollectorMembership) -> None:
         self._intake = intake
@@ -115,7 +118,7 @@ async def _message_of(context: grpc.aio.ServicerContext[bytes, bytes]) -> bytes:
 
 
 def _credentials(tls: TlsConfig) -> grpc.ServerCredentials:
-    """Return credentials that load changed files at the next connection."""
+    """Return TLS credentials that reload their files, if changed, at the next connection."""
     paths = [path for path in (tls.cert, tls.key, tls.ca) if path]
     marks = marks_of(paths)
 

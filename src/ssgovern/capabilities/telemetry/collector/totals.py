@@ -57,7 +57,11 @@ class _Series:
 
 
 class RunningTotals:
-    """Beyond `TELEMETRY_TOTALS_MAX` series, new ones are added to the service `(other)`."""
+    """The running totals of calls, as series for Prometheus.
+
+    Once there are `TELEMETRY_TOTALS_MAX` series, further ones are counted under the service
+    `(other)`.
+    """
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -86,9 +90,9 @@ class RunningTotals:
 
     def _begin(self, key: _SeriesName) -> _Series:
         if (count := len(self._series)) >= (most := limits.TELEMETRY_TOTALS_MAX):
-            # Over the limit, count new series under one `(other)` series per namespace. But senders
-            # can invent any number of namespaces. So once there are twice as many series as the
-            # limit, replace the namespace by `(other)` too.
+            # There are too many series, so count this one under its namespace's `(other)` series.
+            # Senders can also invent any number of namespaces, so at twice the limit the namespace
+            # becomes `(other)` too.
             key = key[0] if count < 2 * most else OTHER, OTHER, "", "", "", key[-1]
         return self._series.setdefault(key, _Series())
 

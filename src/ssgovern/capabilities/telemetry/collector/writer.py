@@ -1,7 +1,9 @@
-"""Stores requests in groups: spans and logs first, then the counts with the receipts.
+"""Stores requests in groups: first their spans and logs, then their counts and receipts.
 
-Invariants: a request succeeds only once its counts are durable; a repeated request changes nothing;
-spans and logs that cannot be stored are counted as lost instead of failing the request, so that its
+A receipt identifies a request, so that a repetition of it is recognised.
+
+Invariants: a request succeeds only once its counts are durable; a repeated request changes nothing.
+Spans and logs that cannot be stored are counted as lost and do not fail the request, so that its
 counts are still stored. All methods block and run in one thread.
 """
 
@@ -34,7 +36,7 @@ _GROUP_ROWS_MAX = 50_000
 
 
 class Stored(NamedTuple):
-    """The outcome of a request that needs no retry."""
+    """The outcome of a request that was stored, now or earlier, and so needs no retry."""
 
     is_repeat: bool
     dropped: Mapping[str, int]
@@ -88,7 +90,10 @@ class TelemetryWriter:
     def write(
         self, deliveries: Sequence[TelemetryDelivery], now_ms: int
     ) -> list[Stored | SsGovernError]:
-        """Store as many of the first requests as fit into one commit; return their outcomes."""
+        """Store requests from the front of `deliveries`, as many as fit into one commit.
+
+        Return the outcome of each request that was taken.
+        """
         decoded: list[TelemetryBatch | SsGovernError] = []
         onward: dict[int, list[ForwardedRequest]] = {}
         size_bytes = rows = 0

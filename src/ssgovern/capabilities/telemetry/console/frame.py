@@ -40,7 +40,7 @@ TABS = (
     ("alarms", "/alarms"),
     ("collectors", "/collectors"),
 )
-"""Each tab's name, whose text is `telemetry_NAME`, and its path below `/telemetry`."""
+"""The tabs, each as (name, path below `/telemetry`). A tab's label is the text `telemetry_NAME`."""
 
 _INTERVAL_MS = 10_000
 _FRESH_S, _FRESH_S_OF_LONG_RANGES = 3.0, 30.0
@@ -49,7 +49,7 @@ _SECTION = Markup('<div id="tm-{}">{}</div>')
 
 
 class PageVisit:
-    """One computation of a page's view."""
+    """The state that is gathered while one view of a page is computed."""
 
     def __init__(self, site: Site, call: ConsoleCall, address: PageAddress) -> None:
         self.site, self.call, self.address = site, call, address
@@ -102,11 +102,14 @@ class PageVisit:
         return reach_of(self.site, self.call, action)
 
     def show(self, section: str, macro: str, *values: object) -> None:
-        """Render a section with the macro `telemetry_MACRO`, which also receives the address."""
+        """Render a section of the page with the template macro `telemetry_<macro>`.
+
+        The macro receives the page's address, followed by `values`.
+        """
         self.sections[section] = self._render(macro, *values)
 
     async def rendered(self, macro: str, items: Sequence[object], *values: object) -> Markup:
-        """Render a long list in slices, between which the node serves its clients."""
+        """Render a long list a slice at a time, letting the node serve its clients in between."""
         parts = []
         for first in range(0, len(items), _SLICE):
             await asyncio.sleep(0)

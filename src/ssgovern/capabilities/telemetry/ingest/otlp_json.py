@@ -21,13 +21,19 @@ from ssgovern.text import decode_text
 _IDS = ("trace_id", "span_id", "parent_span_id")
 _DEPTH_MAX = 64
 _CONTAINERS_MAX = 1 << 20
-"""The most JSON objects and arrays; each costs hundreds of bytes. Real requests have fewer."""
+"""The limit on the number of JSON objects and arrays in a request.
+
+Each costs hundreds of bytes of memory when parsed. Real requests stay below the limit.
+"""
 
 _Convert = Callable[[Any], object]
 
 
 def protobuf_of(kind: type[Message], body: bytes) -> bytes:
-    """Return the encoded message. Raises InvalidArgumentError, LimitExceededError."""
+    """Convert an OTLP message from JSON to encoded protobuf.
+
+    Raises InvalidArgumentError or LimitExceededError.
+    """
     if body.count(b"{") + body.count(b"[") > _CONTAINERS_MAX:
         raise LimitExceededError(
             f"more than {_CONTAINERS_MAX} objects and arrays: send smaller batches, or protobuf",
@@ -90,7 +96,10 @@ def _enum(numbers: dict[str, int], value: Any) -> int:
 
 
 def _id(text: Any) -> bytes:
-    """Decode an id. Senders that use protobuf's own converter write base64, which ends in `=`."""
+    """Decode a trace or span id, which is normally hexadecimal.
+
+    Senders that use protobuf's own JSON converter write base64 instead, which ends in `=`.
+    """
     return _base64(text) if str(text).endswith("=") else bytes.fromhex(text)
 
 

@@ -19,9 +19,12 @@ from ssgovern.wire.codec import decode
 _OF_MACHINES = ("system.", "container.")
 _OF_RUNTIMES = ("process.", "jvm.", "go.", "nodejs.", "v8js.", "dotnet.", "cpython.")
 _OF_OLD_RUNTIMES = re.compile(r"runtime\.\w+\.")
-"""Such as `runtime.go.goroutines`. Envoy's `runtime.num_keys` is about its feature flags."""
+"""Matches the older names of language runtime metrics, such as `runtime.go.goroutines`.
+
+It requires a second dot so as to exclude Envoy's `runtime.num_keys`, which is about feature flags.
+"""
 _VALUE_MAX = 1e100
-"""Far above any measurement, and low enough that sums stay finite."""
+"""The limit on a sample's value: far above any real one, but low enough that sums stay finite."""
 
 
 def add_sample(
@@ -34,7 +37,7 @@ def add_sample(
     *,
     is_total: bool,
 ) -> None:
-    """Add one sample of an emitter or of its machine."""
+    """Add one sample, which describes either the sending process (`emitter`) or its machine."""
     if math.isnan(value) or abs(value) > _VALUE_MAX:
         batch.lose(emitter, "samples", "invalid")
         return
@@ -80,7 +83,7 @@ def read_metrics(body: bytes, namespace: str, batch: TelemetryBatch) -> None:
 
 
 def _values(kind: str, points: Any, point: Any) -> Iterator[tuple[str, float, bool]]:
-    """Yield a suffix of the name, a value, and whether that is a running total."""
+    """Yield the values of one data point, each as (name suffix, value, is a running total)."""
     if kind in ("gauge", "sum"):
         which = point.WhichOneof("value")
         values = {"": getattr(point, which)} if which else {}

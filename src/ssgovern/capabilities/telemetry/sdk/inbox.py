@@ -18,8 +18,9 @@ class BoundedInbox(Generic[T]):
     def __init__(self, items_max: int) -> None:
         self._items: deque[T] = deque()
         self._items_max = items_max
-        # Count drops by calling `next` on this counter, which is atomic, unlike `+=`. Reading the
-        # counter also takes a call of `next`, so `take` uses `_drawn` to subtract its own calls.
+        # `next(self._drops)` counts a dropped item; unlike `+=`, it is atomic. `take` can read the
+        # count only by calling `next` too, which adds one. It subtracts `_drawn` to correct for
+        # that.
         self._drops = count()
         self._drawn = 0
 

@@ -24,7 +24,7 @@ UNREADABLE = (OSError, ValueError, LookupError, ZeroDivisionError)
 _SECTOR_BYTES = 512
 _MOUNTS_MAX = 8
 _NO_LIMIT_BYTES = 1 << 60
-"""Version 1 of cgroups writes a number near 2^63 for no limit."""
+"""A memory limit this high means "no limit", for which cgroups v1 writes a number near 2^63."""
 _RESOURCES = ("cpu", "memory", "io")
 # Skip virtual devices: their traffic also passes through a real one, or stays on the machine.
 _VIRTUAL_DISKS = ("loop", "ram", "zram", "dm-", "md")
@@ -50,7 +50,7 @@ class MachineClaim:
         self._held: tuple[str, socket.socket] | None = None
 
     def acquire(self, scope: str) -> bool:
-        """Try to become the process that reports `scope`. Return whether this process is it."""
+        """Try to become the one process that reports `scope`; return True if this process is."""
         if sys.platform != "linux" or (self._held is not None and self._held[0] == scope):
             return True
         self.release()
@@ -70,7 +70,10 @@ class MachineClaim:
 
 
 class MachineSampler:
-    """Reads the machine. Rates cover the time since the last reading, so the first has none."""
+    """Reads the machine's metrics.
+
+    A rate covers the time since the previous reading, so the first reading includes no rates.
+    """
 
     def __init__(self, root: Path = Path("/")) -> None:
         self._root = root
@@ -109,7 +112,10 @@ class MachineSampler:
     def _growth(
         self, name: str, total: float, per: float | None = None, **labels: str
     ) -> list[Measurement]:
-        """Return the growth of a total per second, or per growth of another total."""
+        """Return the rate at which `total` has grown since the previous reading.
+
+        The rate is per second or, if `per` is given, per unit by which `per` has grown.
+        """
         key, per = f"{name} {labels}", self._now_s if per is None else per
         self._totals[key] = total, per
         total_before, per_before = self._before.get(key, (total, per))
@@ -188,7 +194,7 @@ class MachineSampler:
             yield from self._growth("system.disk.io", disks.read_bytes, direction="read")
             yield from self._growth("system.disk.io", disks.write_bytes, direction="write")
 
-    # --- the container, whose cgroup is mounted as the root; a host's root has no limits -----
+    # --- the container (its cgroup is mounted as the root; outside one, the root has no limits)
 
     def _container_cpu(self) -> Iterator[Measurement]:
         if (self._root / "sys/fs/cgroup/cpu.max").exists():

@@ -19,7 +19,10 @@ from ssgovern.capabilities.telemetry.sdk.messages import CallKind, LoggedLine, M
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
 _CELLS_PER_REPORT = 20_000
-"""Once a report has this many cells, no further interval is added: collectors limit its size."""
+"""A report takes no more intervals once it has this many histogram cells.
+
+The reason is that collectors limit the size of a report.
+"""
 
 
 @dataclass(slots=True)
@@ -28,10 +31,10 @@ class _Interval:
     histograms: dict[CallKind, dict[int, int]]
     cells: int = 0
     width: int = 1
-    """The number of intervals that were merged into it."""
+    """The number of reporting intervals that this one covers, after any merging."""
 
     def add(self, kind: CallKind, cells: Mapping[int, int]) -> int:
-        """Add a histogram; return the number of calls that found no room."""
+        """Add a histogram; return how many calls were dropped because of the limit on cells."""
         own = self.histograms.get(kind)
         if self.cells + len(cells.keys() - (own or ())) > limits.REPORT_CELLS_MAX:
             return sum(cells.values())
@@ -147,7 +150,10 @@ class ReportOutbox:
     # --- sending ---------------------------------------------------------------------------
 
     def report_for(self, collector: str, now_s: float) -> pb.TelemetryReport:
-        """Return the report for a collector; the same one until `acknowledge` or `abandon`."""
+        """Return the report to send to a collector.
+
+        Repeated calls return the same report, until `acknowledge` or `abandon` is called.
+        """
         if collector not in self._in_doubt:
             if len(self._in_doubt) >= limits.REPORTS_IN_DOUBT_MAX:
                 self.abandon(next(iter(self._in_doubt)))
@@ -159,7 +165,7 @@ class ReportOutbox:
         del self._in_doubt[collector]
 
     def abandon(self, collector: str) -> None:
-        """Count the report for a collector as lost."""
+        """Give up on the report that a collector has not acknowledged; count its items as lost."""
         report, _ = self._in_doubt.pop(collector)
         self.lose("calls", sum(sum(each.counts) for each in report.calls))
         self.lose("spans", len(report.spans))

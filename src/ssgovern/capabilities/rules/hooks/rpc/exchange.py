@@ -46,7 +46,10 @@ class RpcMethod:
 
 
 class RpcChannels:
-    """The library's channels behind one governed channel. `library` is `grpc` or `grpc.aio`."""
+    """The plain gRPC channels that one governed channel uses.
+
+    `library` is the module `grpc` or `grpc.aio`.
+    """
 
     def __init__(
         self,
@@ -82,7 +85,7 @@ class RpcChannels:
         return self._plain[0]
 
     def take_all(self) -> list[Any]:
-        """Return every channel, for the caller to close."""
+        """Mark this object as closed and hand over all its channels, for the caller to close."""
         self.is_closed = True
         plain, self._plain = self._plain, []
         return [*plain, *self.pools.take_all()]
@@ -108,8 +111,8 @@ class RpcChannels:
 class RpcExchange(Exchange[Any]):
     """One RPC.
 
-    Its response is the library's call object, or a finished stand-in if a rule or a fallback
-    supplies the answer.
+    Its response is normally gRPC's own call object. If a rule or a fallback supplies the answer,
+    the response is an object that behaves like a call that has already finished.
     """
 
     method = "POST"
@@ -172,7 +175,10 @@ class RpcExchange(Exchange[Any]):
         raise NotImplementedError
 
     def _channel(self, call: GovernedCall) -> Any:
-        """Return the channel of the attempt's instance, leased until `_release`."""
+        """Return the channel to the instance that this attempt calls.
+
+        The channel is borrowed from its pool until `_release`.
+        """
         channels = self._channels
         self._is_unreachable = False
         self._lease = channels.pools.lease(
@@ -190,7 +196,10 @@ class RpcExchange(Exchange[Any]):
         return self._error(grpc.StatusCode.UNAVAILABLE, details)
 
     def _arguments(self, call: GovernedCall, connecting_s: float) -> dict[str, Any]:
-        """Return an attempt's arguments. For a stream, a rule's time-out covers only connecting."""
+        """Return the keyword arguments for gRPC's call of one attempt.
+
+        For a streaming RPC, the rule's time-out covers only connecting, not the stream.
+        """
         headers: HeaderPairs = call.headers()
         timeout_s = self.timeout_s if self.is_streaming else sooner(call.timeout_s, self.timeout_s)
         if self.is_streaming:

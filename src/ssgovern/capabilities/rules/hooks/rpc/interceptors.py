@@ -19,7 +19,10 @@ from ssgovern.capabilities.rules.sdk.guard import Admission
 from ssgovern.capabilities.rules.sdk.waiting import wait, wait_blocking
 
 _NO_DEADLINE_S = 1e8
-"""A blocking server reports a huge remaining time for an RPC without a deadline."""
+"""A remaining time beyond this many seconds means that the RPC has no deadline.
+
+For such an RPC, a blocking gRPC server reports a huge number instead of None.
+"""
 
 
 class _IncomingRpc(LazyFacts):
@@ -146,14 +149,14 @@ class _RpcGate:
 
 
 class AioServerInterceptor(_RpcGate, grpc.aio.ServerInterceptor):
-    """For `grpc.aio.server(interceptors=[...])`."""
+    """Governs the calls to an asyncio server. Pass it in `grpc.aio.server(interceptors=[...])`."""
 
     async def intercept_service(self, continuation: Any, handler_call_details: Any) -> Any:
         return self._wrap(await continuation(handler_call_details), handler_call_details.method)
 
 
 class BlockingServerInterceptor(_RpcGate, grpc.ServerInterceptor):
-    """For `grpc.server(..., interceptors=[...])`."""
+    """Governs the calls to a blocking server. Pass it in `grpc.server(..., interceptors=[...])`."""
 
     def intercept_service(self, continuation: Any, handler_call_details: Any) -> Any:
         return self._wrap(continuation(handler_call_details), handler_call_details.method)
