@@ -19,6 +19,7 @@ from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import ExportLogsSer
 from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import (
     ExportMetricsServiceRequest,
 )
+from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 from telemetry import CLIENT, NOW_MS, SERVER, Stores, calls, report, span, spans_of
 
 from ssgovern import limits
@@ -122,6 +123,22 @@ def test_old_and_new_conventions_name_a_call(kind: int, attributes: Any, wanted:
     """Caller, callee, route, method and status come from either generation of attributes."""
     [name] = decoded("traces", spans_of("a", span(kind, attributes))).calls
     assert CallName(*name)[1:6] == wanted
+
+
+def test_routes_of_go_servers_come_from_span_names() -> None:
+    """Go's HTTP library names the route only there; other libraries' names are not trusted."""
+    spans = [span(name=each) for each in ("GET /a/{id}", "GET /b", "GET /a/{id}", "GET")]
+    spans.append(span(SERVER, {"http.route": "/c"}, name="GET /c/1"))
+    request = ExportTraceServiceRequest.FromString(spans_of("a", *spans))
+
+    def routes() -> set[str]:
+        batch = decoded("traces", request.SerializeToString())
+        return {CallName(*name).route for name in batch.calls}
+
+    assert routes() == {"", "/c"}
+    scope = request.resource_spans[0].scope_spans[0].scope
+    scope.name = "go.opentelemetry.io/contrib/instrumentation/net/http/otelhttp"
+    assert routes() == {"", "/a/{id}", "/b", "/c"}
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])

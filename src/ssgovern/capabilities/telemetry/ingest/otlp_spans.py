@@ -43,6 +43,11 @@ by the client span's id, so the same calls are chosen from the caller's request 
 callee's.
 """
 _SPAWNING_MS = 60_000
+_GO_HTTP = "go.opentelemetry.io/contrib/instrumentation/net/http/otelhttp"
+"""Around a whole router, this library writes the route only into the span's name.
+
+The names from other libraries are not used, because some hold the raw path.
+"""
 _CALLER, _CALLEE = int(CallView.CALLER_SPANS), int(CallView.CALLEE_SPANS)
 
 
@@ -69,7 +74,8 @@ def read_spans(body: bytes, namespace: str, batch: TelemetryBatch, book: Address
                 _check_attributes(resource, batch)
             # Use `[:]`, because slicing is several times as fast as protobuf's iterator.
             encodings = [each for scope in view.scopes for each in scope.spans[:]]
-            _EmitterSpans(emitter, lane, batch, book, encodings).add_all()
+            names_routes = any(each.scope.name == _GO_HTTP for each in resource.scope_spans)
+            _EmitterSpans(emitter, lane, batch, book, encodings).add_all(names_routes=names_routes)
 
 
 def _check_attributes(resource: ResourceSpans, batch: TelemetryBatch) -> None:
@@ -100,8 +106,8 @@ class _EmitterSpans:
         self._proxied: list[tuple[Sequence[int], str, CallKey, CallHistogram]] = []
         """Groups of Envoy's server spans: their ids, cluster, call name and histogram."""
 
-    def add_all(self) -> None:
-        """Store every span, and count the calls."""
+    def add_all(self, *, names_routes: bool) -> None:
+        """Store every span, and count the calls. With `names_routes`, span names supply routes."""
         groups, invalid, corrected = self._grouped(self._encodings)
         self._batch.lose(self._emitter, "spans", "invalid", invalid)
         self._batch.lose(self._emitter, "spans", "clock", corrected)
@@ -109,6 +115,8 @@ class _EmitterSpans:
             kind = traits[0]
             if kind in (CLIENT, PRODUCER):
                 self._add_outgoing(traits, group)
+            elif kind == SERVER and names_routes and not call_of(traits[2]).route:
+                self._split_by_name(traits, group)
             elif kind in (SERVER, CONSUMER):
                 self._add_incoming(traits, group)
             else:
@@ -119,9 +127,20 @@ class _EmitterSpans:
         plausible, now_us = self._batch.plausible_us, self._batch.now_ms * 1000
         return group_spans(encodings, plausible.start, now_us, plausible.stop, self._unjoined)
 
-    def _add_incoming(self, traits: CallTraits, group: SpanGroup) -> None:
+    def _split_by_name(self, traits: CallTraits, group: SpanGroup) -> None:
+        """Add server spans in one group for each route in a name such as `GET /orders/{id}`."""
+        _, names, encodings, _, _ = group
+        by_route: dict[str, list[bytes]] = {}
+        for name, each in zip(names, encodings, strict=True):
+            _, slash, rest = name.partition(" /")
+            by_route.setdefault(f"/{rest}" if slash else "", []).append(each)
+        for route, some in by_route.items():
+            self._add_incoming(traits, self._grouped(some)[0][traits], route)
+
+    def _add_incoming(self, traits: CallTraits, group: SpanGroup, named_route: str = "") -> None:
         kind, failed, naming = traits
         peer, _, route, method, status_class, lane, cluster = call_of(naming)
+        route = route or named_route
         numbers, _, _, histogram, joined = group
         own, lane, version = self._own, lane or self._default_lane, self._emitter.version
         status_class = status_class or (5 if failed else 2)
