@@ -1,4 +1,4 @@
-"""Install VictoriaLogs, Envoy and the OpenTelemetry SDKs of Node.js and Java in .compat/."""
+"""Install VictoriaLogs, Envoy and the OpenTelemetry SDKs of Node.js, Java and Go in .compat/."""
 
 from __future__ import annotations
 
@@ -17,6 +17,15 @@ _AGENT = "io.opentelemetry.javaagent:opentelemetry-javaagent:2.34.0"
 _NODE = " ".join(
     f"@opentelemetry/{name}@0.222.0" for name in ("sdk-node", "api-logs", "instrumentation-http")
 )
+_GO = " ".join(
+    f"go.opentelemetry.io/{modules}"
+    for modules in (
+        "contrib/instrumentation/{net/http/otelhttp,runtime}@v0.72.0",
+        "otel/exporters/otlp/otlptrace/otlptrace{grpc,http}@v1.47.0",
+        "otel/exporters/otlp/otlpmetric/otlpmetric{grpc,http}@v1.47.0",
+        "otel/exporters/otlp/otlplog/otlplog{grpc,http}@v0.23.0",
+    )
+)
 _COMMANDS = {
     "victorialogs": (
         "go",
@@ -29,6 +38,8 @@ _COMMANDS = {
         "mvn",
         f"mvn -q -B dependency:copy -Dartifact={_AGENT} -DoutputDirectory=. -Dmdep.stripVersion",
     ),
+    # The build fills Go's cache, so that the tests compile only the program itself.
+    "go": ("go", f"go mod init build && go get {_GO} && go build '{SENDERS}/cart.go'"),
 }
 """The tool that each installation needs, and its command."""
 

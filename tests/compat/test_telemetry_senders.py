@@ -1,11 +1,13 @@
-"""Unmodified senders: Envoy calls a Node.js service, which calls a Java service."""
+"""Unmodified senders: a call passes through Envoy and services in Node.js, Go and Java."""
 
 from __future__ import annotations
 
 import os
+import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack
 from functools import partial
+from itertools import pairwise
 from pathlib import Path
 from string import Template
 from typing import Any
@@ -18,11 +20,12 @@ from telemetry import Watched
 from waiting import wait_until
 
 pytestmark = pytest.mark.skipif(
-    not all(map(is_installed, ("envoy", "node", "java"))), reason="a sender is not installed"
+    not all(map(is_installed, ("envoy", "node", "go", "java"))), reason="a sender is not installed"
 )
 
 TRACE_ID = "0af7651916cd43dd8448eb211c80319c"
 CALLS = 10
+CHAIN = ["gateway", "web", "cart", "orders"]
 _OPENTELEMETRY = {
     "OTEL_BSP_SCHEDULE_DELAY": "200",
     "OTEL_BLRP_SCHEDULE_DELAY": "200",
@@ -46,10 +49,10 @@ _OPENTELEMETRY = {
 def watched(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Watched]:
-    """Make the calls, with the protocols of Node.js and Java and with one or two spans in Envoy."""
-    by_node, by_java, spawn = request.param
+    """Make the calls, with each SDK's protocol, and with one or two spans in Envoy."""
+    by_node, by_others, spawn = request.param
     place: Path = tmp_path_factory.mktemp("senders")
-    ports = {name: free_port() for name in ("gateway", "web", "orders", "collector", "http")}
+    ports = {name: free_port() for name in (*CHAIN, "collector", "http")}
     with ExitStack() as stack:
         node = Watched(
             stack,
@@ -78,8 +81,11 @@ def watched(
         (place / "envoy.yaml").write_text(template.substitute(ports, spawn=spawn))
         java = f"java -XX:TieredStopAtLevel=1 '-javaagent:{TOOLS}/java/opentelemetry-javaagent.jar'"
         compile_ = f"javac -d . '{SENDERS}/Orders.java'"
-        start("orders", by_java, f"{compile_} && {java} Orders {ports['orders']}")
-        start("web", by_node, f"node '{SENDERS}/web.js' {ports['web']} {ports['orders']}")
+        start("orders", by_others, f"{compile_} && {java} Orders {ports['orders']}")
+        build = ["go", "build", "-o", place / "cart", SENDERS / "cart.go"]
+        subprocess.run(build, cwd=TOOLS / "go", check=True)
+        start("cart", by_others, f"./cart {ports['cart']} {ports['orders']}")
+        start("web", by_node, f"node '{SENDERS}/web.js' {ports['web']} {ports['cart']}")
         envoy = f"'{TOOLS}/envoy/bin/envoy' -c envoy.yaml --concurrency 1 --disable-hot-restart"
         start("gateway", "grpc", envoy)
         url = f"http://127.0.0.1:{ports['gateway']}/orders"
@@ -92,25 +98,29 @@ def watched(
 
 def test_services_and_edges_appear(watched: Watched) -> None:
     """Each hop is one edge between services' names, with every call and the one error."""
-    hops = [("", "gateway"), ("gateway", "web"), ("web", "orders")]
+    hops = list(pairwise(["", *CHAIN]))
     wait_until(lambda: watched.edges() == dict.fromkeys(hops, CALLS), watched.edges, 20)
     wait_until(lambda: all(e["calls"] == CALLS for e in watched.get("services")["services"]))
     graph = watched.get("topology")
-    assert [each["errors"] for each in graph["edges"]] == [1, 1, 1]
+    assert [each["errors"] for each in graph["edges"]] == [1] * len(CHAIN)
     served = {each["service"]: (each["calls"], each["errors"]) for each in graph["services"]}
-    assert served == dict.fromkeys(("gateway", "web", "orders"), (CALLS, 1))
-    [route] = watched.get("breakdown?service=orders")["groups"]
-    assert route["name"] == "GET /orders"
+    assert served == dict.fromkeys(CHAIN, (CALLS, 1))
+
+    def routes() -> list[str]:
+        found = (watched.get(f"breakdown?service={each}") for each in ("cart", "orders"))
+        return [group["name"] for each in found for group in each["groups"]]
+
+    wait_until(lambda: routes() == ["GET /orders/{id}", "GET /orders"], routes, 20)
 
 
-def test_a_trace_crosses_all_three_with_their_logs(watched: Watched) -> None:
+def test_a_trace_crosses_all_programs_with_their_logs(watched: Watched) -> None:
     """The failed call is one chain of failed spans, with a log line of each program."""
 
     def trace() -> Any:
         return watched.get(f"traces/{TRACE_ID}")
 
     def has(part: str) -> bool:
-        return len({each["service"] for each in trace().get(part, ())}) == 3
+        return len({each["service"] for each in trace().get(part, ())}) == len(CHAIN)
 
     wait_until(lambda: has("spans") and has("logs"), trace, 20)
     children = {each["parent_id"]: each for each in trace()["spans"]}
@@ -118,22 +128,24 @@ def test_a_trace_crosses_all_three_with_their_logs(watched: Watched) -> None:
     while children:
         chain.append(children.pop(chain[-1]["span_id"]))
     servers = [each["service"] for each in chain if each["kind"] == "server"]
-    assert servers == ["gateway", "web", "orders"]
+    assert servers == CHAIN
     assert all(each["failed"] for each in chain)
     assert {(each["service"], each["level"], each["body"]) for each in trace()["logs"]} == {
         ("gateway", "info", "/orders/bad 500"),
         ("web", "info", "got /orders/bad"),
+        ("cart", "warning", "passing on bad"),
         ("orders", "error", "no such order"),
     }
 
 
-def test_the_jvm_is_sampled_and_nothing_is_lost(watched: Watched) -> None:
-    """The agent's samples are kept, and only metrics of other kinds are left out."""
+def test_runtimes_are_sampled_and_nothing_is_lost(watched: Watched) -> None:
+    """The samples of Go and the JVM are kept, and only metrics of other kinds are left out."""
 
     def runtimes() -> Any:
         return watched.get("runtimes")["runtimes"]
 
-    wait_until(lambda: "jvm.memory.used" in str(runtimes()), runtimes, 20)
-    assert [each["service"] for each in runtimes()] == ["orders"]
+    names = "jvm.memory.used", "go.memory.used", "go.goroutine.count"
+    wait_until(lambda: all(each in str(runtimes()) for each in names), runtimes, 20)
+    assert [each["service"] for each in runtimes()] == ["cart", "orders"]
     [collector] = watched.collectors(1)
     assert {(each["what"], each["why"]) for each in collector["losses"]} == {("samples", "ignored")}
