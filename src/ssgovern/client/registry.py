@@ -593,7 +593,8 @@ class Registry(ClusterCalls, ConfigCalls, DiscoveryCalls, ActivityCalls):
             held = hold_report(self._holdings, key, instance_id, check_id, state)
             if held is None or self._session.map.is_single:
                 raise
-            # As in `_call_update`: the instance has not been registered again yet.
+            # This client owns the instance, but has not yet registered it again with the shard's
+            # current primary. Do that now and retry, as `_call_update` does.
             await self._register_one(key, held, deadline)
             return await send()
 
@@ -715,8 +716,9 @@ class Registry(ClusterCalls, ConfigCalls, DiscoveryCalls, ActivityCalls):
                 return await self._deregister(
                     key, instance_id, after_grace, any_owner=True, if_revision=revision
                 )
-            # An owner needs no revision check, because its holdings show whether it has registered
-            # this id again during the drain.
+            # This client owns the instance, so it needs no revision check. Its own record of what
+            # it has registered (`_holdings`) shows whether it registered this id again during the
+            # drain.
             held = self._holdings.held(key, instance_id)
             if held is not None and held.status in (Status.UP, Status.STARTING):
                 return None

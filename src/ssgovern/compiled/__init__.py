@@ -74,7 +74,7 @@ def twin(*classes: type, **objects: object) -> Callable[[F], F]:
 
 
 class _MethodTwin:
-    """Replaces itself with a method's twin once the class exists."""
+    """A placeholder in a class body. Once the class exists, the method's twin replaces it."""
 
     def __init__(self, reference: Callable[..., Any], shared: dict[str, object]) -> None:
         self._reference = reference

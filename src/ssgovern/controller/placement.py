@@ -129,7 +129,7 @@ class CopyBalance:
         return [node for node in self.holders[shard] if node in self.shares]
 
     def is_on_machine_of(self, node: NodeId, others: Iterable[NodeId]) -> bool:
-        """Whether `node` shares its machine with one of `others`, apart from itself."""
+        """Whether a different node in `others` runs on the same machine as `node`."""
         machine = self.machine_of[node]
         return self._machines_are_shared and any(
             other != node and self.machine_of[other] == machine for other in others

@@ -174,7 +174,7 @@ def can_spare(state: ClusterState, node: NodeId) -> bool:
 
 
 def misses(state: ClusterState, node: NodeId) -> bool:
-    """Whether a node holds a shard that is unavailable or read-only."""
+    """Whether the cluster misses a node: a shard that it holds is unavailable or read-only."""
     degraded = (*unavailable(state), *refusing_writes(state))
     return any(node in state.rows[shard].holders for shard in degraded)
 

@@ -215,7 +215,7 @@ class ClusterState:
             self.map_version += 1
 
     def copy(self) -> ClusterState:
-        """Return an independent copy for speculative replay."""
+        """Return an independent copy, on which records can be tried out before they are logged."""
         other = ClusterState(0)
         other.cluster_id = self.cluster_id
         other.settings = self.settings

@@ -120,13 +120,16 @@ class RaftLog:
         return tuple(found)
 
     def is_up_to_date(self, last_index: int, last_term: int) -> bool:
-        """Whether a log that ends at this position is at least as up to date as ours (5.4.1)."""
+        """Whether a log that ends at this position is at least as up to date as ours.
+
+        See section 5.4.1 of the Raft paper.
+        """
         return (last_term, last_index) >= (self.last_term, self.last_index)
 
     def last_not_after(self, index: int, term: int) -> int:
-        """Return the highest index up to `index` whose entry's term is at most `term`.
+        """Return the last index at which our log could match a log that has `term` at `index`.
 
-        Beyond that index, our log cannot match a log that has an entry of `term` at `index`.
+        That is the highest index, up to `index`, whose entry has a term of at most `term`.
         """
         index = min(index, self.last_index)
         while (found := self.term_at(index)) is not None and found > term:
@@ -193,7 +196,10 @@ class RaftLog:
         self.base_index, self.base_term = base, base_term
 
     def install(self, snapshot: Snapshot) -> None:
-        """Replace the whole log with a leader's snapshot whose last entry this log lacks."""
+        """Replace the whole log with a snapshot from the leader.
+
+        This is used when the snapshot ends with an entry that this log does not have.
+        """
         assert snapshot.index > self.commit, f"{snapshot.index} is below: {self!r}"
         self.snapshot = self._installed = snapshot
         self._entries.clear()

@@ -27,7 +27,11 @@ class RaftConfig(NamedTuple):
     outgoing: tuple[NodeId, ...] = ()
     """The old voters during joint consensus. Empty at all other times."""
     learners: tuple[NodeId, ...] = ()
-    """Non-voting members. A learner that is also in `outgoing` votes while the config is joint."""
+    """The members that do not vote.
+
+    There is one exception: during joint consensus, a learner that is also in `outgoing` still
+    votes.
+    """
 
     def __repr__(self) -> str:
         def text(ids: tuple[NodeId, ...]) -> str:

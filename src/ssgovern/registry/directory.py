@@ -16,7 +16,7 @@ from ssgovern.model import Pattern, Reach, ServiceKey
 
 
 class Directory:
-    """A sorted list of keys; an insertion or removal costs one memmove."""
+    """A sorted list of service keys. An insertion or removal only shifts a block of memory."""
 
     def __init__(self) -> None:
         self._keys: list[ServiceKey] = []

@@ -38,7 +38,7 @@ class StoredInstance:
     )
 
     definitions = b""
-    """The encoded definitions of its checks; see `CheckedInstance`."""
+    """The encoded definitions of the instance's health checks. Only `CheckedInstance` has any."""
 
     def __init__(
         self,
@@ -64,7 +64,7 @@ class StoredInstance:
 
 
 class CheckedInstance(StoredInstance):
-    """An instance with checks. It is a subclass, so that other instances need no extra slot."""
+    """An instance with health checks. A subclass, so that other instances need no such field."""
 
     __slots__ = ("definitions",)
 
@@ -129,7 +129,10 @@ class Service(Topic[StoredInstance]):
         return entry is not None and owned_by(session_id, self.owners_of(entry)) is not None
 
     def decision_at(self, instance_id: str, time_ms: int) -> OperatorDecision | None:
-        """Return the decision for an id that is being registered; drop it if it has expired."""
+        """Return the operator override for an instance id that is being registered, if any.
+
+        An override that has expired is deleted instead.
+        """
         decision = self.decisions.get(instance_id)
         if decision is not None and decision.has_lapsed(time_ms):
             del self.decisions[instance_id]
@@ -139,7 +142,7 @@ class Service(Topic[StoredInstance]):
         return decision
 
     def note_decision(self, instance_id: str, decision: OperatorDecision) -> SsGovernError | None:
-        """Store the decision for an id, or return an error if the service has too many."""
+        """Store an instance id's operator override; return an error if the service has too many."""
         decisions = self.decisions
         if decision.is_empty:
             decisions.pop(instance_id, None)
@@ -191,7 +194,7 @@ def own_document(entry: StoredInstance) -> model_pb2.Instance:
 
 
 def undecided(instance: model_pb2.Instance) -> model_pb2.Instance:
-    """Remove operators' decisions from an instance, and return it."""
+    """Remove the operator overrides from an instance, in place, and return the instance."""
     instance.out_of_service = False
     if instance.HasField("own"):
         own = instance.own

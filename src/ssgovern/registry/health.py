@@ -71,7 +71,10 @@ def settle_health(document: model_pb2.Instance, before: model_pb2.Instance, time
 
 
 def without_checks(document: model_pb2.Instance) -> model_pb2.Instance:
-    """Remove the checks and their effect on health from an owned instance, and return it."""
+    """Remove an instance's checks and their effect on its health, and return the instance.
+
+    The instance must still have an owner.
+    """
     for name in ("checks", "unhealthy", "failing", "unhealthy_since_ms"):
         document.ClearField(name)
     return document

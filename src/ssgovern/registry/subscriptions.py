@@ -22,7 +22,7 @@ class MaskedPattern:
     pattern: Pattern
     shards: int
     reach: Reach | None = None
-    """If set, the pattern matches only these services, which are those the client may read."""
+    """The services that the client may read. If set, the pattern matches no other service."""
 
     def matches(self, key: ServiceKey) -> bool:
         """Whether the pattern covers a service."""
@@ -75,7 +75,7 @@ class SubscriptionTable(Generic[S]):
         Subscriptions in a nested table are stored with `reach=None`.
         """
         self._covering: dict[ServiceKey, list[SubscriptionTable[S]]] = {}
-        """Caches, for each service, the tables in `_within` whose subscribers may read it."""
+        """A cache that maps a service to the tables in `_within` whose subscribers may read it."""
         self.count = 0
 
     def __repr__(self) -> str:
@@ -167,7 +167,10 @@ class SubscriptionTable(Generic[S]):
         return list(everyone)
 
     def shared_key(self, key: ServiceKey) -> ServiceKey:
-        """Return this table's equal key if it has one, so that callers need not keep a copy."""
+        """Return the key object that this table already stores for a service, or else `key`.
+
+        Callers that keep the result share one object instead of each holding an equal copy.
+        """
         return self._exact_of_shard[shard_of(*key)][key] if key in self._exact else key
 
     def exact_in(self, shard: ShardId) -> list[ServiceKey]:

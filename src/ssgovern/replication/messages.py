@@ -96,9 +96,9 @@ class AppendEntries:
 class InstallSnapshot:
     """The shard's whole state at a committed position, reassembled by the driver.
 
-    `replaces` is normally None. If some of the replica's committed entries conflict with the
-    primary's log, `replaces` is the replica's commit position. Such a conflict is impossible with
-    `ACKS_ALL`.
+    `replaces` is normally None. It is set if the snapshot must overwrite committed entries of the
+    replica that conflict with the primary's log, and then holds the replica's commit position. Such
+    a conflict is impossible with `ACKS_ALL`.
     """
 
     shard: ShardId
@@ -149,7 +149,7 @@ class Mismatch:
 
 @dataclass(slots=True)
 class Fenced:
-    """A replica's reply to a stale primary, which reports the newer `epoch` that it has adopted."""
+    """Tells an outdated primary that the replica has already adopted the newer `epoch`."""
 
     shard: ShardId
     source: NodeId

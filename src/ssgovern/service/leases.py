@@ -203,8 +203,8 @@ class Leases:
         """Handle the outcome of a registration under a lease."""
         if isinstance(outcome.error, OutcomeUnknownError):
             # The next primary may still commit the registration, so keep counting it as in flight.
-            # This keeps the lease until the shard moves or the lease expires, and ensures that the
-            # lease's end is logged after the registration.
+            # While it is counted, this node remembers the lease, until the shard moves or the lease
+            # expires. The count also ensures that the lease's end is logged after the registration.
             return
         lease.in_flight -= 1
         if outcome.error is not None:

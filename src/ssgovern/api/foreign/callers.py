@@ -82,7 +82,10 @@ class Callers:
         return await self.by_password(user, password, address)
 
     async def by_password(self, user: str, password: str, address: str) -> Caller:
-        """Authenticate a user. Also raises TooManyAttemptsError and OverloadedError."""
+        """Authenticate a user by password.
+
+        Besides UnauthenticatedError, this may raise TooManyAttemptsError or OverloadedError.
+        """
         if not self._access.enforced or _is_token(password):
             return self.by_token(password, address)
         hashed = self._access.password_hash(user)

@@ -26,7 +26,10 @@ from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import applied_pb2, model_pb2, native_pb2
 
 Guard = Callable[[Access, Principal | None, bytes], None]
-"""Raises PermissionDeniedError, UnauthenticatedError, or an error for a malformed request."""
+"""A function that checks whether a principal may make a request, given the request's body.
+
+It raises PermissionDeniedError, UnauthenticatedError, or an error for a malformed request.
+"""
 
 
 def guarded(handlers: Mapping[int, Handler]) -> dict[int, Handler]:

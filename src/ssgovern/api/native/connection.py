@@ -127,7 +127,10 @@ class ConnectionHost(Protocol):
         """Abort a connection that has lost its session, if it is still open after a timeout."""
 
     def count_idle_read(self, connection: NativeConnection) -> None:
-        """Count a read of only heartbeats and applied positions, and park an idle connection."""
+        """Note a read that held only heartbeats and reports of applied positions.
+
+        Park the connection if it has become idle.
+        """
 
     def congested(self, connection: NativeConnection) -> None:
         """Handle a connection whose send buffer is over the limit."""
@@ -139,7 +142,10 @@ class ConnectionHost(Protocol):
         """Return the node's status."""
 
     def shard_map(self, connection: NativeConnection, request: native_pb2.ShardMapRequest) -> bytes:
-        """Return the client's encoded shard map update, and subscribe it if requested."""
+        """Return an encoded shard map update for the client.
+
+        If the request asks for it, also subscribe the client to later updates.
+        """
 
     def cluster_status(
         self, request: native_pb2.ClusterStatusRequest
@@ -225,7 +231,7 @@ class NativeConnection(FrameConnection):
         self.idle_reads = 0
         """How many reads in a row contained only heartbeats and applied positions."""
         self.parked_after_reads = limits.PARKED_AFTER_READS
-        """How many such reads make the connection idle."""
+        """The connection counts as idle, and can be parked, once `idle_reads` reaches this."""
         self._output: list[bytes] = []
         self._output_bytes = 0
         self._reading = False
@@ -482,9 +488,9 @@ class NativeConnection(FrameConnection):
     ) -> Reach | None:
         """Return the services that the client may see in a multi-service query; None means all.
 
-        `requested` holds patterns from the request that narrow the result further. If `like` names
-        a group of a capability other than the registry, the client needs that capability's read
-        right. See `Access.reach_like`.
+        `requested` holds patterns from the request that narrow the result further. `like` is a
+        group name that selects the right to check: if the group belongs to a capability other than
+        the registry, the client needs that capability's read right. See `Access.reach_like`.
         """
         return self.host.access.reach_like(
             self.principal, like, checks.reach(requested), under=under

@@ -109,13 +109,17 @@ class Parking:
             # unless more data has arrived.
             self._epoll.register(descriptor, select.EPOLLIN | select.EPOLLRDHUP | select.EPOLLET)
         except OSError:
-            # The system is out of descriptors or watches, so the transport keeps reading.
+            # The system has run out of file descriptors or epoll watches. Leave the connection
+            # unparked, so that its transport goes on reading it.
             return
         transport.pause_reading()
         self._parked[descriptor] = connection
 
     def unpark(self, connection: Parkable) -> None:
-        """Return a connection to its transport, if it is parked. Call before its socket closes."""
+        """If a connection is parked, let its transport read it again.
+
+        Call this before the connection's socket closes.
+        """
         descriptor = connection.descriptor
         if descriptor is None or self._parked.get(descriptor) is not connection:
             return

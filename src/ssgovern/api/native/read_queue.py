@@ -27,7 +27,10 @@ from ssgovern import limits
 
 _POLL_S = 0.002
 _KEEP_ALIVE_S = 0.25
-"""How often a paused queue extends the sessions of its connections; far below the shortest TTL."""
+"""While reading is paused, the sessions of the waiting connections are extended this often.
+
+The interval is far below the shortest TTL.
+"""
 
 
 class QueuedReader(Protocol):
@@ -46,7 +49,7 @@ class ReadQueue:
     """Handles reads at once while the budget lasts, and queues the rest for later iterations."""
 
     def __init__(self, is_backlogged: Callable[[], bool]) -> None:
-        """`is_backlogged` returns whether many of this node's entries wait for their commit."""
+        """`is_backlogged` tells whether this node has many entries that are not yet committed."""
         self._loop = asyncio.get_running_loop()
         self._is_backlogged = is_backlogged
         self._left_bytes = limits.CLIENT_READ_BUDGET_BYTES

@@ -22,7 +22,10 @@ from ssgovern.wire.pb import model_pb2
 _CRITICAL = model_pb2.CHECK_STATE_CRITICAL
 _JITTER = 0.1
 _FIRST_PROBE_MS = 1_000
-"""A new check is probed within this time, because it is usually critical until its first probe."""
+"""A new check is first probed within this time.
+
+The time is short because the check usually counts as critical until it has been probed.
+"""
 _EXPIRY_RETRY_MS = 1_000
 
 InstancePlace = tuple[ServiceKey, str]
@@ -66,11 +69,12 @@ class TimedCheck:
     def __init__(self, place: InstancePlace, check: model_pb2.Check) -> None:
         self.place = place
         self.check = check
-        """The definition, with the committed result."""
+        """The check's definition, together with its last committed result."""
         self.due_ms = 0.0
         self.queued_ms: float | None = None
-        """The due time of this check's entry in the heap; None while its probe is queued or
-        running.
+        """The due time under which this check is filed in the heap.
+
+        It is None while the check's probe is waiting to start, or is running.
         """
         self.failures = self.passes = 0
         self.output_ms = float("-inf")
@@ -92,7 +96,10 @@ class TimedCheck:
 
 
 class Timetable:
-    """The checks of the shards that one node leads. `random` returns numbers from 0 to 1."""
+    """Schedules the health checks of the shards that one node leads.
+
+    The argument `random` is a function that returns numbers from 0 to 1.
+    """
 
     def __init__(self, random: Callable[[], float]) -> None:
         self._random = random
@@ -239,7 +246,10 @@ class Timetable:
     def on_probed(
         self, timed: TimedCheck, result: CheckResult | None, now_ms: float
     ) -> CheckChange | None:
-        """End a probe; return the change to log, if any. `result` is None if inconclusive."""
+        """Record the end of a probe; return the change to write to the log, if there is one.
+
+        `result` is None if the probe was inconclusive.
+        """
         check = timed.check
         self._running[check.origin] -= 1
         if not self._running[check.origin]:
@@ -262,7 +272,10 @@ class Timetable:
     def on_report(
         self, place: InstancePlace, check: model_pb2.Check, result: CheckResult, now_ms: float
     ) -> bool:
-        """Restart the timer of a committed TTL check; return whether to log the result."""
+        """Handle a report for a committed TTL check, and restart the check's timer.
+
+        Return whether the reported result must be written to the log.
+        """
         timed = self._shards.get(shard_of(*place[0]), {}).get(place, {}).get(check.id)
         if timed is None:
             # This node has not finished taking over the shard. The timer will be started by the
@@ -279,8 +292,8 @@ def _is_valid(queued_ms: float, timed: TimedCheck) -> bool:
 def _is_worth_logging(timed: TimedCheck, result: CheckResult, now_ms: float) -> bool:
     """Whether a result needs a log entry.
 
-    A change of state always needs one. A change of only the output needs one only if the check's
-    rate limit has a token left; this call then consumes the token.
+    A result that changes the check's state always does. A result that changes only the output is
+    rate-limited: it is logged only if the check has a token left, and this call uses up that token.
     """
     if result.state != timed.check.state:
         return True
@@ -305,7 +318,7 @@ class StallFreeClock:
         self._stalled_ms = 0.0
 
     def stalled_ms(self, real_ms: float) -> float:
-        """Return the total time for which the clock has stopped."""
+        """Return the total length of the event loop's stalls, which this clock does not count."""
         return self._stalled_ms + max(0.0, real_ms - self._ticked_ms - self._step_ms_max)
 
     def now_ms(self, real_ms: float) -> float:
@@ -313,7 +326,7 @@ class StallFreeClock:
         return real_ms - self.stalled_ms(real_ms)
 
     def tick(self, real_ms: float) -> float:
-        """Note that the loop runs; return how long it has stalled since the last tick."""
+        """Record that the event loop is running; return how long it stalled since the last tick."""
         before_ms, self._stalled_ms = self._stalled_ms, self.stalled_ms(real_ms)
         self._ticked_ms = real_ms
         return self._stalled_ms - before_ms

@@ -144,8 +144,9 @@ class Items(Part):
             self.note(item, revision, document_id, pushed.encoded)
             documents[document_id] = pushed
         if pushed is None or (document_id == PRESENT and len(documents) > 1):
-            # A version that is not a trial removes the trial document and the prepared marker. A
-            # deletion also removes the document of the present version.
+            # Publishing a version to everyone ends any trial and any prepared release, so remove
+            # their documents. If the new version is a deletion, also remove the present version's
+            # document.
             for ended in [each for each in documents if each != PRESENT or pushed is None]:
                 item.forget_superseded(ended)
                 self.note(item, revision, ended, None)
@@ -405,7 +406,7 @@ class FrozenItems(NamedTuple):
     """A point-in-time view of a shard's items."""
 
     items: tuple[tuple[ServiceKey, tuple[bytes, ...], int, int], ...]
-    """Key, stored versions, oldest version number and last revision of each item."""
+    """One tuple for each item: (key, stored versions, oldest version number, last revision)."""
     proposals: FrozenProposals
     releases: FrozenReleases
 

@@ -109,7 +109,7 @@ class ConfigService:
         """Whether publishing an item requires a second person's approval."""
         self.versions_kept = 100
         self.kept_after_ms: Callable[[], int] = lambda: 0
-        """Returns a wall time. Versions newer than that are kept even beyond `versions_kept`."""
+        """Returns a cut-off time. Newer versions are kept even if they exceed `versions_kept`."""
         self.publishes = 0
         """Number of versions proposed to the log."""
         self.reads = 0
@@ -343,7 +343,7 @@ class ConfigService:
         self.keys.seal(key, version, "" if newest is None else newest.key_id)
 
     def changes_of(self, name: ServiceKey, outcome: Outcome) -> list[Changed]:
-        """Return the audit diff of a publish that was just applied."""
+        """Return what a just-applied publication changed in an item, for the audit log."""
         key = topic_of(CONFIG, name)
         result = pb.ConfigVersion.FromString(outcome.encoded)
         item = self._item(key)

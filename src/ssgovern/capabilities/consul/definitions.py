@@ -20,7 +20,7 @@ from ssgovern.errors import InvalidArgumentError
 from ssgovern.wire.pb import model_pb2
 
 TAGS = "tags"
-"""The metadata key of the tags, joined by commas."""
+"""The metadata key under which an instance's Consul tags are stored, joined by commas."""
 PASSING, WARNING, CRITICAL = "passing", "warning", "critical"
 STATES = {
     PASSING: model_pb2.CHECK_STATE_PASSING,
@@ -111,7 +111,10 @@ class ConsulExtras:
 
     @classmethod
     def decode(cls, document: bytes) -> ConsulExtras | None:
-        """Return None for an invalid document, which any native client could have written."""
+        """Decode a stored document; return None if it is invalid.
+
+        Invalid documents must be expected, because any native client can write one.
+        """
         try:
             sent = BodyFields.parse(document)
             found = cls(
@@ -224,7 +227,7 @@ class Definition(NamedTuple):
 
 
 def checked_status(status: str) -> str:
-    """Return a check status. Raises InvalidArgumentError."""
+    """Return `status` if it is a valid check status; otherwise raise InvalidArgumentError."""
     if status not in STATES:
         raise InvalidArgumentError(f"Invalid check status: '{status[:80]}'", field="Status")
     return status
@@ -265,8 +268,8 @@ def read_service(sent: BodyFields, name: str, node: AgentNode) -> Definition:
         node_address=node.address,
         tags=[] if split_tags(joined) == tags else tags,
         meta_tags=meta.pop(TAGS, ""),
-        # If a service has no address, Consul clients use the address of its node. The shared agent
-        # has no usable address, so its services always show their own host.
+        # Consul clients use the node's address for a service that has none. The shared Consul node
+        # (`SHARED_NODE`) has no usable address, so its services always show their own host.
         lacks_address=not address and node.name != names.SHARED_NODE,
         lacks_port=not port,
         passing=0 if passing == 1 else passing,

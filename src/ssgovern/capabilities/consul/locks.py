@@ -87,7 +87,10 @@ class KeyWrite(NamedTuple):
 
 
 def decide_write(state: KeyState, write: KeyWrite, now_ms: int) -> KeyChange | bool:
-    """Return the version to write, or the client's true/false response if no write is needed."""
+    """Decide a write to a key, and return the new version to store.
+
+    If nothing needs to be stored, return True or False instead, as the response for the client.
+    """
     if write.value is None and not state.exists:
         return True
     if write.cas is not None and write.cas != (state.modify_index if state.exists else 0):

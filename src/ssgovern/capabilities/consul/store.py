@@ -83,13 +83,16 @@ class KeyStore:
         """
 
     def item_of(self, key: str) -> ServiceKey:
-        """Return a key's item. Raises InvalidArgumentError if no item can have its name."""
+        """Return the name of the configuration item that stores a Consul key.
+
+        Raises InvalidArgumentError if the key cannot be made into a valid item name.
+        """
         return valid_key(self._namespace, self._group, names.escaped(key))
 
     # --- reading ---------------------------------------------------------------------------
 
     async def read(self, key: str) -> StoredKey:
-        """Read a key, first freeing it if its holder has ended."""
+        """Read a key. If it is locked by a session that has ended, release the lock first."""
         for _ in range(limits.CONSUL_ATTEMPTS_MAX):
             found = await self._fetch(key)
             session = found.state.session
@@ -125,8 +128,9 @@ class KeyStore:
             deletion = int(error.fields.get("newest", 0))
             if not deletion:
                 return StoredKey(key, KeyState())
-            # The key was deleted. Fetch the deletion's version, which has the key's index and lock
-            # delay. If that version has been trimmed, start over.
+            # The key was deleted. Fetch the version that records the deletion, because it holds the
+            # key's index and lock delay. If that version is no longer kept, read the key again from
+            # the start.
             return await self._fetch(key, 0 if number else deletion)
         [version] = response.versions
         if version.key_id:
@@ -134,7 +138,10 @@ class KeyStore:
         return _stored(key, version, 0 if version.deleted else response.trial or version.version)
 
     async def read_prefix(self, prefix: str, *, values: bool) -> list[StoredKey]:
-        """Read the keys with a prefix, sorted. Without `values`, only their names are valid."""
+        """Return the keys that start with `prefix`, sorted.
+
+        If `values` is False, only the key names in the result are meaningful.
+        """
         found = await self._collect(prefix, values=values)
         if not (values and any(each.key.endswith(_SEMAPHORE) for each in found)):
             return found
@@ -191,7 +198,11 @@ class KeyStore:
     # --- writing ---------------------------------------------------------------------------
 
     async def write(self, caller: Caller, key: str, write: KeyWrite, acquirer: str = "") -> bool:
-        """Write a key; return False if a condition fails. Also raises UnknownSessionError."""
+        """Write a key; return False if a condition of the write is not met.
+
+        Besides the usual `SsGovernError`s, this raises UnknownSessionError if `acquirer` names a
+        session that does not exist.
+        """
         if acquirer:
             if self._is_protected(key):
                 raise PermissionDeniedError(f"{key} cannot be locked: its changes need approval")
@@ -217,7 +228,7 @@ class KeyStore:
         raise _too_busy(key)
 
     async def _publish(self, caller: Caller, found: StoredKey, change: KeyChange) -> bool:
-        """Publish a version; return False if another writer came first."""
+        """Publish a new version of a key; return False if another writer has changed it first."""
         item = self.item_of(found.key)
         topic = topic_of(_CONFIG, item)
         request = pb.PublishConfigRequest(item=key_to_wire(item), if_version=found.newest)
@@ -264,7 +275,10 @@ class KeyStore:
         return True
 
     async def free_abandoned(self) -> None:
-        """Free the keys of ended sessions, until cancelled. Several nodes may do so at once."""
+        """Keep releasing the locks that are held by ended sessions, until cancelled.
+
+        It is safe for several nodes to do this at the same time.
+        """
         ended = self._sessions.ended
         while True:
             with suppress(TimeoutError):

@@ -47,7 +47,10 @@ class DnsQuery(NamedTuple):
     id: int
     flags: int
     question: bytes = b""
-    """Kept verbatim, because resolvers randomize the case and verify it in the response."""
+    """The query's question section, exactly as it was received.
+
+    Resolvers randomize the letter case of the name, and check that the response repeats it.
+    """
     name: bytes = b""
     """In wire form and lower case."""
     type: int = 0

@@ -26,7 +26,11 @@ class RecordSet:
     __slots__ = ("_additional", "_answers", "_sums")
 
     def __init__(self, weights: dict[tuple[bytes, bytes], float]) -> None:
-        """`weights` is keyed by (answer, additional record); the additional record may be empty."""
+        """`weights` maps each pair of packed DNS records to its weight.
+
+        A pair is a record for the answer section, and one for the additional section. The second
+        record may be empty.
+        """
         self._answers = [answer for answer, _ in weights]
         self._additional = [additional for _, additional in weights]
         self._sums = list(accumulate(weights.values()))

@@ -40,16 +40,16 @@ CopyChange: TypeAlias = PutCopy | RemoveCopy
 
 
 class TargetTraits(NamedTuple):
-    """How a registry behaves as a target."""
+    """The properties of a registry that matter when instances are copied into it."""
 
     lag_s: float = 0.0
-    """How long a write may take to appear in its list."""
+    """How long a write may take to appear in this registry's list of instances."""
     one_per_address: bool = False
-    """Whether a registration replaces the service's instance at the same address."""
+    """Whether registering an instance replaces any other of its service at that address."""
 
 
 class _Written(NamedTuple):
-    """A change that the target's list may not show yet; `copy` is None for a removal."""
+    """A recent write that the target registry may not list yet. `copy` is None for a removal."""
 
     copy: SideInstance | None
     until_s: float
@@ -77,7 +77,10 @@ class Mirror:
         return f"<Mirror {self.origin} copies={len(self.copies)} held={self.held}>"
 
     def on_listed(self, target: Sequence[SideInstance], now_s: float) -> None:
-        """Find the copies in the target's list, so that they are renewed before the next plan."""
+        """Update `copies` from the target registry's list of instances.
+
+        This lets the copies be renewed even before `plan` is next called.
+        """
         self.copies = self._own_copies(target, now_s)
 
     def plan(
@@ -86,7 +89,10 @@ class Mirror:
         target: Sequence[SideInstance] | None,
         now_s: float,
     ) -> list[CopyChange]:
-        """Return the changes that the target needs. None stands for an unreadable registry."""
+        """Return the changes that make the target registry match the source registry.
+
+        `source` or `target` is None if that registry could not be read.
+        """
         if target is not None:
             self.on_listed(target, now_s)
         if source is None:
@@ -173,7 +179,10 @@ class Mirror:
 
 
 def _best_by_address(originals: Iterable[SideInstance]) -> dict[ServiceAddress, SideInstance]:
-    """Choose one original for each address: a restart may have left a stale registration."""
+    """Choose one original instance for each address, preferring available and healthy ones.
+
+    An address can have several, because a restart may have left a stale registration behind.
+    """
     ranked = sorted(
         originals,
         key=lambda it: (it.key, it.instance.available, it.instance.healthy, it.instance.id),

@@ -27,13 +27,16 @@ class Spelled(NamedTuple):
 
 
 class NacosNames(NamedTuple):
-    """The name mapping of one port. Methods that return a name raise InvalidArgumentError."""
+    """Translates between Nacos's names and ours, for one port.
+
+    Methods that return a name raise InvalidArgumentError if the name is invalid.
+    """
 
     public: str
     """The ss-govern namespace that stands for Nacos's namespace `public`."""
 
     def namespace(self, written: str) -> str:
-        """Return our name of a namespace."""
+        """Return the ss-govern namespace for a namespace name that a Nacos client sent."""
         return self.public if written in ("", PUBLIC) else written
 
     def item(self, namespace: str, group: str, name: str) -> Spelled:

@@ -127,7 +127,7 @@ class RuleStore:
         publishable: Reach | None = None,
         worker_queue: WorkerQueue | None = None,
     ) -> None:
-        """The keyword arguments are for a node that acts on behalf of a caller.
+        """The keyword arguments are needed only when a node uses the store for an API caller.
 
         `publishable` holds the items for which that caller has the right `config-publish`, and
         `worker_queue` keeps long checks off the node's event loop.
@@ -222,7 +222,8 @@ class RuleStore:
     ) -> ConfigVersion:
         """Publish a document, as `Configuration.publish` does.
 
-        `force` skips the comparison with the other parts, for a caller that will change them too.
+        A service's rules of one kind may be split over several documents, called parts. `force`
+        skips the check for conflicts with the other parts, for a caller that will change them too.
         """
         version = pb.ConfigVersion(
             type="yaml",
@@ -243,7 +244,8 @@ class RuleStore:
     ) -> dict[DocumentName, int]:
         """Publish or delete all of the documents or none, and return their new version numbers.
 
-        Parts that change together are not compared with each other: the caller does that.
+        This does not check the changed documents for conflicts with each other. The caller must do
+        that.
         """
         groups = {self.group_of(each.name): each.name for each in changes}
         if len(groups) > 1:

@@ -1,4 +1,7 @@
-"""The rights implied by telemetry's rights: reading report settings, and evaluating alarms."""
+"""Further rights that come with the telemetry rights.
+
+They allow reading the settings for reports, and evaluating alarms.
+"""
 
 from __future__ import annotations
 

@@ -77,7 +77,10 @@ class Program:
             loop.remove_signal_handler(number)
 
     def end(self) -> None:
-        """Forward the delayed termination signal, and stop delaying later ones."""
+        """Send the program the termination signal that was held back.
+
+        From now on, termination signals are forwarded at once.
+        """
         assert self._held is not None, "end() requires a held termination signal"
         self._is_ending = True
         self._send(self._held)

@@ -306,7 +306,8 @@ class ClientSession:
     def _target_of(self, key: ServiceKey | None) -> NodeId | None:
         """Return the node that must serve a request.
 
-        The result is None if the home node serves it, and 0 if its shard has no primary.
+        The result is 0 if the key's shard has no primary. It is None if the request goes to the
+        home node, which is the node that this client uses for requests without a key.
 
         With a single node, requests always use the home connection and not the map: the node's
         advertised address may be unreachable from here, and it may restart with another id.
@@ -337,7 +338,7 @@ class ClientSession:
         return best if best != skip or not holders else self._nodes.spread.best(holders)
 
     async def _reach(self, key: ServiceKey | None, deadline: float) -> NodeLink:
-        """Wait until a request can be sent."""
+        """Wait until the connection that a request needs is ready, and return its link."""
         while True:
             self._check_open()
             link = self._route(key)

@@ -62,8 +62,8 @@ class Applied:
                 break
             applied_s = self._pending.pop(view)
             if view.has_gap or view.position == ORIGIN or usage is None:
-                # Nothing to report yet. The view is queued again when its snapshot arrives, or when
-                # its readers have accepted or rejected the version.
+                # There is nothing to report yet. The view is queued again when its snapshot
+                # arrives, or when the program has accepted or rejected the item's new version.
                 continue
             report.services.add(
                 service=key_to_wire(view.key),

@@ -1,9 +1,10 @@
 """Client-side load balancing: chooses the instance for the next call.
 
 Pure: lists, time and randomness are passed in. All strategies choose among available instances. If
-there are none, they fall back to instances that are unavailable only because they are unhealthy. A
-health measurement can be wrong, whereas an instance's own status and an operator's decision are
-deliberate. Instances that failed recently are skipped as long as there are others.
+there are none, they fall back to instances that are unavailable only because they are unhealthy.
+Health is the only condition that is ignored, because a measurement can be wrong, whereas an
+instance's own status and an operator's override are deliberate. Instances that failed recently are
+skipped as long as there are others.
 """
 
 from __future__ import annotations
@@ -145,7 +146,7 @@ class Balancer:
 
 
 class Weighted(Protocol):
-    """An instance, or a stand-in that gives it another weight."""
+    """An instance, or an object that represents an instance with a different weight."""
 
     @property
     def id(self) -> str: ...
@@ -158,7 +159,7 @@ W = TypeVar("W", bound=Weighted)
 
 
 class WeightedPool(Generic[W]):
-    """Candidate instances, with precomputed data for choosing quickly."""
+    """A set of instances to choose from, with data precomputed to make each choice fast."""
 
     __slots__ = ("_rng", "_schedule", "_sums", "instances")
 

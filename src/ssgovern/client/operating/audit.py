@@ -33,9 +33,10 @@ from ssgovern.wire.pb import native_pb2
 _PLACE = re.compile(r"([0-9]{1,10})\.([0-9]{1,19})")
 
 Places = Mapping[int, int]
-"""A cursor for each node: the number below which that node's next page begins.
+"""Where the next page begins in each node's audit log, by node id.
 
-Pages run from the newest entry to the oldest, so the cursor decreases from page to page.
+The page holds entries whose numbers are below this value. Pages run from the newest entry to the
+oldest, so the value decreases from page to page.
 """
 
 

@@ -39,7 +39,7 @@ class ActivityCalls(RegistryBase):
     """Filters `events`, when a node queries for its console."""
 
     def _scoped(self, namespace: str, reach: Reach | None) -> Self:
-        """Return a copy that shares this session, with another namespace and allowed services."""
+        """Return a copy that uses the same session but another namespace, limited to `reach`."""
         view = copy.copy(self)
         view.namespace, view._reach = namespace, reach
         return view

@@ -95,7 +95,10 @@ class Release:
 
     @property
     def complete(self) -> bool:
-        """Whether every step that was made has reached all live subscribers."""
+        """Whether at least one step was taken, and every step has reached all live subscribers.
+
+        The steps are draining the instance (`drained`) and removing it (`gone`).
+        """
         return all(part is None or part.complete for part in (self.drained, self.gone)) and not (
             self.drained is None and self.gone is None
         )

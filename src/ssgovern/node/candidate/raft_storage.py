@@ -195,7 +195,7 @@ class _Replay:
     def __init__(self) -> None:
         self.hard = HardState()
         self.promises = 0
-        """Sequence number of the last promise (term and vote) record."""
+        """The sequence number of the last promise record, which stores the Raft term and vote."""
         self.entries: list[RaftEntry] = []
         self.is_empty = True
         self._base: int | None = None

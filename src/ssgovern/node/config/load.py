@@ -224,7 +224,7 @@ def _read_secret(
 
 
 def _open_http(given: dict[str, SourcedValue]) -> None:
-    """Enable HTTP on its default port if the native port is the default too.
+    """Enable HTTP on its default port if the native protocol also uses its default port.
 
     A non-default native port suggests that several nodes share the machine. HTTP then stays off
     unless configured, because a port chosen automatically might belong to another node.
@@ -235,7 +235,11 @@ def _open_http(given: dict[str, SourcedValue]) -> None:
 
 
 def _validated(given: Mapping[str, SourcedValue]) -> tuple[ServerConfig | None, dict[str, str]]:
-    """Return the configuration, or the invalid keys, each with an explanation if available."""
+    """Validate the settings; return the configuration and the faults that were found.
+
+    If any key is invalid, the configuration is None. The faults map each invalid key to an
+    explanation, where one is available.
+    """
     nested: dict[str, object] = {}
     for name, item in given.items():
         section, dot, leaf = name.rpartition(".")

@@ -26,7 +26,10 @@ class _Period(NamedTuple):
 
 
 class RecentMetrics:
-    """One node's metrics by period. `entries` returns the count of entries committed so far."""
+    """One node's metrics for each recent period of time.
+
+    The argument `entries` is a function that returns how many entries have been committed so far.
+    """
 
     def __init__(self, entries: Callable[[], int], delays: Histogram) -> None:
         self._entries = entries

@@ -205,7 +205,10 @@ class Director:
         return sorted(copies, key=lambda node: self.number(node) != row.primary)
 
     def keeps_all_instances(self) -> bool:
-        """Whether no session has ended while its client believed an instance to be registered."""
+        """Whether every client has kept its instances so far.
+
+        It is False once a session has ended while its client believed an instance to be registered.
+        """
         return not self._checker.ended
 
     # --- actions -----------------------------------------------------------------------------

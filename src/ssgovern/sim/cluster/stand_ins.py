@@ -43,7 +43,7 @@ class StandIns:
     # --- mute ------------------------------------------------------------------------------
 
     def begin_mute(self, node: Process) -> None:
-        """Start the mute process on a dead node's address."""
+        """Start a process that accepts connections on a dead node's address and never responds."""
         assert not node.alive, f"{node!r} listens there itself"
         if node.name not in self._mute:
             self._add_mute(node)

@@ -121,7 +121,7 @@ class _KeepsConflicts(RaftFollower):
 
 
 class _CutsOnEveryAppend(RaftFollower):
-    """Truncates the log to the end of a delayed append."""
+    """After storing an append, drops all later entries, even if the append was an old one."""
 
     def _store(self, entries: tuple[RaftEntry, ...]) -> None:
         super()._store(entries)

@@ -96,7 +96,7 @@ class _MajorityAcknowledges(ReplicatedPrimary):
 
 
 class _IgnoresMinimum(ReplicatedPrimary):
-    """Commits with fewer than `min_in_sync` copies, which the controller assumes is impossible."""
+    """Commits with fewer than `min_in_sync` copies, which breaks the controller's assumption."""
 
     __slots__ = ()
 
@@ -159,7 +159,7 @@ class _ElectsAnybody(ModelController):
 
 
 class _ForgetsLives(ModelController):
-    """Accepts an in-sync member without checking its incarnation."""
+    """Accepts a node into the in-sync set without checking whether the node has restarted."""
 
     def is_same_life(self, member: Member) -> bool:
         return True

@@ -31,7 +31,7 @@ class SubscriptionJudge:
         self._revisions[key] = position.revision
 
     def change(self, change: Change) -> None:
-        """W1, R1: a change applies to the previous list and yields the state at its revision."""
+        """Check that a change turns the previous list into the state at its revision (W1, R1)."""
         checker, key = self._checker, change.key
         self.changes += 1
         held = self._lists.setdefault(key, {})

@@ -1,9 +1,9 @@
-"""The crash fuzz's reference model: all writes, and which of them must survive a crash.
+"""The crash fuzzer's reference model: all writes, and which of them must survive a crash.
 
-Independent of the code under test. A shard's log is a sequence of changes, each of which keeps the
-entries up to some revision and appends others. That covers appends, replacements, truncations and
-snapshot installs. A recovered log must equal a prefix of the changes that includes every
-acknowledged one.
+It is independent of the code under test. A shard's log is modelled as a sequence of changes. Each
+change keeps the entries up to some revision and appends new ones, which covers appends,
+replacements, truncations and snapshot installs. A recovered log must be the result of the first N
+changes, where N is large enough to include every acknowledged change.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ class ShardTruth:
         self.returned = 0
         """Number of changes whose append has returned."""
         self.returned_count = 0
-        """Length of the log after the changes whose append has returned."""
+        """The length of the log, counting only the changes whose append call has returned."""
         self.durable = 0
         """Number of durable changes."""
         self._durable_count = 0
@@ -101,7 +101,7 @@ class ShardTruth:
         self._durable_count = len(self.facts)
 
     def settled(self) -> int:
-        """Return the highest durable revision that no pending change truncates."""
+        """Return the highest revision that is durable and that no pending change will remove."""
         return min([self._durable_count, *(change.keep for change in self.changes[self.durable :])])
 
     def written(self) -> int:
@@ -136,7 +136,7 @@ class ShardTruth:
         return epoch
 
     def survivors(self, facts: list[Fact]) -> int | None:
-        """Return the length of the longest prefix of changes that yields `facts`, or None."""
+        """Return the largest N for which the first N changes produce the log `facts`, or None."""
         summed: list[Fact] = []
         found = None if facts else 0
         for number, change in enumerate(self.changes, 1):

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, Coroutine, Generator
 from typing import Any, Final
 
-# A coroutine needs one more exception thrown into it for each await in a `finally` block. This
-# limit prevents an endless loop.
+# A coroutine is ended by throwing exceptions into it, and each `await` in a `finally` block takes
+# one more exception. This limit on the attempts prevents an endless loop.
 _ATTEMPTS_MAX: Final = 100
 
 

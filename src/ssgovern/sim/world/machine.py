@@ -46,7 +46,8 @@ class Machine(TcpHost):
         self.disk_timing = DiskTiming()
         self.power_cut = PowerCut.PREFIX
         self._wall_offset_ms = 0
-        # A random origin exposes code that compares the monotonic clocks of two machines.
+        # Start each machine's monotonic clock at a random value, so that any code that wrongly
+        # compares the clocks of two machines fails.
         self.clock_origin = world.sched_rng.uniform(1e3, 1e5)
 
     def __repr__(self) -> str:

@@ -57,7 +57,7 @@ class TableQuery:
 
 T = TypeVar("T")
 Orders = Mapping[str, Callable[[T], Any]]
-"""The sort key function of each column. Each puts the most important rows first."""
+"""Maps each column name to a sort key that puts the most important rows first."""
 
 
 def _ordered(found: list[T], sort: str, orders: Orders[T]) -> list[T]:

@@ -79,7 +79,7 @@ class _Source(Protocol):
         """Whether more changes remain than the last `read` returned."""
 
     async def read(self, known: Known) -> ChangeBatch:
-        """Return the changes since `known`. Raises if no shard is readable for too long."""
+        """Return the changes since `known`. Raises if all shards stay unreadable for too long."""
 
     def following(self) -> AbstractAsyncContextManager[None]:
         """Enable change notifications for the duration of the block.
@@ -432,8 +432,9 @@ async def _events(
                     found = await reader.read()
                     for event in _batch(found, reader, renderer):
                         quiet_s = 0.0
-                        # Only a batch's last event has an id, so a reader that disconnects midway
-                        # receives the whole batch again.
+                        # The reader may disconnect between two events. It then receives the whole
+                        # batch again, because only the last event of a batch has an id to resume
+                        # from.
                         request.give_time(limits.HTTP_REQUEST_MS)
                         yield event
                     if source.has_more:
@@ -458,7 +459,7 @@ async def _events(
 
 
 def _batch(found: ChangeBatch, reader: _PatternReader, renderer: ChangeRenderer) -> Iterator[bytes]:
-    """Yield the events for a set of changes; the last carries the resulting position."""
+    """Yield the events for a set of changes. The last event's id is the position to resume from."""
     if found.whole:
         id_ = "" if found.services else reader.position
         yield event_bytes("reset", {"shards": found.whole}, id_)

@@ -116,7 +116,7 @@ class Waker:
 async def _wait(
     context: ApiContext, request: ApiRequest, query: parameters.InstancesQuery, wait_s: float
 ) -> Answer:
-    """Return the page once it is newer than `after`, or 304 on timeout."""
+    """Return the instances once their position is newer than `after`, or 304 on timeout."""
     key = key_of(request)
     known = position_in(query.after)
     until_s = asyncio.get_running_loop().time() + wait_s
@@ -186,7 +186,10 @@ async def _changed_here(
 async def _changed_there(
     context: ApiContext, key: ServiceKey, known: LogPosition, until_s: float
 ) -> bool:
-    """Like `_changed_here`, for a service on other nodes."""
+    """Return whether a service held by other nodes changes, waiting at most until `until_s`.
+
+    `_changed_here` does the same for a service that this node holds.
+    """
     loop = asyncio.get_running_loop()
     notifications = await context.backend.gateway.notifications(key)
     try:
@@ -269,8 +272,8 @@ async def _here(
             missing = state.catch_up(key, known)
             has_changed = missing.kind == "delta" and bool(missing.upserted or missing.removed)
             if missing.kind == "snapshot" and not first:
-                # `catch_up` returns a snapshot for an empty service even if nothing changed. Send
-                # an empty snapshot only if the reader still has instances.
+                # `catch_up` returns a snapshot for an empty service even if nothing changed. So an
+                # empty snapshot counts as a change only if the reader's list is not yet empty.
                 has_changed = bool(missing.upserted) or not has_none
             if first or has_changed:
                 quiet_s = 0.0

@@ -400,7 +400,8 @@ def _page_wanted(query: bytes) -> str:
 
 
 def _is_renewal(path: str) -> bool:
-    # Check the number of path segments too, because an instance may itself be named `lease`.
+    # Compare the number of path segments too. Otherwise the path of an instance whose id is `lease`
+    # would look like a renewal.
     is_of_one = path.endswith("/lease") and path.count("/") == RENEWAL.count("/")
     is_report = path.count("/") == REPORT.count("/") and path.split("/")[-2] == "checks"
     return is_of_one or is_report or path == RENEWALS

@@ -100,9 +100,9 @@ def is_of_browser(headers: Mapping[str, str]) -> bool:
 
 
 def may_be_of_anybody(name: str) -> bool:
-    """Return whether a host may be a public DNS name.
+    """Return whether a host may be a public DNS name, whose owner can point it at any address.
 
-    The owner of such a name can point it to any address. The result is False for an IP address, and
-    for a name without a dot, which belongs to the local network.
+    The result is False for an IP address. It is also False for a name without a dot, because such a
+    name belongs to the local network.
     """
     return "." in name and address_in(name) is None

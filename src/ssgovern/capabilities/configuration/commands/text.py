@@ -22,7 +22,7 @@ from ssgovern.errors import InvalidArgumentError
 _TONES = {"+": "good", "-": "bad", "@": "dim"}
 _GUTTER = " | "
 _MARGIN_COLUMNS = 7
-"""The width of a line number and its sign."""
+"""The width of the margin that shows a line's number and its `+` or `-`."""
 
 
 encoding_option = click.option(

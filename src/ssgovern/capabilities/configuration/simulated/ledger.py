@@ -30,7 +30,10 @@ class Published(NamedTuple):
 
 
 class Waiting(NamedTuple):
-    """A version prepared for the release attempt that began at revision `began`."""
+    """A version that is prepared for a release, and waits for the release to be decided.
+
+    `began` identifies the release attempt: it is the revision at which the attempt began.
+    """
 
     release: str
     began: int
@@ -38,7 +41,11 @@ class Waiting(NamedTuple):
 
 
 class ExpectedRelease(NamedTuple):
-    """A release attempt that began at revision `began`. `versions` is empty while undecided."""
+    """The expected state of one attempt to publish a release.
+
+    `began` is the revision at which the attempt began. `versions` is empty until the attempt has
+    been decided.
+    """
 
     began: int
     versions: Mapping[str, int]

@@ -40,7 +40,7 @@ class FormatClaim(NamedTuple):
 
     capability: Capability
     prefix: str
-    """The start of the names of the item and its siblings."""
+    """The name prefix shared by this item and its siblings, the items it is compiled with."""
 
 
 def claim_on(name: str) -> FormatClaim | None:

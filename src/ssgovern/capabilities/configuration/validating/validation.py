@@ -36,7 +36,7 @@ class Validation(NamedTuple):
     schema: Text | None = None
     """The schema that `text` must match."""
     present: Text | None = None
-    """The present version of the item that `text` describes. Set only if `text` is a schema."""
+    """If `text` is a new schema, the present version of the item that it applies to; else None."""
     secret: bool = False
     """Whether the item is secret. If so, errors omit their details, which may quote the content."""
     compilation: Compilation | None = None

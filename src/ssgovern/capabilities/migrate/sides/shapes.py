@@ -13,7 +13,7 @@ from ssgovern import limits
 from ssgovern.capabilities.migrate.sides.side import OldRegistryError
 
 OUR_WEIGHT_OF_ONE = 100.0
-"""Our equivalent of weight 1 in Nacos, Consul and Spring."""
+"""The ss-govern weight that corresponds to a weight of 1 in Nacos, Consul and Spring."""
 
 
 def unexpected(what: str) -> OldRegistryError:

@@ -44,13 +44,17 @@ class SourceNode:
     """True for a scalar without quotes, and for a collection without brackets."""
     entries: list[SourceNode] | None = None
     fields: dict[str, tuple[SourceNode, SourceNode]] | None = None
-    """The nodes of each key and its value."""
+    """For a mapping: each field name, with the node of the key and the node of the value."""
     size: int = 1
     """The number of values and characters once all aliases are expanded."""
     depth: int = 1
 
     def data(self, *, is_json: bool = False) -> Any:
-        """Return the plain data. Inside `json`, numbers stay numbers however they are spelled."""
+        """Return this node as plain Python values.
+
+        A number is normally kept as text if converting it would change its spelling, as with
+        `1.10`. Within a field named `json` (`is_json`), it always becomes a number.
+        """
         if self.entries is not None:
             return [each.data(is_json=is_json) for each in self.entries]
         if self.fields is not None:
@@ -110,7 +114,10 @@ def read_yaml(
 
 
 def split_documents(text: str) -> Iterator[tuple[int, str]]:
-    """Yield the first line's number and the text, comments included, of each document in a file."""
+    """Split a file into its YAML documents; yield each one's first line number and its text.
+
+    The text includes the document's comments.
+    """
     line, carried = 1, ""
     for piece in _BOUNDARY.split(text):
         text_so_far = carried + piece

@@ -44,7 +44,10 @@ class Exchange(LazyFacts, Generic[Response]):
     status: int | None = None
     """The HTTP status of the last response; None if it is known only when a stream ends."""
     may_stream = True
-    """False if the last response is known to be complete, so that `hand_over` is not needed."""
+    """Whether the body of the last response may still be arriving.
+
+    If False, there is no need to call `hand_over`, which keeps a call open until its body ends.
+    """
     target: CallTarget
     """The service or external host that is called. Set before the first attempt."""
 
@@ -53,7 +56,7 @@ class Exchange(LazyFacts, Generic[Response]):
         raise NotImplementedError
 
     def canned(self, answer: CannedAnswer) -> Response:
-        """Return a rule's answer as the library's response."""
+        """Build a response of the HTTP or gRPC library from the fixed answer in a rule."""
         raise NotImplementedError
 
     def substitute(self, value: object) -> Response:
@@ -69,12 +72,15 @@ class Exchange(LazyFacts, Generic[Response]):
         raise NotImplementedError
 
     def hand_over(self, response: Response, call: GovernedCall) -> bool:
-        """If the body is still arriving, make `call` end with the body, and return True."""
+        """Keep `call` open until the response's body ends, if that body is still arriving.
+
+        Return whether the body was still arriving.
+        """
         raise NotImplementedError
 
 
 class AsyncExchange(Exchange[Response]):
-    """An exchange of an asyncio library."""
+    """An `Exchange` for a library that sends its requests with asyncio."""
 
     async def send(self, call: GovernedCall) -> Response:
         """Make one attempt, within the call's time-out, and set `status`."""
@@ -94,7 +100,7 @@ class AsyncExchange(Exchange[Response]):
 
 
 class BlockingExchange(Exchange[Response]):
-    """`AsyncExchange` for a blocking library."""
+    """An `Exchange` for a blocking library. Its methods match those of `AsyncExchange`."""
 
     def send(self, call: GovernedCall) -> Response:
         """Make one attempt, within the call's time-out, and set `status`."""

@@ -51,7 +51,8 @@ def wsgi_route(environ: Mapping[str, Any]) -> str:
 
 @functools.lru_cache(_DJANGO_PATHS_MAX)
 def _django_route(path: str) -> str:
-    # Django keeps the match on its request object, which a middleware outside Django never sees.
+    # Resolve the path a second time here. Django stores the route that it matched on its own
+    # request object, and a middleware outside Django never sees that object.
     settings, urls = sys.modules["django.conf"].settings, sys.modules["django.urls"]
     if not settings.configured or not getattr(settings, "ROOT_URLCONF", None):
         return ""

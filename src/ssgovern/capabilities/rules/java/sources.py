@@ -46,7 +46,7 @@ class StoredItems:
 
     @property
     def ends_s(self) -> float | None:
-        """The Unix time at which the next rule ends; None if the cached `RuleBook` is outdated."""
+        """The Unix time at which the next rule expires; None if the cached rules are outdated."""
         if self._book is None or self._book_changes != self._changes:
             return None
         return self._book.ends_s

@@ -20,13 +20,16 @@ from ssgovern.capabilities.rules.language.model import LimitRule
 from ssgovern.capabilities.rules.quota.shares import COLD_S, DEMAND_MAX, WHOLE, GrantedShare, Usage
 
 BURST_S = 0.2
-"""The default burst, in seconds of the rate. It evens out the noise between two reports."""
+"""The default burst, as the number of seconds' worth of calls at the limit's rate.
+
+The burst absorbs random variation in the calls between two reports.
+"""
 _SPARE_CALLS = 3.0
 """Added to every client's burst, because calls come in clusters even at a low rate."""
 CROWDED_PER_S = 50.0
-"""A limit is crowded if it allows fewer calls per second and client than this.
+"""A limit counts as *crowded* if its rate per client is below this many calls per second.
 
-Random variation in the calls then makes shares inexact.
+With so few calls, random variation makes the clients' shares inexact.
 """
 COLD_PART = 0.9
 """The fraction of the limit that is admitted during a cold start.
@@ -34,9 +37,9 @@ COLD_PART = 0.9
 The rest is a reserve for the calls that clients admit before they receive their first shares.
 """
 _CROWDED_PART = 0.99
-"""The fraction of its share that a client uses while the limit is crowded and contended.
+"""The fraction of its share that a client uses while clients compete for a crowded limit.
 
-The margin makes it rare for random variation to push the total above the limit.
+See `CROWDED_PER_S`. With this margin, random variation rarely pushes the total above the limit.
 """
 _IDLE_S = 1.0
 _JOINING_S = 0.2
@@ -62,7 +65,10 @@ CLOSED = CallVerdict(admitted=False, delay_s=limits.QUOTA_LEASE_MS / 1000.0)
 
 
 class Demand(NamedTuple):
-    """A client's report; see `ShareReport` in quota.proto."""
+    """A client's periodic report to the primary about one limit.
+
+    `ShareReport` in quota.proto describes the fields.
+    """
 
     demand: int
     held: int
@@ -112,32 +118,38 @@ class Allowance:
 
     def __init__(self, rule: LimitRule) -> None:
         self.is_active = False
-        """Whether the client must send reports. A call sets it; the final report clears it."""
+        """Whether the client must report on this limit.
+
+        A call sets the flag. The last report of a client that has become idle clears it.
+        """
         self._held: int | None = None
         self._holders = 1
         self._peak = 0.0
-        """The highest recent share. It sets the bucket's size, so that batches of calls fit."""
+        """The client's highest recent share. It sizes the token bucket, so batches of calls fit."""
         self._extra = 0.0
-        """Extra capacity of the bucket, to hold the extra calls that the primary has granted
-        lately.
+        """Additional room in the token bucket.
+
+        The primary sometimes grants calls beyond the share, and this room holds the recent grants.
         """
         self._due = 0.0
         self._advance_until_s = 0.0
-        """The time until which the client may use its fair share without a grant from the primary.
+        """Until this time, the client may use its fair share before the primary has granted it.
 
-        The client takes this advance after a jump in its demand.
+        The client allows itself this after its demand has jumped.
         """
         self._tokens = 0.0
         self._borrowed = 0
         self._filled_s = self._reported_s = self._called_s = self._trusted_until_s = 0.0
         self._asked = self._admitted = 0
         self._earned = 0.0
-        """The number of calls that the share has allowed since the last report, used or not."""
+        """How many calls this client could have admitted since the last report, given its share."""
         self._meter = _DemandMeter()
         self._is_cut_off = self._is_contended = False
         self._cold_until_s = self._cold_calls = 0.0
-        """`_cold_calls` is the budget left in a cold start: the calls that this client's shares
-        have allowed so far, minus the calls that it has admitted.
+        """`_cold_calls` is how many more calls this client may admit during a cold start.
+
+        It is the number of calls that the client's shares have allowed so far, minus the number
+        that it has admitted.
         """
         self.configure(rule)
 
@@ -185,8 +197,8 @@ class Allowance:
     @property
     def _capacity(self) -> float:
         part = self.share if self._held is None else max(self.share, self._peak, self._due)
-        # Halve the default burst under steady overload: tokens saved in one second and spent in the
-        # next would exceed the limit.
+        # Halve the default burst under steady overload. Otherwise tokens could be saved in one
+        # second and spent in the next, and that second would exceed the limit.
         is_halved = self._is_contended and self._meter.is_steady and self._rule.burst is None
         return _SPARE_CALLS + self._extra + self._burst * part * (0.5 if is_halved else 1.0)
 
@@ -262,7 +274,10 @@ class Allowance:
     # --- the primary -----------------------------------------------------------------------
 
     def report(self, now_s: float) -> Demand:
-        """Return the next report. Its outcome goes to `on_left`, `on_grant` or `on_failure`."""
+        """Return the next report for the primary.
+
+        Afterwards, call `on_left`, `on_grant` or `on_failure`, depending on the outcome.
+        """
         if now_s - self._called_s >= _IDLE_S:
             self.is_active = False
             return Demand(0, 0, leaves=True, usage=Usage())
@@ -315,9 +330,9 @@ class Allowance:
         self._is_cut_off = self._is_contended = False
 
     def on_failure(self, *, is_final: bool) -> None:
-        """Handle a failed report: keep the last share.
+        """Handle a report that failed. The client keeps its last share.
 
-        `is_final` means that the primary rejects reports, and ends the share's lease at once.
+        If the primary rejects reports (`is_final`), the lease on that share ends at once.
         """
         self._is_cut_off = True
         if is_final:

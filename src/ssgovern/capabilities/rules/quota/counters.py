@@ -1,11 +1,13 @@
-"""The counters of limits that are too small to divide, on the primary of the service's shard.
+"""Counts the calls under rate limits that are too small to divide into shares for each client.
 
-Pure. While the primary does not answer, a replica counts in its place, as the *stand-in*.
+Pure. The counters are kept on the primary of the service's shard. While the primary does not
+answer, a replica counts in its place, as the *stand-in*.
 
-This is soft state. A node that lacks a counter starts it from the client's estimate, so that a
-failover does not give every key a new burst. For a while after that, some clients may be *absent*:
-they have not contacted this node, and their calls are still admitted elsewhere. The node therefore
-admits only the part of the rate that belongs to the clients that have contacted it.
+The counters are kept only in memory. A node that lacks a counter starts it from the client's
+estimate, so that a failover does not give every key a new burst. For a while after that, some
+clients may be *absent*: they have not contacted this node, and their calls are still admitted
+elsewhere. The node therefore admits only the part of the rate that belongs to the clients that have
+contacted it.
 """
 
 from __future__ import annotations
@@ -22,16 +24,23 @@ _MEMORY_S = 5.0
 _MEMORY_CALLS = 20
 _RECOVERING_CLIENTS_MAX = 64
 _MOVING_S = 0.3
-"""The time that clients get to switch to this node. After it, a missing client counts as absent."""
-_ALL_SHARES = 0.9
-"""If the known clients' shares add up to this, no client counts as absent.
+"""After a counter moves to this node, its clients have this long to contact the node.
 
-The value is below 1 because the shares are only estimates.
+The node then assumes that the remaining clients have their calls admitted elsewhere.
+"""
+_ALL_SHARES = 0.9
+"""The node stops reserving rate for absent clients once the known shares add up to this.
+
+The known shares are those of the clients that have contacted this node. The value is below 1
+because the shares are only estimates.
 """
 _NEARLY_FULL_S = 0.1
 """A counter is nearly full if it has room for less than this many seconds of its rate."""
 _CEILING_S = 1.002
-"""A second, plus a margin for answers that travel at different speeds."""
+"""The length of the window in which `Bucket.ceiling` is counted.
+
+It is slightly more than a second, because some answers take longer to reach their client.
+"""
 _ROUNDING = 1e-9
 
 
@@ -45,14 +54,17 @@ class Bucket(NamedTuple):
     cold_s: float = 0.0
     """In its first `cold_s` seconds, a new counter admits only `cold_calls` calls in total."""
     ceiling: int = 0
-    """The most calls admitted in any one second while the counter is nearly full; 0 for no cap."""
+    """The most calls that are admitted in any one second; 0 for no cap.
+
+    The cap applies only while the burst is nearly used up.
+    """
 
     def has_room(self, used: float) -> bool:
         """Whether one more call is admitted, possibly after a delay."""
         return used + 1.0 <= self.burst + self.wait_s * self.calls_per_s + _ROUNDING
 
     def delay_s(self, used: float) -> float:
-        """Return the time until the excess over the burst has drained."""
+        """Return how long a call must wait until the level `used` has drained to `burst`."""
         return max(0.0, used - self.burst) / self.calls_per_s
 
     def drained(self, used: float, seconds: float) -> float:
@@ -60,12 +72,16 @@ class Bucket(NamedTuple):
         return max(0.0, used - seconds * self.calls_per_s)
 
     def faded(self, asked: float, seconds: float) -> float:
-        """Decay a count of recent requests by the elapsed time."""
+        """Return a count of recent requests, reduced exponentially for the time that has passed."""
         return asked * math.exp(-seconds / max(_MEMORY_S, _MEMORY_CALLS / self.calls_per_s))
 
 
 class Reading(NamedTuple):
-    """The state of a counter; see `TakeResponse` in quota.proto."""
+    """The state of a counter.
+
+    `used` is how much of the burst is used now. `asked` counts the recent requests of all clients,
+    with exponential decay.
+    """
 
     used: float = 0.0
     asked: float = 0.0
@@ -78,11 +94,15 @@ class CounterClaim(NamedTuple):
     reading: Reading = Reading()
     share: float = 1.0
     taken: int = 0
-    """The calls that the client has admitted without the counter since its last request."""
+    """How many calls the client has admitted since its last request, without asking a node."""
     stand_in: bool = False
     moved: bool = False
     full: bool = False
-    """`stand_in`, `moved` and `full` are described at `TakeRequest` in quota.proto."""
+    """Whether the client has just seen the counter used up.
+
+    Of the two flags above, `stand_in` means that the primary does not answer, so a replica is asked
+    to count. `moved` means that another node counted until now.
+    """
 
 
 @dataclass(slots=True)
@@ -110,30 +130,34 @@ class _Counter(NamedTuple):
 
 
 def _has_cooled(counter: _Counter, bucket: Bucket, now_s: float) -> bool:
-    """Whether a counter has drained, and has had no request for at least `bucket.cold_s`."""
+    """Whether a counter is so idle that its next request begins a cold start again.
+
+    The counter must have drained, and have had no request for at least `bucket.cold_s`.
+    """
     drained_s = max(counter.at_s, counter.cold_until_s) + counter.used / bucket.calls_per_s
     return now_s >= max(drained_s, counter.at_s + bucket.cold_s)
 
 
 def _continued(old: _Counter | None, bucket: Bucket, claim: CounterClaim, now_s: float) -> float:
-    """Return the level of a counter that this node takes over from another node."""
+    """Return the initial `used` value of a counter that this node takes over from another."""
     used = 0.0 if old is None else bucket.drained(old.used, now_s - old.at_s)
     used = min(max(used, claim.reading.used), bucket.burst)
     if not claim.full:
         return used
-    # The counter was full, so assume that it has stayed nearly full. A stand-in leaves some room,
-    # because no call was admitted while the client waited for the primary.
+    # The client saw the counter used up, so assume that it has stayed nearly used up. If this node
+    # is a replica that counts in place of the primary (`stand_in`), leave some room, because no
+    # call was admitted while the client waited for the primary.
     waited_s = limits.QUOTA_SWITCH_MS / 1000.0 if claim.stand_in else 0.0
-    # Add only whole calls. Keeping the fractional part means that room for the next call appears at
-    # the same moments as on the other node.
+    # Raise the level by a whole number of calls. Its fractional part then stays the same, so the
+    # next call is admitted at the same moment as it would have been on the previous node.
     return used + max(0, math.floor(bucket.burst - used - waited_s * bucket.calls_per_s))
 
 
 class CounterTable:
     """The counters of one node.
 
-    Counters are grouped by owner, which is the caller side or the callee side of a service.
-    Eviction works on one owner at a time.
+    Counters are grouped by *owner*: a service together with the side, caller or callee, at which
+    its limits apply. Eviction works on one owner at a time.
     """
 
     def __init__(self) -> None:
@@ -141,7 +165,10 @@ class CounterTable:
         """Owners and their counters; the least recently used come first."""
         self._largest: Hashable = None
         self._admitted_s: OrderedDict[tuple[Hashable, bytes], deque[float]] = OrderedDict()
-        """The times of the last admissions, for the most recently used counters with a ceiling."""
+        """When recent calls were admitted, for each counter that has a per-second cap.
+
+        Only the most recently used of those counters are kept here.
+        """
         self.counters = 0
         self.evicted = 0
         """The number of counters that were dropped for lack of room."""
@@ -152,7 +179,10 @@ class CounterTable:
     def on_take(
         self, owner: Hashable, name: bytes, bucket: Bucket, claim: CounterClaim, now_s: float
     ) -> tuple[bool, Reading]:
-        """Count a call if there is room. Return whether there was, and the new state."""
+        """Admit and count one call if the counter has room for it.
+
+        Return whether the call was admitted, and the counter's new state.
+        """
         self._drop_unneeded(owner, now_s)
         self._drop_unneeded(next(iter(self._owners), None), now_s)
         counters = self._owners.get(owner)
@@ -190,8 +220,9 @@ class CounterTable:
                 # few calls, whose estimate is too low.
                 used = max(used, min(claim.reading.used, bucket.burst))
             if claim.stand_in:
-                # A stand-in keeps extending the recovery, because the absent clients may go on
-                # using the primary for any length of time.
+                # This node is a replica that counts in place of the primary. The clients that have
+                # not contacted it may go on using the primary indefinitely, so keep reserving their
+                # rate.
                 recovery.until_s = recovered_s
             if now_s >= recovery.until_s or len(recovery.shares) > _RECOVERING_CLIENTS_MAX:
                 recovery = None
@@ -204,7 +235,8 @@ class CounterTable:
         if len(counters) >= len(self._owners.get(self._largest, ())):
             self._largest = owner
         if self.counters > limits.QUOTA_COUNTERS_MAX:
-            # A flood of keys at one service must not reset the counters of another.
+            # Evict from the owner with the most counters, so that a flood of keys at one service
+            # does not reset the counters of another.
             self._drop_oldest(self._largest)
             self.evicted += 1
         return admitted, reading._replace(used=max(0.0, reading.used))
@@ -212,10 +244,10 @@ class CounterTable:
     def _fits_ceiling(
         self, key: tuple[Hashable, bytes], bucket: Bucket, used: float, now_s: float
     ) -> bool:
-        """Return whether a call fits under the ceiling, and record the call if it does.
+        """Return whether a call stays within the per-second cap, and record the call if it does.
 
-        Under overload, a chance gap between calls lets the counter drain. Without the ceiling, the
-        next second would use that room and admit too many calls.
+        The cap is `bucket.ceiling`. Even under overload, calls sometimes pause by chance, and the
+        counter drains. Without the cap, that room would admit too many calls in the next second.
         """
         if not bucket.ceiling:
             return True

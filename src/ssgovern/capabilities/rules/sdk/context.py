@@ -103,9 +103,10 @@ class CallContext:
     def __init__(
         self, identity: CallerIdentity | None, carried: Mapping[str, str], now_s: float, seed: int
     ) -> None:
-        """`carried` holds the request's headers that are in `CARRIED`.
+        """Create the context of a request.
 
-        `seed` is 192 random bits.
+        `carried` holds those headers of the request whose names are listed in `CARRIED`. `seed` is
+        192 random bits, from which the trace and span ids are made.
         """
         self.identity = identity
         """The service that serves the request; None outside a request."""
@@ -114,13 +115,13 @@ class CallContext:
         self._span: TraceParent | None = None
         self.is_sampled = False
         self.lane = self.baggage = ""
-        """`baggage` holds all members except the lane."""
+        """`baggage` holds the entries of the request's `baggage` header, except for the lane."""
         self.attempt = 1
         self.calls: list[EndedCall] = []
-        """The request's first calls, kept in case the request turns out slow or fails.
+        """The first calls that the request made, kept to be reported if it is slow or fails.
 
-        The first entry doubles as a flag: once the span of any call has been sent to the sink, a
-        call that was sent is at the front. Copies of the context share the list.
+        If the span of any call has already been reported, the list starts with such a call. So the
+        first entry shows whether any was reported. Copies of the context share the list.
         """
         self.deadline: list[float] | None = None
         """The request's deadline in monotonic time, wrapped in a list.
@@ -190,7 +191,10 @@ def carry(function: Callable[P, T]) -> Callable[P, T]:
 
 @contextmanager
 def lane(name: str) -> Iterator[None]:
-    """Put a `with` block's calls, and the calls they cause, in a lane; "" leaves the lane."""
+    """Send the calls made in a `with` block, and any calls that they cause, through a lane.
+
+    With an empty name, the calls are in no lane.
+    """
     if arguments.text("lane", name) and not _is_lane(name):
         raise InvalidArgumentError(
             f"lane {name!r}: use up to 64 letters, digits, '.', '_' and '-'", field="lane"
@@ -225,7 +229,10 @@ def time_left() -> float | None:
 
 
 def note_raised(error: BaseException) -> None:
-    """Attach the current request to an exception. The server logs it after the request ends."""
+    """Record on an exception which request raised it.
+
+    This is needed because the server logs the exception only after the request has ended.
+    """
     context = CURRENT.get()
     if context.identity is not None:
         span = opentelemetry_parent() or context.span()
@@ -242,7 +249,8 @@ def request_that_raised(error: BaseException) -> tuple[str, str, str, str] | Non
 
 def opentelemetry_parent() -> TraceParent | None:
     """Return the trace of OpenTelemetry's current span, if the application uses that library."""
-    # Another thread may be in the middle of importing the module.
+    # Use `getattr` with a default: another thread may be importing the module, and the function may
+    # not be defined yet.
     current_span = getattr(sys.modules.get("opentelemetry.trace"), "get_current_span", None)
     if current_span is None or not (span := current_span().get_span_context()).is_valid:
         return None

@@ -16,7 +16,7 @@ from ssgovern.capabilities.rules.sdk.counts import CallCounts
 
 @dataclass(slots=True, kw_only=True)
 class Surroundings:
-    """Shared by all targets and guards of one governor."""
+    """The clocks, lock and services that a governor shares among its targets and guards."""
 
     clock: Callable[[], float]
     """Monotonic seconds."""
@@ -25,7 +25,7 @@ class Surroundings:
     log: Callable[[int, str], None]
     """Receives a level and a message. It is called under the lock, so it must not block."""
     loop_lag_s: Callable[[], float]
-    """Returns how late the calling thread's event loop has recently been."""
+    """Returns the recent lag of the calling thread's event loop, in seconds."""
     counts: CallCounts
     lock: RLock = field(default_factory=RLock)
     """Guards all state of the core. It is re-entrant because the garbage collector can end an

@@ -21,7 +21,10 @@ from ssgovern.capabilities.telemetry.alarms.watching import AlarmRules, PlacedSw
 
 
 def _alarm_of(switch: PlacedSwitch, rules: AlarmRules) -> tuple[str, str] | None:
-    """Return the service (`*`: any) and the name of a switch's alarm, or None if there is none."""
+    """Return the alarm that controls a switch, as (service, alarm name); None if there is none.
+
+    The service is `*` if the alarm of any service counts.
+    """
     assert switch.rule.auto is not None, "only such switches are listed"
     namespace, name = switch.namespace, switch.rule.auto.alarm
     for service, alarm in ((switch.service, name), name.rpartition("/")[::2]):
@@ -33,9 +36,10 @@ def _alarm_of(switch: PlacedSwitch, rules: AlarmRules) -> tuple[str, str] | None
 
 
 def update_holds(ledger: AlarmLedger, rules: AlarmRules, now_ms: int) -> None:
-    """Record in the ledger which switches the firing alarms hold on.
+    """Record in the ledger which switches are being kept on by firing alarms.
 
-    A switch whose rule no longer names an alarm in its field `auto` is left as it is.
+    A switch names its alarm in the field `auto` of its rule. If that field has been removed, the
+    switch is left as it is.
     """
     firing = {
         (each.namespace, service, each.name)
@@ -70,7 +74,7 @@ def update_holds(ledger: AlarmLedger, rules: AlarmRules, now_ms: int) -> None:
 
 
 def switches_without_alarm(rules: AlarmRules) -> list[WatchedRule]:
-    """Describe the switches whose `auto` names no alarm rule."""
+    """List the switches whose field `auto` names an alarm rule that does not exist."""
     return [
         WatchedRule(
             namespace=each.namespace,

@@ -128,9 +128,10 @@ class AlarmLedger(AlarmRecord):
 
     evaluator: str = ""
     writer: str = ""
-    """An id that differs in each write.
+    """An id that is different each time the ledger is written.
 
-    It makes the content differ, because nodes skip the version check for unchanged content.
+    It ensures that every write changes the content. Nodes skip the version check for unchanged
+    content, and that check is needed here.
     """
     through_ms: int = 0
     """The end of the last interval that was evaluated."""

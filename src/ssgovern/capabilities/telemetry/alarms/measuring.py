@@ -21,7 +21,7 @@ A = TypeVar("A", bound=TelemetryAnswer)
 ListServices = Callable[[str], Awaitable[Sequence[ServiceSummary]]]
 
 _SERVICES_MAX, _SERIES_MAX, _POINTS_MAX = 1_000, 2_000, 1_000
-"""The highest values that the queries accept for their limits."""
+"""The most services, series and points that one query may ask for."""
 _PLACEMENT_MS = 120_000
 """A service counts as running on a machine for this long after its last sample."""
 

@@ -203,7 +203,7 @@ class AlarmOperations:
     # --- receivers -------------------------------------------------------------------------
 
     async def test(self, receiver: str) -> bodies.ReceiverTest:
-        """Have the evaluator, or else any collector, send one test message."""
+        """Ask a collector to send one test message to a receiver. The evaluator is preferred."""
         evaluator = (await self._ledger()).evaluator
         found = [e for e in await self._service.collectors(self._gateway) if e.is_available]
         if not found:

@@ -37,7 +37,11 @@ def calls_in(tallies: Iterable[CallTally]) -> int:
 
 
 def one_view(tallies: Sequence[CallTally], order: Sequence[CallView]) -> list[CallTally]:
-    """Return the tallies of the first view in `order` whose count is close to the highest."""
+    """Choose one source of the counts (a `CallView`), and return only its tallies.
+
+    Several sources may count the same calls. The chosen source is the first in `order` that has
+    counted nearly as many calls as the source with the most.
+    """
     views = grouped(tallies, lambda each: each.view)
     calls = {view: calls_in(some) for view, some in views.items()}
     enough = NEARLY_ALL * max(calls.values(), default=0)

@@ -85,7 +85,7 @@ def _traces(query: queries.TracesQuery, parts: Sequence[AnswerPart]) -> dict[str
 
 
 def _trace_summary(hits: Sequence[answers.SpanSummary]) -> answers.TraceSummary:
-    # The longest matching span stands for its trace, because it is nearest to the root.
+    # Summarize the trace by its longest matching span, because that span is nearest to the root.
     longest = max(hits, key=lambda each: each.duration_us)
     _, failed_in = max(((e.start_us, e.service) for e in hits if e.failed), default=(0, ""))
     return answers.TraceSummary(**dict(longest), failed_in=failed_in)

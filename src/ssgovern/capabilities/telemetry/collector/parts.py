@@ -54,7 +54,10 @@ class AnswerPart(BaseModel):
     collectors: list[CollectorState] = []
     totals: list[CallTotal] = []
     gap: MissingCollector | None = None
-    """Describes the shared store if some of it is down; otherwise None."""
+    """Set if rows may be missing because a store that the collectors share is partly down.
+
+    It names that store and the reason. Answers list such a store among the missing collectors.
+    """
 
 
 def read_part(
@@ -63,7 +66,10 @@ def read_part(
     scope: QueryScope,
     query: queries.TelemetryQuery[Any],
 ) -> AnswerPart:
-    """Read this collector's part. Blocks, and raises the stores' errors."""
+    """Read this collector's part of the answer to a query.
+
+    This call blocks. Errors of the stores are passed on to the caller.
+    """
     try:
         return _read(writer, state, scope, query)
     except records.RecordsMissingError as error:

@@ -1,4 +1,4 @@
-"""Writes rates, shares and durations briefly enough for a node of the topology. Pure."""
+"""Formats rates, percentages and durations to fit into a box of the topology graph. Pure."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ THROUGHPUTS = ChartUnit(bytes_per_s, 1024, base=2)
 
 
 def template_globals(renderer: Renderer) -> dict[str, object]:
-    """Return the formats for templates, as attributes of `tm`."""
+    """Return the formatting functions that templates use, such as `tm.rate`."""
 
     def word(kind: str, name: str) -> str:
         """Translate a word from a collector.

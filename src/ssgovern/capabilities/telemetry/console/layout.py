@@ -19,9 +19,10 @@ _Slot = tuple[str, str, int]
 
 _SWEEPS = 4
 _PASSAGES_MAX = 600
-"""A long link normally gets a slot, called a passage, in each column that it crosses.
+"""The most passages in a layout. A *passage* is the space for a link in a column it crosses.
 
-If more passages than this are needed, none are made, because they would dwarf the nodes.
+If the links would need more passages, they get none, because the passages would take up far more
+room than the nodes.
 """
 _PASSAGE_HEIGHT = 4
 _MARGIN_X, _MARGIN_Y = 92, 20
@@ -130,7 +131,10 @@ def _lay_out_part(
 
 
 def _columns(names: Sequence[str], links: Sequence[Pair]) -> dict[str, int]:
-    """Put each node to the right of its callers, except for one link in each cycle."""
+    """Return the column of each node, so that it is to the right of its callers.
+
+    In a cycle of calls, one link has to break this rule.
+    """
     callees: dict[str, list[str]] = {name: [] for name in names}
     waiting = dict.fromkeys(names, 0)
     for caller, callee in links:
@@ -156,12 +160,19 @@ def _columns(names: Sequence[str], links: Sequence[Pair]) -> dict[str, int]:
 def _cycle_entry(
     waiting: Mapping[str, int], column: Mapping[str, int], callees: Mapping[str, list[str]]
 ) -> str:
-    """Choose where to break a cycle: at a node with a placed caller and many callees."""
+    """Choose the node to place next when every remaining node still has an unplaced caller.
+
+    That happens if the calls form a cycle. Prefer a node that has a caller already placed, and many
+    callees.
+    """
     return min(waiting, key=lambda n: (not callees[n], not column[n], waiting[n] - len(callees[n])))
 
 
 def _chains(links: Sequence[Pair], column_of: Mapping[str, int]) -> dict[Pair, list[_Slot]]:
-    """Return the slots of each link from left to right."""
+    """Return, for each link, the places that its line passes through, from left to right.
+
+    These slots are the link's two nodes and its passages through the columns between them.
+    """
     passages = sum(abs(column_of[a] - column_of[b]) - 1 for a, b in links)
     chains = {}
     for link in links:
@@ -202,7 +213,8 @@ def _spread(
 ) -> dict[_Slot, float]:
     """Return y positions that are as near to `wanted` as possible without overlaps.
 
-    This is the pool adjacent violators algorithm.
+    Neighbours that would overlap are merged into a block and placed together. This is known as the
+    "pool adjacent violators" algorithm.
     """
     offsets, end = [], 0.0
     for slot in column:
@@ -223,7 +235,10 @@ def _spread(
 def _routes(
     chains: Mapping[Pair, list[_Slot]], places: Mapping[_Slot, Point], shape: NodeShape
 ) -> dict[Pair, list[Point]]:
-    """Return the links' points. Links that meet a node on the same side are fanned out."""
+    """Return the points that each link's line passes through.
+
+    Links that meet a node on the same side are spread out along that side.
+    """
     sides: defaultdict[tuple[_Slot, bool], list[tuple[float, Pair]]] = defaultdict(list)
     for link, chain in chains.items():
         sides[chain[0], True].append((places[chain[1]][1], link))

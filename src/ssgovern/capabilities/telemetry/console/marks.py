@@ -20,7 +20,10 @@ _LOOKED_BACK_MS = 3_600_000
 
 
 async def deployments(visit: PageVisit, service: str, window: TimeWindow) -> list[ChartMark]:
-    """Mark the first call of each version that had no calls shortly before the range."""
+    """Return a chart mark for each version of the service that was deployed within `window`.
+
+    A version counts as deployed at its first call, if it had no calls shortly before `window`.
+    """
     query = CallSeriesQuery(**visit.scope(window), service=service, by="version", top=_VERSIONS_MAX)
     found = await visit.ask(query)
     starts = {each.name: each.points[0].time_ms for each in found.series if each.name}

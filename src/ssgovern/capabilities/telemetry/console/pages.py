@@ -1,4 +1,4 @@
-"""The table of the telemetry pages."""
+"""Adds the telemetry pages to the console, each under its URL path."""
 
 from __future__ import annotations
 

@@ -17,7 +17,7 @@ from ssgovern import limits
 K = TypeVar("K")
 V = TypeVar("V")
 AddressPlace = tuple[str, str, str]
-"""A namespace, an address, and the caller that uses it, or "" for all callers."""
+"""(namespace, address, caller). The caller is "" if the address means the same to all."""
 
 _FRESH_MS = 60_000
 """How long a learned address is trusted before it is checked again.
@@ -27,7 +27,10 @@ Another service may have taken the address over in the meantime.
 
 
 class RecentTable(Generic[K, V]):
-    """A table of at most `most` keys. The `most // 2` keys written last are always kept."""
+    """A bounded table that forgets its oldest keys.
+
+    It holds at most `most` keys, and always keeps the `most // 2` keys that were written last.
+    """
 
     def __init__(self, most: int) -> None:
         self._half = most // 2
@@ -47,7 +50,7 @@ class RecentTable(Generic[K, V]):
 
 
 class AddressBook:
-    """The services behind the addresses that client spans name."""
+    """Maps the addresses found in client spans to the services that answer at them."""
 
     def __init__(self) -> None:
         most = limits.TELEMETRY_JOINED_SPANS_MAX
@@ -55,7 +58,7 @@ class AddressBook:
         self._clients: RecentTable[int, AddressPlace] = RecentTable(most)
         self._servers: RecentTable[int, tuple[str, str]] = RecentTable(most)
         self.spawning: RecentTable[AddressPlace, int] = RecentTable(most)
-        """For each upstream cluster, the time at which an Envoy last sent a client span for it."""
+        """When an Envoy proxy last sent a client span, for each of its upstream clusters."""
         self.learned: dict[AddressPlace, str] = {}
         """Newly learned services, by address.
 
@@ -77,7 +80,10 @@ class AddressBook:
         return address if known is None else known[0]
 
     def on_server_span(self, parent: int, server: tuple[str, str], now_ms: int) -> None:
-        """Note that `server`, a namespace and a service, answered the span `parent`."""
+        """Note which service answered the call whose client span has the id `parent`.
+
+        `server` is that service's namespace and name.
+        """
         place = self._clients.get(parent)
         if place is None:
             self._servers.put(parent, server)

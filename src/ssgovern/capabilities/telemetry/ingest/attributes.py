@@ -19,7 +19,7 @@ CheckCount = Callable[[int], None]
 
 
 def _any_count(_count: int) -> None:
-    """Skip the count check: a stored record's size is already bounded."""
+    """Accept any count. This is used for stored records, whose size is already bounded."""
 
 
 def text_of(value: AnyValue, check: CheckCount = _any_count) -> str:

@@ -1,4 +1,4 @@
-"""The rows of one request, and the rules that apply to the rows of every sender."""
+"""Collects the database rows from one request, with the checks common to all kinds of sender."""
 
 from __future__ import annotations
 
@@ -17,7 +17,10 @@ from ssgovern.model import DEFAULT_GROUP, Reach, ServiceKey, check_name
 
 INTERVAL_S = 10
 CELL_MIN, CELL_MAX = -320, 272
-"""The lowest and highest cells: about a microsecond, and about a day and a half."""
+"""The lowest and the highest bucket of a latency histogram.
+
+They stand for durations of about a microsecond, and of about a day and a half.
+"""
 DURATION_US_MAX = 86_400_000_000
 OTHER = "(other)"
 
@@ -75,7 +78,10 @@ class CallName(NamedTuple):
 
 
 class SampleName(NamedTuple):
-    """A series of samples. `service` and `instance` are empty for a machine's."""
+    """The name of a series of samples.
+
+    `service` and `instance` are empty if the series describes a whole machine.
+    """
 
     namespace: str
     machine: str
@@ -95,7 +101,11 @@ class LossName(NamedTuple):
 
 
 LogRow = tuple[int, int, int, int, int, int, int, str, str, str]
-"""time_us, trace_hi, trace_lo, span, id, emitter, severity, lane, body, attributes as JSON."""
+"""One log line.
+
+The fields are time_us, trace_hi, trace_lo, span, id, emitter, severity, lane, body, and the
+attributes as JSON.
+"""
 CallKey = tuple[str, str, str, str, str, int, str, str, int]
 """The fields of a `CallName`."""
 CallHistogram = dict[tuple[int, int], int]
@@ -111,9 +121,9 @@ class TelemetryBatch:
     now_ms: int
     writable: Reach | None = None
     receipt: tuple[bytes, int] | None = None
-    """Identifies the request, so that a repeat is recognised.
+    """Identifies the request, so that the collector notices if it is sent again.
 
-    It is the reporter's id and a sequence number, or else the request's digest and 0.
+    It is either the sender's id and a sequence number, or a digest of the request and 0.
     """
     emitters: dict[int, Emitter] = field(default_factory=dict)
     spans: SpanTable = field(default_factory=SpanTable)
@@ -123,7 +133,7 @@ class TelemetryBatch:
     """Name, time in milliseconds, value, and whether the value is a running total."""
     losses: Counter[LossName] = field(default_factory=Counter)
     denied: str = ""
-    """A service in the request for which the sender may not send telemetry; empty if none."""
+    """A service whose telemetry was refused because the sender lacks the right; else empty."""
     items: int = 0
     """The number of items in the request, whether or not they are kept."""
     groups: int = 0
@@ -158,9 +168,9 @@ class TelemetryBatch:
             )
 
     def check_attributes(self, count: int) -> None:
-        """Count attributes, events or nested values before reading them.
+        """Add `count` to the request's total of attributes, events and nested values.
 
-        Raises LimitExceededError.
+        Call this before reading them. Raises LimitExceededError if the total exceeds the limit.
         """
         self.attributes += count
         if self.attributes > (most := limits.TELEMETRY_ATTRIBUTES_MAX):
@@ -192,11 +202,14 @@ class TelemetryBatch:
         return False
 
     def histogram(self, name: CallKey) -> CallHistogram:
-        """Return the counts of a kind of call, for the caller to add to."""
+        """Return the histogram of the calls under `name`. Update it in place to count calls."""
         return self.calls.setdefault(name, {})
 
     def add_calls(self, name: CallKey, histogram: CallHistogram) -> None:
-        """Count calls. The batch may keep `histogram` and add to it later."""
+        """Add calls to the counts under `name`.
+
+        The batch may keep the `histogram` object itself, and modify it later.
+        """
         earlier = self.calls.setdefault(name, histogram)
         if earlier is not histogram:
             for slot, count in histogram.items():
@@ -231,7 +244,7 @@ class TelemetryBatch:
         return range(now_us - past_us, now_us + future_us)
 
     def time_us(self, emitter: Emitter, what: str, claimed_us: int, count: int = 1) -> int:
-        """Return a claimed time if it is plausible, and otherwise the time of arrival."""
+        """Return the timestamp that a sender gave, or the time of arrival if it is implausible."""
         if claimed_us in self.plausible_us:
             return claimed_us
         self.lose(emitter, what, "clock", count)
@@ -244,7 +257,7 @@ def middle_s(cell: int) -> float:
 
 
 def hashed(content: bytes) -> int:
-    """Return a 62-bit hash, so that an index can be added to it without overflowing 64 bits."""
+    """Return a hash of 62 bits. Callers can add an index to it and still stay within 64 bits."""
     return int.from_bytes(hashlib.sha256(content).digest()[:8]) >> 2
 
 

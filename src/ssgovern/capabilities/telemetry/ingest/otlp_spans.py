@@ -36,11 +36,11 @@ from ssgovern.wire.codec import decode
 from ssgovern.wire.pb.otlp_views_pb2 import EncodedSpansView
 
 _ALL_JOINED_MAX, _UNJOINED_BITS = 100, 0b111
-"""In a request of more than 100 spans, the address book examines only a sample.
+"""In a request of more than 100 spans, only a sample is used to learn addresses.
 
-The sample is the first span of each kind of call, and one in eight of the other spans. It is chosen
-by the client span's id, so the same calls are chosen from the caller's request and from the
-callee's.
+The sample is the first span of each kind of call, and one in eight of the other spans. The choice
+depends on the id of the call's client span, so the same calls are sampled from the caller's spans
+and from the callee's spans.
 """
 _SPAWNING_MS = 60_000
 _GO_HTTP = "go.opentelemetry.io/contrib/instrumentation/net/http/otelhttp"
@@ -104,7 +104,10 @@ class _EmitterSpans:
         self._unjoined = 0 if len(encodings) <= _ALL_JOINED_MAX else _UNJOINED_BITS
         self._has_large = max(map(len, encodings)) > limits.TELEMETRY_RECORD_BYTES_MAX
         self._proxied: list[tuple[Sequence[int], str, CallKey, CallHistogram]] = []
-        """Groups of Envoy's server spans: their ids, cluster, call name and histogram."""
+        """The server spans of an Envoy proxy, kept until `_count_proxied` counts their calls.
+
+        Each group has the span ids, the upstream cluster, the `CallKey` and the latency histogram.
+        """
 
     def add_all(self, *, names_routes: bool) -> None:
         """Store every span, and count the calls. With `names_routes`, span names supply routes."""

@@ -1,4 +1,7 @@
-"""The spans of one request, kept in runs so that storing them needs no Python object per number."""
+"""Holds the spans of one request in groups, with their numbers packed into bytes.
+
+Storing the spans then needs no Python object for each number.
+"""
 
 from __future__ import annotations
 
@@ -10,12 +13,17 @@ from operator import mul
 from typing import Any
 
 SpanRow = tuple[int, int, int, int, int, int, str, int, int, bool, str, str, str, bytes]
-"""start_us, trace_hi, trace_lo, span, parent, emitter, name, kind, duration_us, failed, peer,
-route, lane, and the encoded OTLP `Span`. Rows are plain tuples, because named ones cost more."""
-SpanRun = tuple[int, int, bool, str, str, str, bytes | bytearray, list[str], list[bytes]]
-"""Spans that have the same emitter, kind, failed, peer, route and lane.
+"""One span, as a plain tuple, because a named tuple costs more.
 
-These six values come first. The last three hold each span's `SPAN_NUMBERS`, name and encoding.
+The fields are start_us, trace_hi, trace_lo, span, parent, emitter, name, kind, duration_us, failed,
+peer, route, lane, and the encoded OTLP `Span`.
+"""
+SpanRun = tuple[int, int, bool, str, str, str, bytes | bytearray, list[str], list[bytes]]
+"""A group of spans, as a tuple of nine values.
+
+The first six values are the same for all of the spans: emitter, kind, failed, peer, route and lane.
+The remaining three values are sequences with one element for each span: the numbers packed with
+`SPAN_NUMBERS`, the names, and the encoded spans.
 """
 
 START, TRACE_HI, TRACE_LO, SPAN, PARENT, DURATION = range(_NUMBERS := 6)

@@ -38,7 +38,7 @@ _REOPEN_S = 60.0
 
 
 class CollectorFinder:
-    """The available collectors, as one client reaches them."""
+    """Tracks the available collectors, and the endpoints at which this client reaches them."""
 
     def __init__(self) -> None:
         self.endpoints: tuple[CollectorEndpoint, ...] = ()
@@ -96,7 +96,7 @@ class SettingsFeed:
     """The settings that the configuration centre holds for a namespace and for one service."""
 
     def __init__(self, service: str, labels: Mapping[str, str]) -> None:
-        """`labels` are matched against the audience of a trial."""
+        """`labels` describe this program. They decide whether it receives a trial version."""
         self.service = service
         self.changes: SettingChanges = {}
         self._labels = labels

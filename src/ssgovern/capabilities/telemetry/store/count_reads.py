@@ -55,7 +55,11 @@ class SampleTally(NamedTuple):
 
 
 class _RowSource(NamedTuple):
-    """A subquery for the rows of a planned range, and the condition on their names."""
+    """The parts of an SQL statement that reads counts or samples for a range of time.
+
+    `rows` is the subquery for the range that `plan` describes. `names` holds the conditions on the
+    rows' names.
+    """
 
     plan: ReadPlan
     rows: str
@@ -127,8 +131,8 @@ def read_samples(
 ) -> tuple[ReadPlan, list[SampleTally]]:
     """Return the series that answer a query, or only their latest points.
 
-    For a query of machines, the result also lists the services on each machine, as series that have
-    no name.
+    If the query is about machines, the result also says which services run on each machine. Each
+    such service appears as a series without a name.
     """
     points = query.points if isinstance(query, queries.SampleSeriesQuery) else 0
     with database.reading() as reader:

@@ -15,7 +15,11 @@ _FILE = "collector.json"
 
 
 class CollectorDirectory:
-    """A locked directory. Raises BlockingIOError if it is in use, or ConfigError."""
+    """A collector's data directory, locked so that no other collector can use it.
+
+    The constructor raises BlockingIOError if the directory is already locked, and ConfigError if it
+    cannot be used for another reason.
+    """
 
     def __init__(self, path: Path, random_bytes: Callable[[int], bytes]) -> None:
         self.path = path.absolute()
@@ -59,7 +63,7 @@ class CollectorDirectory:
 
     @property
     def free_bytes(self) -> int:
-        """The free space of its file system."""
+        """The free space on the file system that holds this directory."""
         found = os.statvfs(self._lock)
         return found.f_bavail * found.f_frsize
 

@@ -36,7 +36,10 @@ class RemoteReply(NamedTuple):
 
 
 class RemoteSystem:
-    """Safe in any thread. Raises ConfigError if the file of headers cannot be used."""
+    """An HTTP client for one external system. Any thread may use it.
+
+    The constructor raises ConfigError if `headers_file` cannot be used.
+    """
 
     def __init__(self, url: str, headers_file: str = "") -> None:
         self.url = url
@@ -44,7 +47,7 @@ class RemoteSystem:
         self._parts = urlsplit(url)
         self._tls = ssl.create_default_context() if self._parts.scheme == "https" else None
         self._idle: deque[tuple[socket.socket, float]] = deque()
-        """Connections with the time of their last use; at most one for each thread."""
+        """The idle connections, each with the time of its last use; at most one per thread."""
 
     def post(
         self, path: str, body: bytes, headers: Mapping[str, str], timeout_s: float, bytes_max: int

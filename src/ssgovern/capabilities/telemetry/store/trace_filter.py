@@ -26,7 +26,7 @@ _STRETCH_ROWS = 8_192
 _RANGES_MAX = 16
 _POSITIVE = (1 << 63) - 1
 _HEAD = struct.Struct(">8sQI")
-"""The format's name, the number of rows and the CRC-32 of the bitmaps, which follow."""
+"""The header of a saved filter: format name, number of rows, and CRC-32 of the bitmaps."""
 _FORMAT = b"ssgtrac2"
 
 
@@ -43,7 +43,10 @@ class TraceFilter:
 
     @classmethod
     def build(cls, reader: Connection, alias: str, rows: int) -> TraceFilter:
-        """Scan an attached file that has this many spans and logs."""
+        """Build the filter by scanning the database file that is attached as `alias`.
+
+        `rows` is the number of spans and logs in that file.
+        """
         ids = " union all ".join(
             f"select xor(trace_hi, trace_lo) & {_POSITIVE} as id, rowid as row from {alias}.{table}"
             for table in ("spans", "logs")
@@ -59,7 +62,7 @@ class TraceFilter:
 
     @classmethod
     def load(cls, path: Path, rows: int) -> TraceFilter | None:
-        """Return the saved filter of a file with this many rows, or None if it is unusable."""
+        """Load a saved filter; None if it is missing, damaged or not made for `rows` rows."""
         try:
             with path.open("rb") as file:
                 head, bitmaps = file.read(_HEAD.size), file.read(_BITMAPS * _bits_for(rows) // 8)
@@ -95,7 +98,10 @@ class TraceFilter:
         return ranges if len(ranges) <= _RANGES_MAX else [range(ranges[0].start, ranges[-1].stop)]
 
     def _bits(self, bitmap: int, id_: int) -> int:
-        """Return the bits at a trace's position in a bitmap. The first stretch has the highest."""
+        """Return the bits that one bitmap holds for a trace id, as an integer.
+
+        If the bitmap has a bit for each stretch of rows, the first stretch is the highest bit.
+        """
         positions, width = self._layout[bitmap]
         first = bitmap * 8 * len(self._bitmaps) // _BITMAPS + id_ % positions * width
         end = first + width
@@ -109,7 +115,7 @@ def _bits_for(rows: int) -> int:
 
 
 def _layout_for(rows: int) -> list[tuple[int, int]]:
-    """Return, for each bitmap, its number of positions and the bits at each position."""
+    """Return the shape of each bitmap: its number of positions, and the bits per position."""
     bits = _bits_for(rows)
     stretches = min(rows // _STRETCH_ROWS + 1, bits // 64)
     return [(bits // width - less, width) for width in (1, stretches) for less in (1, 2)]
