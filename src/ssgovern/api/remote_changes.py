@@ -28,7 +28,10 @@ class WatchSource(Protocol):
 
 
 class RemoteChanges:
-    """Change notifications for a service, or for a pattern within a reach. Must be closed."""
+    """Notifies of changes to one service, or to the services that match a pattern.
+
+    `reach` limits a pattern to the services that the reader may see. Close the object after use.
+    """
 
     def __init__(self, source: WatchSource, target: Target, reach: Reach | None = None) -> None:
         self._source = source

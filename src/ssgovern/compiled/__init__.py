@@ -99,5 +99,5 @@ def references_only() -> Iterator[None]:
 
 
 def handled_calls() -> dict[str, int]:
-    """Return how many calls each twin has handled, by the name of its reference."""
+    """Return how many calls each C twin has handled, by the name of its Python function."""
     return {} if WHY_PURE else {name: handled for name, (handled, _) in _twins.counts().items()}

@@ -1,6 +1,7 @@
-"""The C sources, their checksum and the off switch, shared by the build and the loader.
+"""Lists the C source files, computes their checksum, and reads the switch that disables them.
 
-The build hook loads this file by its path, so it imports only the standard library.
+Both the build and the loader use this file. The build hook loads it by its path, so it imports only
+the standard library.
 """
 
 from __future__ import annotations

@@ -33,7 +33,10 @@ class PushDriver:
         self.delays = Histogram(_DELAYS_S)
         """Time from commit to socket write, for subscribers that were up to date."""
         self.applied_delays = Histogram(_DELAYS_S)
-        """Time from commit until a subscriber applied the change. Late reports are not counted."""
+        """Time from commit until a subscriber applied the change.
+
+        A subscriber's report that arrives too late is not counted.
+        """
         self._sent = 0
         """Subscribers written to since the task last yielded."""
         self._checked_s = 0.0

@@ -79,7 +79,8 @@ async def _run_node(
         has_real_sockets=True,
         is_supervised=lifeline is not None,
     )
-    # A stopping node disconnects its own gateway, which is no reason for a warning.
+    # Suppress the SDK's log messages while the node stops. The node then disconnects its own
+    # internal client (the gateway), which is no reason for a warning.
     logging.getLogger("ssgovern.client").addFilter(lambda _: not node.is_stopping)
     loop = asyncio.get_running_loop()
     signals = 0
@@ -125,9 +126,10 @@ def serve_protocols(
 
 
 def allow_connections() -> int:
-    """Raise the file descriptor limit, reserve some descriptors for storage; return the limit.
+    """Raise this process's limit on file descriptors, and return the new limit.
 
-    The usual default of 1,024 is too low for client connections.
+    The usual default of 1,024 is too low for client connections. Some descriptors are held in
+    reserve for storage.
     """
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     most = limits.CONNECTIONS_MAX if hard == resource.RLIM_INFINITY else hard

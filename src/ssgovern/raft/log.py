@@ -79,11 +79,13 @@ class RaftLog:
         return next(config for at, config in reversed(self._configs) if at <= index)
 
     def may_campaign(self, node: NodeId) -> bool:
-        """Whether a node is a voter in the last committed config or any later one.
+        """Whether a node may stand for election.
 
-        A node may campaign until its removal commits, because it may be the only electable node.
-        That happens if the other nodes lack the removal entry: they still need this node's vote to
-        win, but this node refuses it because their logs are behind its own (thesis 4.2.2).
+        It may if it is a voter in the last committed config or any later one. So a node that is
+        being removed may campaign until its removal commits, because it may be the only electable
+        node. That happens if the other nodes lack the removal entry: they still need this node's
+        vote to win, but this node refuses it because their logs are behind its own (Raft thesis,
+        4.2.2).
         """
         for at, config in reversed(self._configs):
             if config.is_voter(node):

@@ -55,7 +55,10 @@ class RaftConfig(NamedTuple):
         return sorted({*self.voters, *self.outgoing, *self.learners})
 
     def agreed(self, value_of: Callable[[NodeId], int]) -> int:
-        """Return the highest value that a majority (both majorities, if joint) has reached."""
+        """Return the highest value that a majority of the voters has reached.
+
+        During joint consensus, a majority of both the old and the new voters must have reached it.
+        """
         assert self.voters, "a config without voters has no quorum"
         value = _majority_value(self.voters, value_of)
         if self.outgoing:

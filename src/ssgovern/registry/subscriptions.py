@@ -62,13 +62,16 @@ class SubscriptionTable(Generic[S]):
     """All subscriptions of a node, indexed by target."""
 
     def __init__(self) -> None:
-        # For each service and subscriber, the number of subscriptions that the subscriber has to
-        # it.
+        # Maps each service to its subscribers, and each subscriber to how often it has subscribed.
         self._exact: dict[ServiceKey, dict[S, int]] = {}
         self._exact_of_shard: list[dict[ServiceKey, ServiceKey]] = [{} for _ in range(SHARDS)]
         self._patterns: _Patterns[S, int] = {}
         self._masked: _Patterns[S, list[int]] = {}
-        """Each inner list holds a subscriber's shard masks, followed by their union."""
+        """The pattern subscriptions that are limited to some shards.
+
+        Each innermost list holds one subscriber's shard masks, and the union of those masks comes
+        last.
+        """
         self._within: dict[Reach, SubscriptionTable[S]] = {}
         """One nested table per reach (set of readable services).
 
@@ -132,7 +135,10 @@ class SubscriptionTable(Generic[S]):
         self.count -= 1
 
     def exact(self) -> Iterator[tuple[ServiceKey, S]]:
-        """Yield each subscription to a single service. Do not change the table meanwhile."""
+        """Yield (service, subscriber) for the subscriptions that name a service, not a pattern.
+
+        Do not change the table while iterating.
+        """
         return ((key, each) for key, audience in self._exact.items() for each in audience)
 
     def has_audience(self, key: ServiceKey) -> bool:

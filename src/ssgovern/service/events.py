@@ -55,7 +55,7 @@ class EventReads:
     def advance(
         self, request: native_pb2.EventsRequest, answered: native_pb2.EventsResponse
     ) -> None:
-        """Advance a request's cursor past the events that were scanned without a match."""
+        """Update a request so that it continues after the events that were already scanned."""
         request.newest = False
         request.life = self._life
         request.after = answered.last

@@ -176,7 +176,10 @@ class ConnectionHost(Protocol):
     def authenticate(
         self, connection: NativeConnection, request: native_pb2.HelloRequest
     ) -> Principal | None:
-        """Return a hello's principal, or None while access control is off. Raises if invalid."""
+        """Return who the client is, from the credentials in its hello request.
+
+        Returns None while access control is off. Raises if the credentials are invalid.
+        """
 
     def administer(
         self, connection: NativeConnection, request_id: int, request: native_pb2.AccessRequest

@@ -45,10 +45,10 @@ class Parkable(Protocol):
 
 
 def is_idle_read(received: bytes) -> bool:
-    """Whether `received` is short and holds only heartbeats and applied positions.
+    """Whether `received` holds only heartbeats and reports of applied positions.
 
-    A short read means that the socket has no more data. The frames are not validated, because a
-    wrong guess only delays that client's next read.
+    It must also be shorter than a full read, which shows that the socket has no more data. The
+    frames are not validated, because a wrong guess only delays that client's next read.
     """
     if len(received) >= _READ_BYTES:
         return False
@@ -64,7 +64,8 @@ class Parking:
     """The parked connections of one port. Its epoll and timer exist only while any are parked."""
 
     def __init__(self, heartbeat_interval_ms: float) -> None:
-        # A client waits only one interval for the response to a heartbeat.
+        # Poll well within a heartbeat interval, because a client waits only one interval for the
+        # response to a heartbeat.
         self._poll_ms_max = min(limits.PARKED_POLL_MS_MAX, heartbeat_interval_ms / 10)
         self._loop = asyncio.get_running_loop()
         self._parked: dict[int, Parkable] = {}
@@ -163,8 +164,9 @@ class Parking:
             try:
                 self._read(ready)
             except Exception:
-                # The epoll reports each arrival only once, so the rest of this batch would stay
-                # unread. The transports read it instead.
+                # The sockets are edge-triggered, so epoll will not report this batch again, and its
+                # remaining data would stay unread. Unpark the connections, so that their transports
+                # read it.
                 for descriptor in dict(ready):
                     if descriptor in self._parked:
                         self.unpark(self._parked[descriptor])
@@ -183,7 +185,8 @@ class Parking:
                 # An error or the end of the stream is left for the transport to read and report.
                 received = os.read(descriptor, _READ_BYTES) if events == select.EPOLLIN else b""
             except OSError:
-                # The kernel returns waiting data before any error, so no error is lost here.
+                # Ignoring this error hides nothing from the transport. The socket was reported as
+                # having data, and the kernel returns waiting data before it reports any error.
                 received = b""
             if not is_idle_read(received):
                 self.unpark(connection)

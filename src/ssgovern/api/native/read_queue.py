@@ -65,7 +65,7 @@ class ReadQueue:
     def offer(self, reader: QueuedReader, received: bytes) -> None:
         """Let `reader` handle the bytes now, or queue the bytes and pause its socket."""
         if reader in self.waiting:
-            # TLS may still deliver bytes that it has already decrypted.
+            # The socket is already paused, but TLS may still deliver bytes that it has decrypted.
             self.waiting[reader] += received
         elif self._left_bytes > 0:
             self._spend(reader, received)

@@ -78,9 +78,9 @@ class TimedCheck:
         """
         self.failures = self.passes = 0
         self.output_ms = float("-inf")
-        """The time at which this check's token bucket is full again.
+        """The state of the token bucket that limits log entries which change only the output.
 
-        The bucket limits the rate of log entries that change only the output.
+        The value is the time at which the bucket will be full again.
         """
         self.is_dropped = False
 

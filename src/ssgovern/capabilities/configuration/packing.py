@@ -45,5 +45,5 @@ def unpack(stored: bytes, number: int) -> bytes:
 
 
 def unpack_all(stored: Sequence[bytes], oldest: int) -> Iterator[bytes]:
-    """Yield the encoded versions of a list whose first version is number `oldest`."""
+    """Yield each encoded version in an item's list. `oldest` is the number of the first."""
     return map(unpack, stored, count(oldest))

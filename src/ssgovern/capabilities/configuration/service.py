@@ -532,10 +532,11 @@ class ConfigService:
         return {key_id: count for key_id, count in used.items() if key_id not in self.keys}
 
     def next_resealing(self, request: pb.RotateConfigKeyRequest) -> Resealing | None:
-        """Re-encrypt the next batch of versions that do not use the current (first) key.
+        """Re-encrypt the next batch of versions that are still encrypted with an old key.
 
-        A batch belongs to one item. Returns None if no such version is left in the requested
-        shards, which this node must hold. Raises ConfigError if a version cannot be decrypted.
+        The current key is the first in the node's list of keys. A batch belongs to one item.
+        Returns None if no such version is left in the requested shards, which this node must hold.
+        Raises ConfigError if a version cannot be decrypted.
         """
         shards = mask_from_wire(request.shards) or ALL_SHARDS
         check_holds(self._registry.placement, shards)

@@ -15,7 +15,10 @@ _CATALOG, _SERVICE, _CHECK = SAMPLE.of_catalog(), SAMPLE.of_node(), SAMPLE.check
 
 
 class CatalogRoutes:
-    """Each handler validates the query, then gives `ServiceReads` a function to render it."""
+    """Handles Consul's requests that read the catalog and the health of services.
+
+    Each handler validates the query, then gives `ServiceReads` a function that renders the answer.
+    """
 
     def __init__(self, reads: ServiceReads) -> None:
         self._reads = reads

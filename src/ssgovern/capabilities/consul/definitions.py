@@ -51,7 +51,10 @@ _PROBES = {
 }
 _LOCAL_TARGET = re.compile(r"(https?://|)(?:localhost|127\.0\.0\.1|\[::1\]|)(?=[:/]|$)", re.I)
 _REMOVE_AFTER_MS_MIN = 60_000
-"""Consul rounds shorter times up to this minimum."""
+"""The shortest time after which a failing service may be removed.
+
+As in Consul, a shorter time is raised to this value.
+"""
 _NUMBER_MAX = 65_535
 
 
@@ -87,7 +90,11 @@ class ConsulExtras:
     node_address: str = ""
     node_meta: dict[str, str] = field(default_factory=dict)
     tags: list[str] = field(default_factory=list)
-    """The tags as sent; set only if one is empty or contains a comma."""
+    """The tags exactly as the client sent them.
+
+    Tags are normally stored only in the metadata, joined by commas. This field is set only if that
+    would lose something, because a tag is empty or contains a comma.
+    """
     meta_tags: str = ""
     """The client's own `Meta.tags`."""
     lacks_address: bool = False
@@ -159,14 +166,14 @@ def weight_of(passing: int) -> float:
 
 
 class Definition(NamedTuple):
-    """A service of a node that is about to be registered."""
+    """A service definition from Consul, converted to an instance that can be registered."""
 
     service: str
     instance: model_pb2.Instance
     extras: ConsulExtras
 
     def add_check(self, sent: BodyFields, check_id: str) -> None:
-        """Add a check that we run, or replace the one with this id."""
+        """Add a health check that ss-govern runs. It replaces any check with the same id."""
         check = _check(sent, check_id, self.extras.node_address)
         self.remove_check(check_id)
         if len(self.instance.checks) >= limits.CHECKS_PER_INSTANCE_MAX:
@@ -218,7 +225,7 @@ class Definition(NamedTuple):
             self.instance.remove_after_ms = old.remove_after_ms
 
     def finished(self) -> model_pb2.Instance:
-        """Return the instance with its foreign document."""
+        """Return the finished instance, with the Consul-only fields encoded into it."""
         instance = self.instance
         instance.foreign.document = self.extras.encode()
         is_down = any(each.status == CRITICAL for each in self.extras.checks.values())

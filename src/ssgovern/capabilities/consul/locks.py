@@ -28,7 +28,7 @@ RELEASE, DELETE = "release", "delete"
 
 
 class LockHolder(NamedTuple):
-    """A session, with the settings that a lock needs after the session has ended."""
+    """The session that holds a lock, with the settings that apply when that session ends."""
 
     id: str
     lock_delay_ms: int

@@ -182,14 +182,17 @@ class KeyStore:
         return _stored(key, pushed, pushed.version)
 
     async def read_stale(self, prefix: str) -> list[StoredKey]:
-        """Read the keys with a prefix from the copy; fetch long and secret values."""
+        """Read the keys with a prefix from this node's local copy, which may be out of date.
+
+        Long and secret values are not in that copy, so they are fetched from their primaries.
+        """
         pushed = {key: each for key, each in self.copy.versions.items() if key.startswith(prefix)}
         _check_size(prefix, sum(each.size_bytes for each in pushed.values()))
         found = [await self.read_copied(key) for key in sorted(pushed)]
         return [each for each in found if each.state.exists]
 
     async def read_copied(self, key: str) -> StoredKey:
-        """Read a key from the copy if its value is there, else from its primary."""
+        """Read a key from this node's local copy if its value is there, else from its primary."""
         pushed = self.copy.versions.get(key)
         if pushed is None or pushed.content_elsewhere:
             return await self.read(key)

@@ -1,4 +1,4 @@
-"""The records of a service, packed once for each change. Pure."""
+"""Builds the DNS records of a service in wire form, once each time the service changes. Pure."""
 
 from __future__ import annotations
 

@@ -16,9 +16,10 @@ from typing import NamedTuple, TypeAlias
 from ssgovern.capabilities.migrate.copies import ServiceAddress, SideInstance, copy_of, own_copy
 
 MASS_LOSS_MIN = 5
-"""The minimum number of originals that must vanish at once for the bridge to suspect data loss.
+"""If at least this many originals vanish at once, the source may have lost its data.
 
-They must also be more than half of the copied instances. Their copies are then kept for `hold_s`.
+That is suspected only if they are also more than half of the copied instances. Their copies are
+then kept for `hold_s`.
 """
 
 
@@ -56,7 +57,7 @@ class _Written(NamedTuple):
 
 
 class Mirror:
-    """The copies of one source in one target."""
+    """Tracks the instances copied from one registry into another, and plans changes to them."""
 
     def __init__(self, origin: str, traits: TargetTraits, hold_s: float) -> None:
         self.origin = origin
@@ -145,7 +146,7 @@ class Mirror:
     def _occupied(
         self, target: Sequence[SideInstance], originals: dict[ServiceAddress, SideInstance]
     ) -> set[ServiceAddress]:
-        """Return the addresses at which the target has no room for a copy."""
+        """Return the addresses that get no copy, because the target already has an instance."""
         if self._traits.one_per_address:
             return {each.key for each in target if each.origin != self.origin}
         occupied = set()

@@ -40,7 +40,7 @@ class NacosNames(NamedTuple):
         return self.public if written in ("", PUBLIC) else written
 
     def item(self, namespace: str, group: str, name: str) -> Spelled:
-        """Return the name of a configuration item."""
+        """Translate the name that a Nacos client gave to a configuration item."""
         key = valid_key(self.namespace(namespace), our_group(group), name)
         return Spelled(key, namespace, group or NACOS_GROUP)
 

@@ -71,7 +71,7 @@ class StoredDocument(NamedTuple):
 
     @property
     def newest(self) -> int:
-        """The version that `if_version` must name."""
+        """The newest version, including a trial. Pass it as `if_version` to change the document."""
         return self.trial or self.version.version
 
     @property
@@ -145,13 +145,19 @@ class RuleStore:
         return item_group(name.service, self._group)
 
     def is_own(self, name: DocumentName) -> bool:
-        """Whether a document is stored in this group. Lanes and `*` are in the default group."""
+        """Whether a document is stored in this store's own group.
+
+        Documents for lanes and for all services (`*`) are always stored in the default group.
+        """
         return self.group_of(name) == self._group
 
     # --- reading ---------------------------------------------------------------------------
 
     async def listed(self, *services: str) -> list[ListedDocument]:
-        """List the documents for the named services, which may include `*`, or else for all."""
+        """List the documents of the given services, or of all services if none is given.
+
+        The name `*` selects the documents that apply to every service.
+        """
         for each in services:
             check_service(each)
         if services:

@@ -23,7 +23,10 @@ AVOID_FIRST_S = 5.0
 """How long an instance is skipped after a failed call; doubles with each further failure."""
 AVOID_MOST_S = 60.0
 SAME_MOMENT_S = 1.0
-"""Failures within this many seconds are assumed to have one cause outside the instances."""
+"""Failures that are at most this far apart are treated as simultaneous.
+
+They are assumed to have one common cause that lies outside the instances.
+"""
 
 
 class Strategy(StrEnum):
@@ -137,8 +140,8 @@ class Balancer:
         chosen = self._far.weighted_random(failed_s.keys())
         if chosen is not None or not self._far.instances:
             return chosen
-        # All instances have failed. Choose among several of the instances that failed earliest,
-        # because the very first one could not carry the load alone. The more time has passed since
+        # All instances have failed. Choose among the ones whose failures are oldest. Take several,
+        # because a single instance could not carry the load alone. The more time has passed since
         # the latest failure, the more instances are included.
         at_s = [failed_s[instance.id] for instance in self._far.instances]
         until_s = min(at_s) + max(SAME_MOMENT_S, now_s - max(at_s))
@@ -230,5 +233,5 @@ class WeightedPool(Generic[W]):
 
 
 def lacks_only_health(instance: Instance) -> bool:
-    """Whether an instance is neither drained nor disabled, so it can be a last resort."""
+    """Whether an instance could take traffic if its health were ignored, as a last resort."""
     return instance.status is Status.UP and instance.enabled and instance.weight > 0.0

@@ -78,10 +78,11 @@ async def audit_page(
 def merged(
     by_node: Mapping[NodeId, Sequence[native_pb2.AuditEntry]], places: Places, limit: int
 ) -> tuple[list[native_pb2.AuditEntry], dict[int, int], bool]:
-    """Return the newest entries, the new cursor of each node, and whether more may follow.
+    """Merge the nodes' entries into one page of the newest entries.
 
-    Each node supplied at most `limit` entries, in descending number. That order is preserved even
-    if the node's clock was set back.
+    Return the page, the new cursor of each node, and whether more entries may follow. Each node
+    supplied at most `limit` entries, highest number first. That order is preserved even if the
+    node's clock was set back.
     """
     in_time = heapq.merge(
         *([(each.time_ms, node, each) for each in entries] for node, entries in by_node.items()),
@@ -124,7 +125,8 @@ class AuditTail:
             self._began_ms = self._session.runtime.wall_ms()
 
         async def ask(node: NodeId) -> list[native_pb2.AuditEntry]:
-            # For a node seen for the first time, skip entries from before following began.
+            # If this node responds for the first time, skip the entries that it wrote before the
+            # first call of `read`.
             since_ms = 0 if is_first or node in self._last_numbers else self._began_ms
             return [
                 each for each in await self._read_new(node, deadline) if each.time_ms >= since_ms

@@ -43,7 +43,10 @@ _CLIENT_VARIABLES = frozenset(
         *("REPORT_LOG_LEVEL", "REPORT_LOG_SHARE"),
     )
 )
-"""Variables of the command line and the SDK, which may share the environment with a node."""
+"""Environment variables that are meant for the command line or the SDK, not for a node.
+
+They may be set in a node's environment too.
+"""
 
 _SERVICE_LINK = re.compile(
     r".*_(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT_\d+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)$"

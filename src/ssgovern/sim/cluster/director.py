@@ -29,10 +29,10 @@ from ssgovern.sim.world.world import World
 from ssgovern.wire.pb import native_pb2
 
 _POLL_S = 0.0005
-"""The polling interval.
+"""How often a plot checks its condition.
 
-It does not exceed the network latency, so a plot sees a change on one node before any other node
-does.
+The interval is no longer than the network latency. So a plot notices a change on one node before
+the news can reach another node.
 """
 
 

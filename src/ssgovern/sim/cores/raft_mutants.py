@@ -143,7 +143,7 @@ class _CommitsToOwnLast(RaftFollower):
 
 
 class _BeatsWithCommit(Leader):
-    """Sends its commit index without capping it at the follower's match index."""
+    """Sends a follower the leader's commit index, even if the follower's log is behind it."""
 
     def _commit_within(self, peer: FollowerProgress) -> int:
         return self._state.log.commit

@@ -54,7 +54,7 @@ class _IgnoresEpoch(ReplicaLog):
 
 
 class _RunIgnoresGap(ReplicaLog):
-    """Acknowledges a run that follows a lost one."""
+    """Acknowledges a batch of entries (a run) even though the previous batch was lost."""
 
     __slots__ = ()
 

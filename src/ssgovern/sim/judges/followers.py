@@ -84,7 +84,7 @@ def check_read(
     floor: tuple[int, int],
     found: Iterable[Instance],
 ) -> None:
-    """R2: a read shows a state no older than what was committed before it began."""
+    """Check that a read reflects everything that was committed before it began (R2)."""
     received = {instance.id: instance for instance in found}
     ledger = checker.ledger
     if floor[0] != ledger.losses:
@@ -105,11 +105,11 @@ def check_listing(
     floors: Mapping[ServiceKey, tuple[int, int]],
     found: Iterable[ServiceKey],
 ) -> None:
-    """R2: a service that had instances throughout the request must be listed.
+    """Check a listing of services against the committed log (R2).
 
-    A service that was empty throughout the request must not be listed.
-
-    If replicas may answer, a listed service only needs to have had an instance at some time.
+    A service that had instances throughout the request must be listed. A service that was empty
+    throughout the request must not be listed. If replicas may answer, a listed service only needs
+    to have had an instance at some time.
     """
     received = dict.fromkeys(found)
     ledger = checker.ledger

@@ -36,7 +36,7 @@ class LogChange(NamedTuple):
 
 
 class ShardTruth:
-    """One shard's changes, and how many must survive a kill or a power cut."""
+    """All changes of one shard's log, and how many of them must survive a kill or a power cut."""
 
     __slots__ = (
         "_durable_count",
@@ -64,7 +64,7 @@ class ShardTruth:
         self.durable = 0
         """Number of durable changes."""
         self._durable_count = 0
-        """Length of the log after the durable changes."""
+        """The length of the log, counting only the durable changes."""
         self.committed = 0
         """Highest revision in a snapshot or commit record, even one that is still being written.
 
@@ -105,7 +105,7 @@ class ShardTruth:
         return min([self._durable_count, *(change.keep for change in self.changes[self.durable :])])
 
     def written(self) -> int:
-        """Return the highest written revision that no pending change truncates."""
+        """Return the highest revision that is written and that no pending change will remove."""
         return min(
             [self.returned_count, *(change.keep for change in self.changes[self.returned :])]
         )

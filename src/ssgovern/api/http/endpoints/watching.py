@@ -148,9 +148,9 @@ def _is_newer(position: LogPosition, known: LogPosition, reached: LogPosition) -
     The other two positions come from an up-to-date node: `position` is the service's last change,
     and `reached` is the end of its shard's log.
 
-    Besides `position > known`, two cases count as a change. First, `known` is beyond `reached`, so
-    the reader got it from an earlier cluster. Second, the reader has a revision but the service has
-    none, so the service became empty and was evicted.
+    Besides `position > known`, two cases count as a change. If `known` is beyond `reached`, the
+    reader got its position from an earlier cluster. If `known` has a revision but `position` has
+    none, the service lost its last instance and the node has since forgotten it.
     """
     if known > reached:
         return True

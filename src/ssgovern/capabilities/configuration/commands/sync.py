@@ -54,9 +54,9 @@ class PlannedChange(NamedTuple):
     wanted: DesiredItem | None
     present: ConfigVersion | None
     force: bool = False
-    """Whether to publish a schema without checking the item that it describes against it.
+    """For a schema: whether to publish it even if the item that it describes violates it.
 
-    Set when the described item is about to be replaced too.
+    This is set when that item is about to be replaced too.
     """
 
     @property
@@ -225,9 +225,9 @@ class ItemSync:
         )
 
     def _to_release(self, change: PlannedChange, content: bytes | None) -> ToRelease:
-        """Convert a change to a release member.
+        """Return a change in the form needed to publish it as part of a release.
 
-        The release fails if the item changed since the diff.
+        The release fails if the item has changed since the diff was made.
         """
         wanted, present = change.wanted, change.present
         number = 0 if present is None else present.version

@@ -394,7 +394,10 @@ class Configuration(Approving, ReleaseCalls):
         if_version: int | None,
         force: bool,
     ) -> ConfigVersion:
-        """Publish a protobuf version. A node uses its `author` field to name the original user."""
+        """Publish a version that is given as a protobuf message.
+
+        A node that publishes on a user's behalf names that user in the version's `author` field.
+        """
         return await self._publish(name, group, version, if_version, None, force=force)
 
     async def _publish(
@@ -583,7 +586,10 @@ class ConfigCalls(RegistryBase):
         key: str,
         timeout: float | None,
     ) -> ItemSource:
-        """Build the `ItemSource` for a group. `labels` and `key` are matched against trials."""
+        """Build the `ItemSource` for a group.
+
+        `labels` and `key` describe this program, and decide whether it receives a trial version.
+        """
         host = socket.gethostname()
         identity = AudienceIdentity(
             arguments.text("key", key) or host,

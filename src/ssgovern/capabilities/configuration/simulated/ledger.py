@@ -165,7 +165,10 @@ class ItemsLedger:
         return 0
 
     def faults(self, part: Part | None, revision: int) -> Iterator[str]:
-        """Yield the differences between a node's items and the model, allowing for trimming."""
+        """Yield the differences between a node's items and the model.
+
+        Old versions that the node no longer keeps do not count as differences.
+        """
         held = {} if part is None else part.topics
         if isinstance(part, Items) and revision >= self._revision:
             waiting = {topic_of("config", key) for key in self.waiting}

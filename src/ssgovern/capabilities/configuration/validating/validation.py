@@ -53,7 +53,10 @@ class Validation(NamedTuple):
 
 
 def validate(validation: Validation) -> bytes:
-    """Raise InvalidArgumentError unless a version may be published; return its compiled form."""
+    """Check that a version may be published, and return its compiled form, if it has one.
+
+    Raises InvalidArgumentError if the version is invalid.
+    """
     name, compiled = validation.text.name, b""
     try:
         if validation.compilation is not None:

@@ -1,4 +1,7 @@
-"""The interface that a library's hook implements so that `attempts` can run one request."""
+"""The interface between the code that runs a call (`attempts`) and an HTTP or gRPC library.
+
+Each library's hook implements it.
+"""
 
 from __future__ import annotations
 
@@ -22,15 +25,18 @@ HeaderPairs: TypeAlias = Sequence[tuple[str, str]]
 Response = TypeVar("Response")
 
 SMALL_BODY_BYTES = 64 << 10
-"""A response with a Content-Length up to this size is read within its attempt.
+"""A response whose Content-Length is at most this is read completely as part of the attempt.
 
-It can then be retried if the callee dies between the headers and the body.
+The call can then be retried if the callee dies after the headers but before the end of the body.
 """
 MIRROR_TIMEOUT_S = 5.0
 
 
 class Exchange(LazyFacts, Generic[Response]):
-    """One request in one library, and the facts that rules match."""
+    """One outgoing request, wrapped so that it looks the same for every HTTP or gRPC library.
+
+    It also provides the facts about the request that rules can match.
+    """
 
     route = ""
     """The path's template, if the caller knows it."""

@@ -18,9 +18,10 @@ _logger = logging.getLogger("ssgovern.calls")
 
 
 def asgi_route(scope: Mapping[str, Any], root_path: str) -> str:
-    """Return the template. Call this after the application has run.
+    """Return the route template that served an ASGI request.
 
-    `root_path` is the value that `scope["root_path"]` had before the application ran.
+    Call this after the application has run. `root_path` is the value that `scope["root_path"]` had
+    before the application ran.
     """
     route = scope.get("route")
     if route is None:
@@ -42,7 +43,10 @@ def asgi_route(scope: Mapping[str, Any], root_path: str) -> str:
 
 
 def wsgi_route(environ: Mapping[str, Any]) -> str:
-    """Return the template. Flask forgets it after the request, so call in `start_response`."""
+    """Return the route template that served a WSGI request.
+
+    Call this from `start_response`, because Flask forgets the route when the request ends.
+    """
     rule = getattr(environ.get("werkzeug.request"), "url_rule", None)
     if rule is not None:
         return str(rule.rule)

@@ -110,6 +110,7 @@ class StoredItems:
         if at.content is None and not at.secret:
             configuration = (await gateway.registry(self._target.namespace)).configuration
             at = await configuration.get(name, at.version, timeout=_LOAD_S)
-        # Parsing the documents of a large namespace must not stall the node.
+        # Yield to the event loop before each document, so that parsing all the documents of a large
+        # namespace does not stall the node.
         await asyncio.sleep(0)
         return read_canonical(at.compiled).document if at.compiled else None

@@ -77,7 +77,10 @@ class Demand(NamedTuple):
 
 
 class _DemandMeter:
-    """Estimates a rate of calls. It averages noise over seconds, but follows a jump at once."""
+    """Estimates a rate of calls.
+
+    It averages over several seconds to remove noise, but follows a sudden large change at once.
+    """
 
     def __init__(self) -> None:
         self.per_s = 0.0
@@ -91,8 +94,8 @@ class _DemandMeter:
 
     def add(self, calls: int, seconds: float) -> None:
         self._recent_per_s += (calls / seconds - self._recent_per_s) * _weight(seconds, _RECENT_S)
-        # Correct the estimate more readily just after a jump. The rate that was measured at the
-        # jump is inexact, because its period usually included calls from before the jump.
+        # Just after the rate of calls has jumped, replace the estimate more readily. The first
+        # measurement after a jump is inexact, because its period usually began before the jump.
         is_fresh = self._age_s < 1.5 * limits.QUOTA_REPORT_MS / 1000.0
         if not self._age_s or self._differs(calls / seconds, seconds * (4 if is_fresh else 1)):
             self.per_s = self._recent_per_s = calls / seconds
@@ -285,7 +288,8 @@ class Allowance:
         usage = Usage()
         seconds = now_s - self._reported_s
         if not self._meter.per_s:
-            # One call just after a pause does not indicate a high rate.
+            # Measure over at least one report interval. Otherwise a single call just after a pause
+            # would look like a high rate.
             seconds = max(seconds, limits.QUOTA_REPORT_MS / 1000.0)
         if seconds > 0.0:
             self._meter.add(self._asked, seconds)

@@ -35,7 +35,7 @@ The known shares are those of the clients that have contacted this node. The val
 because the shares are only estimates.
 """
 _NEARLY_FULL_S = 0.1
-"""A counter is nearly full if it has room for less than this many seconds of its rate."""
+"""A counter is nearly used up if its room is less than this many seconds' worth of calls."""
 _CEILING_S = 1.002
 """The length of the window in which `Bucket.ceiling` is counted.
 
@@ -45,7 +45,11 @@ _ROUNDING = 1e-9
 
 
 class Bucket(NamedTuple):
-    """The size of a counter: it drains at `calls_per_s` and holds `burst` calls."""
+    """The parameters of a counter, which works as a leaky bucket.
+
+    Each admitted call raises the counter by one. The counter drains at `calls_per_s`, and has room
+    for `burst` calls.
+    """
 
     calls_per_s: float
     burst: float
@@ -88,7 +92,10 @@ class Reading(NamedTuple):
 
 
 class CounterClaim(NamedTuple):
-    """A client's estimate of a counter, and the client's own share of the rate."""
+    """What a client tells the node along with a request to count a call.
+
+    `reading` is the client's estimate of the counter, and `share` is its own part of the rate.
+    """
 
     session: bytes = b""
     reading: Reading = Reading()
@@ -107,14 +114,21 @@ class CounterClaim(NamedTuple):
 
 @dataclass(slots=True)
 class _Recovery:
-    """The period in which a restored counter reserves the rate of absent clients."""
+    """The period after a counter was rebuilt from a client's estimate.
+
+    During it, the counter holds back the part of the rate that belongs to the clients that have not
+    yet contacted this node.
+    """
 
     since_s: float
     until_s: float
     shares: dict[bytes, float]
 
     def reserved_s(self, from_s: float, to_s: float) -> float:
-        """Return how many seconds of the interval's rate are reserved for absent clients."""
+        """Return how much of a time span, in seconds, the counter must not drain for.
+
+        That part of the rate is reserved for the clients that have not contacted this node.
+        """
         present = sum(self.shares.values())
         seconds = min(to_s, self.until_s) - max(from_s, self.since_s)
         return 0.0 if present >= _ALL_SHARES else (1.0 - present) * max(0.0, seconds)

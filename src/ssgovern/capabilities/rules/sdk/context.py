@@ -183,7 +183,7 @@ def carry(function: Callable[P, T]) -> Callable[P, T]:
 
     @functools.wraps(function)
     def carried(*args: P.args, **kwargs: P.kwargs) -> T:
-        # A context can be entered by only one thread at a time.
+        # Run in a fresh copy each time, because only one thread at a time can enter a context.
         return captured.copy().run(function, *args, **kwargs)
 
     return carried

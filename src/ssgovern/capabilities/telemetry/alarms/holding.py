@@ -48,8 +48,8 @@ def update_holds(ledger: AlarmLedger, rules: AlarmRules, now_ms: int) -> None:
         for service in (each.service, EVERY)
     }
     before = {(each.namespace, each.group, each.rule_id): each for each in ledger.holds}
-    # Reserve room for the existing holds. If a new hold evicted an old one, the old hold's switch
-    # would never be turned off.
+    # A hold records that an alarm keeps a switch on. Reserve room for the existing holds: if a new
+    # one evicted an old one, the old one's switch would never be turned off.
     ledger.holds, room = [], limits.ALARMS_HOLDS_MAX - len(before)
     for switch in rules.switches:
         namespace, group, service, rule = switch

@@ -57,7 +57,11 @@ class AlarmProgress(AlarmRecord):
     is_open: bool = False
     """Whether the alarm has fired and is not resolved. Missing data does not close it."""
     streak_s: int = 0
-    """How long the readings have continuously disagreed with `is_open`."""
+    """For how long the readings have called for a change of state, without interruption.
+
+    They do so if they meet the condition while the alarm is not open, or fail to
+    meet it while the alarm is open.
+    """
     quiet_s: int = 0
     """How long there has been no reading."""
     unseen_s: int = 0
@@ -137,7 +141,7 @@ class AlarmLedger(AlarmRecord):
     """The end of the last interval that was evaluated."""
     last_id: int = 0
     alarms: list[TrackedAlarm] = []
-    """Alarms in the phase `ok` are not stored."""
+    """The tracked alarms. Alarms in the phase `ok` are left out when the ledger is stored."""
     events: list[AlarmEvent] = []
     rules: list[WatchedRule] = []
     holds: list[SwitchHold] = []
@@ -173,7 +177,7 @@ class AlarmSilence(AlarmRecord):
     comment: str = ""
 
     def covers(self, alarm: AlarmFacts, now_ms: int) -> bool:
-        """Whether it applies to an alarm now."""
+        """Whether this silence applies to an alarm now."""
         return (
             now_ms < self.until_ms
             and self.namespace == alarm.namespace

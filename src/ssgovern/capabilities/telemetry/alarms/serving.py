@@ -176,7 +176,7 @@ class AlarmOperations:
             )
 
     async def _silences(self) -> tuple[int, list[AlarmSilence]]:
-        """Return the item's version, and the silences that have not ended."""
+        """Return the version of the item that stores silences, and the unexpired silences."""
         registry = await self._gateway.registry(SILENCES.namespace)
         version, content = await read_item(registry, SILENCES)
         stored = decode(StoredSilences, content).silences if version else []

@@ -1,4 +1,7 @@
-"""Adds histograms, reads their percentiles, and chooses between views of the same calls. Pure."""
+"""Adds latency histograms and reads their percentiles. Pure.
+
+If several sources have counted the same calls, this module also chooses which source to use.
+"""
 
 from __future__ import annotations
 
@@ -17,9 +20,10 @@ K = TypeVar("K", bound=Hashable)
 CALLERS_FIRST = (CallView.CALLER, CallView.CALLEE, CallView.CALLER_SPANS, CallView.CALLEE_SPANS)
 CALLEES_FIRST = (CallView.CALLEE, CallView.CALLER, CallView.CALLEE_SPANS, CallView.CALLER_SPANS)
 NEARLY_ALL = 0.9
-"""A view counts as complete if it has this fraction of the calls of the fullest view.
+"""A source of counts is complete if it saw this fraction of the highest count of any source.
 
-Even complete views differ a little, because callers and callees report at different times.
+The sources are the values of `CallView`. Even complete sources differ a little, because callers and
+callees report at different times.
 """
 
 

@@ -92,7 +92,10 @@ def _trace_summary(hits: Sequence[answers.SpanSummary]) -> answers.TraceSummary:
 
 
 def _continuation(unlisted_us: Sequence[int]) -> dict[str, Any]:
-    """Return where a search continues, given the times at which results may have been left out."""
+    """Return the answer's fields that tell a client how to fetch the next results.
+
+    `unlisted_us` holds the times at which matching results may have been left out.
+    """
     return {"more": True, "next_until_ms": max(unlisted_us) // 1000 + 1} if unlisted_us else {}
 
 

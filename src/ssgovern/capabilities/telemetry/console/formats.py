@@ -82,9 +82,9 @@ def template_globals(renderer: Renderer) -> dict[str, object]:
     """Return the formatting functions that templates use, such as `tm.rate`."""
 
     def word(kind: str, name: str) -> str:
-        """Translate a word from a collector.
+        """Translate a name that a collector sent, or return it as it is if it is unknown.
 
-        A newer collector may send words that are unknown here.
+        A newer collector may send names that have no translation here.
         """
         key = f"telemetry_{kind}_{name}"
         return renderer.say(key) if key in TEXTS else name

@@ -15,7 +15,10 @@ from typing import NamedTuple
 Pair = tuple[str, str]
 Point = tuple[float, float]
 _Slot = tuple[str, str, int]
-"""A node as (name, "", -1), or a link's passage through a column as (caller, callee, column)."""
+"""A place in a column, taken either by a node or by a link that crosses the column.
+
+A node's slot is (name, "", -1). A link's slot, called a passage, is (caller, callee, column).
+"""
 
 _SWEEPS = 4
 _PASSAGES_MAX = 600
@@ -27,7 +30,7 @@ room than the nodes.
 _PASSAGE_HEIGHT = 4
 _MARGIN_X, _MARGIN_Y = 92, 20
 _COLUMNS = 4
-"""Disconnected parts are placed side by side, across at least this many columns."""
+"""The least width of the picture, in columns, when unconnected graphs are put side by side."""
 
 
 class NodeShape(NamedTuple):
@@ -188,7 +191,7 @@ def _heights(
     shape: NodeShape,
     before: Mapping[_Slot, float],
 ) -> dict[_Slot, float]:
-    """Order each column, and move each slot towards its neighbours."""
+    """Return each slot's vertical position, chosen to be near the slots it is linked to."""
     y: dict[_Slot, float] = {}
     # Reuse the previous order, so that the picture stays stable, unless most nodes are new.
     nodes = [slot for column in columns for slot in column if slot[2] < 0]

@@ -38,9 +38,10 @@ async def deployments(visit: PageVisit, service: str, window: TimeWindow) -> lis
 
 
 async def rule_changes(visit: PageVisit, key: ServiceKey, window: TimeWindow) -> list[ChartMark]:
-    """Return a mark for each version of the rules for a service and for all services.
+    """Return a chart mark for each change of the rules that apply to a service.
 
-    The caller must have checked the right to read the service, which includes its rules.
+    This includes the rules for all services. The caller must have checked the right to read the
+    service, which includes its rules.
     """
     gateway, marks = visit.site.backend.gateway, []
     for service in (key.service, EVERY_SERVICE):

@@ -92,7 +92,10 @@ class SampleName(NamedTuple):
 
 
 class LossName(NamedTuple):
-    """Identifies a loss by its owner, kind and reason; see `answers.TelemetryLoss`."""
+    """The key under which lost telemetry is counted: whose it was, what it was, and why.
+
+    `answers.TelemetryLoss` describes the fields.
+    """
 
     namespace: str
     service: str
@@ -109,14 +112,17 @@ attributes as JSON.
 CallKey = tuple[str, str, str, str, str, int, str, str, int]
 """The fields of a `CallName`."""
 CallHistogram = dict[tuple[int, int], int]
-"""Counts by the interval's start in seconds and the cell."""
+"""The number of calls for each pair of interval start (in seconds) and latency bucket."""
 
 _KEPT = ("cut", "clock", "merged", "sender", "ignored")
 
 
 @dataclass(slots=True)
 class TelemetryBatch:
-    """The rows of one request. `writable` holds the sender's services; None means all."""
+    """The database rows that one request produces.
+
+    `writable` holds the services for which the sender may send telemetry; None means all.
+    """
 
     now_ms: int
     writable: Reach | None = None
@@ -157,8 +163,9 @@ class TelemetryBatch:
         return found
 
     def check_groups(self, count: int) -> None:
-        """Count resources, scopes or metrics before reading them, because empty ones cost time too.
+        """Add `count` to the request's total of OTLP resources, scopes and metrics.
 
+        Call this before reading them. They are limited because even empty ones take time to read.
         Raises LimitExceededError if the request has too many.
         """
         self.groups += count
@@ -252,7 +259,10 @@ class TelemetryBatch:
 
 
 def middle_s(cell: int) -> float:
-    """Return the geometric middle of a cell, which is within 2.2 % of every value in it."""
+    """Return the duration, in seconds, that stands for a bucket of a latency histogram.
+
+    It is the geometric middle of the bucket, and is within 2.2 % of every value in the bucket.
+    """
     return float(2.0 ** ((cell + 0.5) / CELLS_PER_DOUBLING))
 
 

@@ -69,7 +69,8 @@ def read_spans(body: bytes, namespace: str, batch: TelemetryBatch, book: Address
             continue
         emitter, lane = emitter_of(resource.resource, namespace, batch.check_attributes)
         if batch.admits(emitter, "spans", count):
-            # An attribute takes at least two bytes, so a smaller body cannot exceed the limit.
+            # Count the attributes only in a large request. Each takes at least two bytes, so a
+            # smaller request cannot exceed the limit.
             if len(body) > 2 * limits.TELEMETRY_ATTRIBUTES_MAX:
                 _check_attributes(resource, batch)
             # Use `[:]`, because slicing is several times as fast as protobuf's iterator.
@@ -180,7 +181,7 @@ class _EmitterSpans:
         self._store(traits, group, peer, route, lane)
 
     def _split_by_url(self, traits: CallTraits, encodings: list[bytes]) -> None:
-        """Add client spans whose attributes name no peer, in one group for each URL's address."""
+        """Add client spans that name no callee, grouping them by the address in their URL."""
         by_address: dict[str, list[bytes]] = {}
         for each in encodings:
             by_address.setdefault(address_in_url(each), []).append(each)

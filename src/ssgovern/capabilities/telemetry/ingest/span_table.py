@@ -32,13 +32,13 @@ _pack_index = struct.Struct("q").pack
 
 
 def column_of(numbers: bytes | bytearray, position: int) -> memoryview:
-    """Return one number of each span, such as `PARENT`, as a view of the packed numbers."""
+    """Return one field, such as `PARENT`, of all spans, as a view into their packed numbers."""
     return memoryview(numbers).cast("q")[position::_NUMBERS]
 
 
 @dataclass(frozen=True, slots=True)
 class IndexedColumn:
-    """A column that holds, for each row, the index of its value."""
+    """A column stored as a list of values, plus each row's index into that list."""
 
     values: Sequence[Any]
     indexes: memoryview

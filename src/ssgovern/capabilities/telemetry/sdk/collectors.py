@@ -1,4 +1,4 @@
-"""The service under which collectors register, and their lookup from any namespace."""
+"""Names the service under which collectors register, and finds them from any namespace."""
 
 from __future__ import annotations
 

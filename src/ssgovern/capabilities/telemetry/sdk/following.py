@@ -1,7 +1,8 @@
-"""Follows the collectors and a service's report settings, on the loop of a governor's client.
+"""Keeps track of the available collectors and of a service's settings for telemetry reports.
 
-The reporter's thread reads the results as attributes, which are replaced and never mutated. They
-stay readable after the client is closed, for the last report.
+This code runs on the event loop of a governor's client. The thread that sends the reports reads the
+results as attributes, which are replaced and never mutated. They stay readable after the client is
+closed, for the last report.
 """
 
 from __future__ import annotations
@@ -104,7 +105,11 @@ class SettingsFeed:
         self._usage: dict[str, Usage] = {}
 
     async def run(self, registry: Registry) -> None:
-        """Follow until cancelled. A rejected subscription is retried, in case a role is granted."""
+        """Follow the settings until cancelled.
+
+        If the node refuses the subscription, keep retrying, because the client may be granted the
+        right later.
+        """
         while True:
             try:
                 await self._follow(registry)

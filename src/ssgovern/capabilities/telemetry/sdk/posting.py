@@ -1,6 +1,7 @@
 """Sends reports to a collector over HTTP, from the reporter's thread.
 
-Connecting is a step of its own: after a failure to connect, a report has certainly not arrived.
+Connecting is separate from sending, so that the caller can tell the failures apart: if connecting
+fails, the report has certainly not arrived.
 """
 
 from __future__ import annotations

@@ -29,12 +29,15 @@ _LOSSES_MAX = 200
 
 
 class CallTally(NamedTuple):
-    """A histogram. Tallies with the same first six fields can be added."""
+    """A latency histogram for one kind of call.
+
+    Two tallies can be added together if their first six fields are equal.
+    """
 
     caller: str
     callee: str
     group: str
-    """The value of the query's `by`, or the lane."""
+    """The route, lane or other value by which the query groups its calls."""
     version: str
     view: int
     time_s: int
@@ -44,7 +47,10 @@ class CallTally(NamedTuple):
 
 
 class SampleTally(NamedTuple):
-    """A series as points of time in seconds, number of samples, their sum and their maximum."""
+    """One series of samples.
+
+    Each of its points holds a time in seconds, the number of samples, their sum and their maximum.
+    """
 
     machine: str
     service: str
@@ -166,7 +172,10 @@ def read_samples(
 
 
 def read_losses(database: Database, scope: QueryScope) -> list[TelemetryLoss]:
-    """Return the largest losses of a namespace, and the losses without a namespace."""
+    """Return the largest counts of lost telemetry in a namespace.
+
+    Losses that belong to no namespace are included.
+    """
     own = Conditions()
     own.within(scope, "service")
     sql = f"""

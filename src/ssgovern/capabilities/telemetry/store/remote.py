@@ -1,4 +1,7 @@
-"""The HTTP client for another system that the operator has named. Redirects are not followed."""
+"""An HTTP client for external systems that the operator has configured.
+
+Redirects are not followed.
+"""
 
 from __future__ import annotations
 
@@ -52,9 +55,11 @@ class RemoteSystem:
     def post(
         self, path: str, body: bytes, headers: Mapping[str, str], timeout_s: float, bytes_max: int
     ) -> RemoteReply:
-        """Send a request; `timeout_s` bounds the whole exchange, once a connection is open.
+        """Send a POST request and return the response.
 
-        Raises UnavailableError without a whole response, and LimitExceededError for a long one.
+        `timeout_s` limits the whole exchange, not counting the time to connect. Raises
+        UnavailableError if no complete response arrives, and LimitExceededError if the response is
+        longer than `bytes_max`.
         """
         own = {"host": self._parts.netloc, "user-agent": f"ss-govern/{__version__}"}
         target, headers = self._parts.path + path, {**own, **self.headers, **headers}
@@ -94,7 +99,11 @@ class RemoteSystem:
             return self._tls.wrap_socket(connection, server_hostname=host)
 
     def _reused(self) -> socket.socket | None:
-        """Return a connection that was used lately and is still open, and close the others."""
+        """Return an idle connection that can be reused, or None.
+
+        It must have been used recently and still be open. Unusable connections that are found on
+        the way are closed.
+        """
         while True:
             try:
                 connection, used_s = self._idle.popleft()

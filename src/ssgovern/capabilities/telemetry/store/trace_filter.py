@@ -1,7 +1,9 @@
 """Bloom filters of the trace ids in a file that is no longer written.
 
-A statement costs milliseconds for each file, and DuckDB reads a block of 256 KiB for each row group
-that it scans. So a search by id first tests the whole file, and then its *stretches* of rows.
+The filters spare DuckDB work: a statement costs milliseconds for each file, and reads a block of
+256 KiB for each row group that it scans. So a search by id first tests whether a file may hold the
+trace at all, and then which *stretches* (ranges of consecutive rows) may hold it.
+
 DuckDB builds the filters in one scan. Saved filters are only a cache: they are built again if they
 are missing, damaged or made from another number of rows.
 """
@@ -31,9 +33,11 @@ _FORMAT = b"ssgtrac2"
 
 
 class TraceFilter:
-    """A pair of bitmaps for the file, and a pair with one bit for each stretch in every position.
+    """Tells whether a file may hold a trace, and in which stretches of its rows.
 
-    A trace's positions in a pair are its id modulo two coprime numbers.
+    The filter has two pairs of bitmaps. The first pair answers for the whole file, with one bit at
+    each position. The second pair has, at each position, one bit for each stretch. A trace's two
+    positions in a pair are its id modulo two coprime numbers.
     """
 
     def __init__(self, rows: int, bitmaps: bytes) -> None:
