@@ -25,9 +25,10 @@ INSTANCE_BYTES_MAX = 16 << 10
 CLIENT_NAME_BYTES_MAX = 128
 
 HOSTS_WARNED_MAX = 1_000
-"""How many instances a node remembers having warned about, so that it warns only once for each.
+"""The size of a node's list of instances for which it has already logged a warning.
 
-The warning says that callers cannot connect to the instance's host.
+A node warns if callers cannot connect to an instance's host. The list keeps it from repeating that
+warning for the same instance.
 """
 
 # --- configuration ------------------------------------------------------------------------
@@ -38,7 +39,7 @@ CONFIG_INLINE_BYTES_MAX = 2 << 10
 because parsing 512 KiB of YAML takes a second.
 """
 CONFIG_WRITTEN_OUT_MAX = 2 * CONFIG_CONTENT_BYTES_MAX
-"""Characters of a YAML document after expanding aliases."""
+"""The most characters that a YAML document may have once its aliases are expanded."""
 CONFIG_PUSH_BYTES_MAX = 32 << 10
 """The largest content pushed to subscribers. They fetch larger content themselves."""
 LONG_READERS_MAX = 128
@@ -48,7 +49,9 @@ CONFIG_AUDITED_BYTES_MAX = 128 << 10
 the size instead.
 """
 CONFIG_VERSIONS_MAX = 1_000
-"""Versions kept per item, regardless of age."""
+"""The most versions that an item keeps. Older versions beyond this number are dropped, however
+recent they are.
+"""
 CONFIG_PROPOSALS_MAX = 10
 """Pending proposals per item. Each can be as large as a version."""
 CONFIG_RELEASE_ITEMS_MAX = 100
@@ -78,7 +81,7 @@ CONFIG_GROUP_SCHEMA_MS = 5_000
 """How long a group schema fetched from another node is cached."""
 CONFIG_SCHEMA_TIMEOUT_MS = 2_000
 CONFIG_GROUP_SCHEMAS_MAX = 256
-"""How many group schemas fetched from other nodes a node caches."""
+"""The size of a node's cache for the group schemas that it has fetched from other nodes."""
 CONFIG_AUDIENCE_MAX = 200
 """The most names, zones and labels, taken together, in the audience of one trial."""
 CONFIG_VERSIONS_PAGE_MAX = 100
@@ -124,7 +127,9 @@ MESSAGE_BYTES_MAX = 256 << 20
 REGISTER_BATCH_MAX = 1000
 LIST_PAGE_MAX = 1000
 LIST_SCAN_MAX = 20_000
-"""Names scanned per page. At the limit, a partial page is returned."""
+"""How many names a node examines for one page of a listing. At the limit, it returns the page even
+if the page is not full.
+"""
 FIND_PAGE_MAX = 200
 FIND_SCAN_MAX = 10_000
 """Instances scanned per page of a search, which takes a few milliseconds. A page always covers at
@@ -152,9 +157,10 @@ DECISION_KEPT_MS = 7 * 24 * 3_600_000
 """How long an instance's operator overrides are kept after the instance is removed."""
 LOST_REMOVALS_MAX = 1_000
 LOST_CHECKS_MAX = 2_000
-"""Limits on one step of the scan that removes long-unhealthy persistent instances.
+"""A scan removes persistent instances that have been unhealthy for a long time. These limits bound
+one step of that scan.
 
-The first bounds the instances removed, and the second the instances examined.
+A step removes at most `LOST_REMOVALS_MAX` instances, and examines at most `LOST_CHECKS_MAX`.
 """
 OWNERS_PER_INSTANCE_MAX = 256
 """Sessions and leases that own one instance. At the limit, a new owner evicts the oldest owner."""
@@ -230,7 +236,9 @@ EVENT_VALUE_CHARS_MAX = 200
 """Length of an old or new value in an event."""
 SESSIONS_PAGE_MAX = 1_000
 SESSIONS_SCAN_MAX = 5_000
-"""Sessions scanned per page. At the limit, a partial page is returned."""
+"""How many sessions a node examines for one page of a listing. At the limit, it returns the page
+even if the page is not full.
+"""
 SESSIONS_ORDER_MS = 2_000
 """How long the sorted list of sessions is cached for paging."""
 
@@ -245,7 +253,7 @@ take at most eight ninths of the total. The rule applies to every limit that is 
 
 # --- connections and queues ---------------------------------------------------------------
 CONNECTIONS_MAX = 100_000
-"""Connections per port; shared among client addresses."""
+"""The most connections on one port. They are divided fairly among client addresses."""
 REJECTIONS_LOG_MS = 60_000
 """Minimum interval between log lines about rejected connections."""
 HELLO_TIMEOUT_MS = 5_000
@@ -271,8 +279,9 @@ PARKED_AFTER_READS = 2
 PARKED_AFTER_READS_MAX = 64
 """A connection is parked after `PARKED_AFTER_READS` idle reads in a row.
 
-That number doubles, up to the maximum, whenever a request has had to wait in the parked socket. A
-client that sends a request every few seconds is therefore soon no longer parked.
+Whenever parking has delayed one of the connection's requests, the required number of idle reads
+doubles, up to `PARKED_AFTER_READS_MAX`. So a client that sends a request every few seconds soon
+stops being parked.
 """
 PARKED_HEARTBEATS_PER_POLL = 14
 PARKED_POLL_MS_MIN = 10
@@ -332,10 +341,12 @@ APPLIED_SCAN_MAX = 20_000
 APPLIED_DEPARTED_MS = 5_000
 """How long a disconnected subscriber whose session is alive still counts as a subscriber.
 
-Until then, requests that wait for all subscribers to apply a change wait for it too.
+During this time, a request that waits until all subscribers have applied a change also waits for
+the disconnected one.
 """
 AWAIT_APPLIED_MAX = 81
-"""The most requests per node that wait for subscribers to apply a change; shared among clients.
+"""How many requests on one node may be waiting until subscribers have applied a change. These
+places are divided fairly among the clients.
 
 Further requests fail with `OverloadedError`.
 """
@@ -347,7 +358,9 @@ The rest are only counted.
 """
 SUBSCRIBERS_PAGE_MAX = 1_000
 WORKER_QUEUE_MAX = 72
-"""Texts queued for parsing or comparison in the worker process; shared among clients."""
+"""How many texts may wait to be parsed or compared in the worker process. These places are divided
+fairly among the clients.
+"""
 WORKER_CPU_S = 5
 """CPU time per call in the worker process. A call that uses more fails with
 `LimitExceededError`.
@@ -431,7 +444,9 @@ other nodes.
 HTTP_FOLLOWED_MS = 10_000
 """How long an unused subscription is kept for the next long poll."""
 HTTP_POSITION_CHARS_MAX = 8_000
-"""Length of a multi-service cursor, which holds one position per shard."""
+"""The longest cursor with which a client resumes watching several services. Such a cursor holds one
+log position per shard.
+"""
 HTTP_EVENT_INSTANCES_MAX = 500
 """Instances in one event of a stream. A longer list is split across several events."""
 HTTP_RENEWALS_MAX = 500
@@ -460,11 +475,14 @@ This limit is higher than `HTTP_LOGIN_FAILURES_MAX`, because many users may shar
 load balancer.
 """
 HTTP_LOGIN_FAILURES_MS = 15 * 60_000
-"""The failure count of a (user, address) pair resets this long after its last failure. Per-user and
-per-address counts reset this long after their first failure.
+"""How long failed logins are counted. The count for one user at one address is reset this long
+after its last failure. The totals per user and per address are reset this long after their first
+failure.
 """
 HTTP_LOGIN_PAUSE_MS_MAX = 60_000
-"""Maximum throttling delay. A longer one would let an attacker lock a user out."""
+"""The longest pause that is imposed after failed logins. With a longer one, an attacker could lock
+a user out by failing on purpose.
+"""
 HTTP_LOGIN_ATTEMPTS_MAX = 10_000
 """Users and addresses whose failed logins are remembered."""
 
@@ -521,7 +539,9 @@ TOKEN_SESSION_IDS_EACH_MAX = 100
 The rest are only counted.
 """
 ACCESS_COMMANDS_MAX = 16
-"""Access changes queued on one node. Further requests fail with `OverloadedError`."""
+"""How many changes to users, tokens and roles may be queued on one node. Further requests fail with
+`OverloadedError`.
+"""
 ACCESS_PASSWORDS_WAITING_MAX = 16
 """Passwords waiting to be hashed or verified. Further requests fail with `OverloadedError`."""
 
@@ -540,7 +560,9 @@ CONSOLE_TIMEOUT_MS = 2_000
 CONSOLE_RENDER_WAIT_MS = 150
 """How long a page waits for other nodes before rendering; late data arrives as an update."""
 CONSOLE_STREAMS_MAX = 72
-"""Live-updating pages per node; shared among clients."""
+"""How many open console pages a node keeps updating. These places are divided fairly among the
+clients.
+"""
 CONSOLE_STREAM_MS = 25_000
 """Lifetime of a page's update stream, after which the page reconnects."""
 CONSOLE_SERVICES_MAX = 100_000
@@ -578,8 +600,8 @@ WAL_RESERVE_BYTES = 4 << 20
 """Preallocation step of the WAL."""
 WAL_RECORD_BYTES_MAX = 1 << 20
 EPOCH_MAX = (1 << 32) - 2
-"""The highest epoch or Raft term. Both are stored in 32 bits, and one more than this value must
-still fit.
+"""The highest epoch or Raft term. Both are stored in 32 bits, and the limit leaves room to add 1
+without an overflow.
 """
 REVISION_MAX = (1 << 63) - 1
 """The highest revision, index or offset accepted, so that none overflows the disk format."""
@@ -587,7 +609,8 @@ SNAPSHOT_CHUNK_BYTES = 256 << 10
 BACKUP_PIECE_BYTES_MAX = 64 << 20
 """Size of one piece of a backup, which is either the manifest or a chunk of a shard's state."""
 BACKUP_READS_MAX = 16
-"""The most frozen shard states that a node holds at once for running backups."""
+"""The most point-in-time copies of shard states that a node keeps at once for backups in progress.
+"""
 BACKUP_READ_IDLE_MS = 60_000
 """If a backup pauses this long while reading a shard, it must start that shard again."""
 EPOCH_JUMP = 1 << 16
@@ -660,7 +683,9 @@ RAFT_MESSAGE_BYTES_MAX = 128 << 10
 METADATA_ENTRY_BYTES_MAX = 256 << 10
 """Encoded size of one metadata log entry."""
 METADATA_WAITING_MAX = 1024
-"""Appends and reads waiting for a majority. Further requests fail with `OverloadedError`."""
+"""How many appends to and reads of the metadata log may be waiting for a majority of the voters.
+Further requests fail with `OverloadedError`.
+"""
 METADATA_UNRESOLVED_MS = 3_000
 """How long a deposed leader waits to learn whether its last append committed."""
 METADATA_LOG_ENTRIES_MAX = 2_000
@@ -676,7 +701,7 @@ METADATA_RETRY_MS = 500
 PEER_CONNECTIONS_MAX = 512
 """Incoming links from other nodes, counted separately from client connections."""
 PEER_OUTBOUND_BYTES_MAX = 64 << 20
-"""Write buffer size per link; pushes beyond it are dropped."""
+"""The size of each link's write buffer. One-way messages that do not fit into it are dropped."""
 PEER_IN_FLIGHT_MAX = 256
 """Requests in flight per link. Further requests fail with `OverloadedError`."""
 PEER_REQUESTS_MAX = 4096
@@ -706,7 +731,9 @@ PEER_REFUSED_PAUSE_MS = 2_000
 # --- TLS ----------------------------------------------------------------------------------
 TLS_HANDSHAKE_MS = 5_000
 TLS_HANDSHAKES_MAX = 4_608
-"""Concurrent handshakes over all ports; shared among addresses. Further connections are closed."""
+"""The most TLS handshakes in progress on all ports together. They are divided fairly among client
+addresses. At the limit, new connections are closed.
+"""
 TLS_LINGER_MS = 1_000
 """How long input is discarded after a failed handshake, so that the client can read the error."""
 TLS_FAULTS_LOGGED_MAX = 256
@@ -785,7 +812,9 @@ CHECK_PROBES_MAX = 256
 CHECK_PROBES_PER_ORIGIN_MAX = 64
 """Concurrent probes per node: in total, and per registering address. Further probes wait."""
 CHECKS_PER_TICK_MAX = 2_000
-"""Due checks handled per tick. The rest wait for the next tick."""
+"""The most health checks that a node handles in one tick. Other checks that are due wait for the
+next tick.
+"""
 
 # --- the protocols of other registries ---------------------------------------------------------
 
@@ -812,7 +841,9 @@ FOREIGN_OWN_WRITE_MS = 1_000
 copy of the service.
 """
 FOREIGN_CLOCK_AHEAD_MS = 60_000
-"""How far the clock of another node may be ahead of this one's."""
+"""How far another node's clock may be ahead of this node's clock. If a client presents a time from
+another node that is further ahead, this node does not advance its own clock to that time.
+"""
 
 # --- Consul -------------------------------------------------------------------------------
 CONSUL_WAIT_MS_DEFAULT = 300_000
@@ -837,10 +868,11 @@ the services.
 CONSUL_FILTER_CHARS_MAX = 2_048
 CONSUL_FILTER_DEPTH_MAX = 16
 CONSUL_KEY_CHANGES_KEPT = 4_096
-"""A node remembers the latest change of at most this many keys.
+"""For at most this many keys of Consul's key-value store, a node remembers when the key last
+changed.
 
-If a blocking query's index is older than a change that was forgotten, the query is answered at
-once.
+A blocking query asks for changes after a given index. If the node has forgotten a change after that
+index, it answers the query at once.
 """
 CONSUL_WOKEN_AT_ONCE_MAX = 8
 CONSUL_HEAD_START_MS = 15
@@ -865,7 +897,9 @@ NACOS_HEADER_BYTES_MAX = 8 << 10
 NACOS_CALLS_MAX = 256
 """Concurrent calls of one connection. Clients queue further ones."""
 NACOS_BUFFERED_BYTES_MAX = 64 << 20
-"""Unfinished input and unsent output of one connection. Beyond it, the connection is closed."""
+"""How many bytes of incomplete input and unsent output one connection may buffer. A connection that
+exceeds this limit is closed.
+"""
 NACOS_BUFFERED_TOTAL_BYTES_MAX = 256 << 20
 """Unfinished input and unsent output of all connections together.
 
@@ -917,8 +951,10 @@ by its hash.
 BULKHEAD_WAITING_MAX = 1_000
 """How many calls may wait for a free place in one bulkhead, per key. More calls are rejected."""
 METHOD_BREAKERS_MAX = 1_000
-"""The most per-method breakers under one breaker rule. When the limit is reached, all are dropped
-except the most recently opened ones, which may fill at most half of the limit.
+"""How many methods can have their own breaker under one breaker rule.
+
+At the limit, the breakers are discarded to make room. Only those that opened most recently are
+kept, up to half of the limit.
 """
 CALL_SERIES_MAX = 10_000
 CALL_SERIES_PER_CALLEE_MAX = 1_000
@@ -929,7 +965,7 @@ ROUTE_CHARS_MAX = 128
 BAGGAGE_CHARS_MAX = 8_192
 TRACESTATE_CHARS_MAX = 512
 CALLER_HEADER_CHARS_MAX = 2_048
-"""The longest headers that are read; a longer header is ignored.
+"""These limits give the greatest length of a header value. A longer header is ignored.
 
 `CALLER_HEADER_CHARS_MAX` applies to `ssg-caller` and `ssg-labels`.
 """
@@ -975,12 +1011,15 @@ replaced by the time of arrival.
 TELEMETRY_SKEW_MS = 30_000
 """The times in a report are corrected if the sender's clock is off by more than this."""
 TELEMETRY_SERVICE_NAMES_MAX = 5_000
-"""How many kinds of calls are stored per service and day. Beyond this limit, a new route is stored
-under the name `(other)`. Beyond twice the limit, a new peer is also stored as `(other)`.
+"""How many different kinds of calls (combinations of peer, route and so on) are stored per service
+and day.
+
+Beyond this limit, calls to a new route are stored with `(other)` as their route. Beyond twice the
+limit, the name of a new peer is also replaced with `(other)`.
 """
 TELEMETRY_NAMES_MAX = 200_000
-"""How many kinds of calls a collector stores per day. The same limit applies to the number of
-series of samples.
+"""How many different kinds of calls (combinations of service, peer, route and so on) a collector
+stores per day. It also stores at most this many different time series of samples.
 """
 TELEMETRY_RECEIPTS_MAX = 200_000
 """How many reporters a collector remembers in order to detect duplicate requests.
@@ -988,8 +1027,8 @@ TELEMETRY_RECEIPTS_MAX = 200_000
 It also remembers this many OTLP requests, for the same purpose.
 """
 TELEMETRY_JOINED_SPANS_MAX = 100_000
-"""How many recent spans a collector remembers in order to find out which service is behind an
-address.
+"""How many recent spans a collector remembers. It matches the client span and the server span of a
+call to learn which service answers at the called address.
 """
 TELEMETRY_QUERY_MS = 10_000
 TELEMETRY_QUERIES_MAX = 32
@@ -999,7 +1038,8 @@ TELEMETRY_ROWS_MAX = 100_000
 TELEMETRY_RESULTS_MAX = 1_000
 """Log lines or traces in one answer."""
 TELEMETRY_STREAM_KEYS_MAX = 10_000
-"""The latest results that a streamed search remembers, so as not to repeat them."""
+"""How many of its latest results a streamed search remembers, so that it does not send them twice.
+"""
 TELEMETRY_TRACE_SPANS_MAX = 2_000
 TELEMETRY_FILTER_BYTES_MAX = 2 << 20
 """The size of one file's filter, which tells whether that file may contain a given trace id. There
@@ -1056,10 +1096,11 @@ ALARMS_NO_DATA_S = 90
 period of one minute.
 """
 ALARMS_FORGET_S = 3_600
-"""An alarm is ended after this long without data from its subject.
+"""An alarm is ended if the instance, machine or service that it watches has sent no data for this
+long.
 
-This applies to alarms about one instance or machine, and to those from a rule for all services
-(`*`).
+This applies only to alarms about one instance or machine, and to alarms whose rule is written for
+all services (`*`).
 """
 ALARMS_MAX = 20_000
 ALARMS_STORED_MAX = 2_000
@@ -1130,8 +1171,9 @@ QUOTA_LEASE_MS = 1_000
 After that the primary reassigns the share, and the client does what the rule's `alone` field says.
 """
 QUOTA_RECOVERY_MS = 5_000
-"""How long a new primary reserves the shares of clients that have not reported to it yet. The value
-is long enough to cover a client's pause between two attempts to connect.
+"""After a failover, the new primary does not know the clients' shares of a limit. For this long, it
+reserves the shares of clients that have not reported to it yet. The time covers a client's pause
+between two attempts to connect.
 """
 QUOTA_ASK_MS = 20
 """How long a call waits for the primary's decision. This applies to a shared limit that is too low
@@ -1162,10 +1204,12 @@ ceiling on the number of calls.
 Beyond it, the least recently used counter forgets these times.
 """
 QUOTA_CEILING_CALLS_MAX = 1_024
-"""The most call times that one counter remembers. A ceiling above this number is ignored."""
+"""How many times of recent calls one counter remembers in order to enforce a ceiling on the number
+of calls. A higher ceiling than this is not enforced.
+"""
 QUOTA_CLIENT_KEYS_MAX = 10_000
 """Keys per rule for which a client remembers counters. The least recently used key is dropped."""
 QUOTA_CLIENT_REQUESTS_MAX = 256
-"""The most requests about one service's shared limits that a client may have waiting for an answer.
-Further calls are decided as the rule's `alone` field says.
+"""At the limit, the client decides further calls without asking a node. The rule's `alone` field
+says how.
 """

@@ -1,4 +1,4 @@
-"""One row of the shard map and its transitions.
+"""One row of the shard map, and the functions that change it.
 
 Rows are immutable. Each function returns a new row, without looking at other rows, node liveness or
 time.
@@ -170,7 +170,7 @@ def move_begun(row: PlacementRow, incoming: NodeId, outgoing: NodeId) -> Placeme
 
 
 def dropped(row: PlacementRow, node: NodeId) -> PlacementRow:
-    """Remove a holder and end any move in progress."""
+    """Return the row without `node`'s copy of the shard, and with no move in progress."""
     assert node != row.primary, "a primary hands over before it is dropped"
     return replace(
         row,

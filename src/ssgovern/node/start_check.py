@@ -118,8 +118,8 @@ async def _check_data(config: ServerConfig) -> bool:
             await disk.close()
     if config.is_candidate:
         check_strength(config, founds=known is None or not known.is_member)
-    # Require an admin only for a single node or a new cluster: an existing cluster keeps its users
-    # and tokens in the metadata log.
+    # Check that an admin is set up, but only on a single node or in a new cluster. An existing
+    # cluster keeps its users and tokens in the metadata log, which this check does not read.
     if not config.is_clustered or (config.is_candidate and not (known and known.clustered)):
         check_set_up(config, access)
     return False

@@ -66,7 +66,11 @@ class Leader:
     def change_members(
         self, voters: Iterable[NodeId], learners: Iterable[NodeId]
     ) -> Accepted | Refusal:
-        """Start a membership change. Voter changes enter and leave a joint config automatically."""
+        """Start a membership change.
+
+        If the voters change, the leader passes through a joint configuration (old and new voters
+        together) without further calls.
+        """
         if self.transferee is not None:
             return Refusal.TRANSFERRING
         if (refusal := self._refuse_change()) is not None:

@@ -90,7 +90,9 @@ class ReplicaLog:
         self._synced = log.tail_revision
         """The log on disk matches the log in memory up to this revision."""
         self._cut = 0
-        """The sequence number (`mark`) of the latest `Persist` that truncates entries on disk."""
+        """The sequence number of the latest write that truncates entries on disk. Each `Persist`
+        effect carries such a number in its field `mark`.
+        """
         self._writes = 0
         self.persisted = 0
         """The sequence number (`mark`) of the latest `Persist` that has completed."""

@@ -55,7 +55,9 @@ from ssgovern.wire.records import Record
 
 STORY_LINES = 32
 _CATCH_UP_RETENTION_FACTOR = 16
-"""A primary may keep this many times more log than usual while a replica catches up."""
+"""While a replica catches up, the primary's limit on retained log entries is multiplied by this
+factor.
+"""
 _COMMIT_REPEAT_TICKS = 2
 """After a commit position was sent on its own, in a run without entries, it is sent again after
 this many ticks.
@@ -387,8 +389,9 @@ class ReplicatedPrimary:
     ) -> Sequence[Proposal] | None:
         """Handle an in-sync replica's acknowledgement; return the proposals that it commits.
 
-        This is a faster form of `on_appended` that creates no effect objects. If the result is
-        None, nothing has changed, and the driver must pass the acknowledgement to `on_appended`.
+        This is a fast path for `on_appended` that creates no effect objects. It returns None, and
+        changes nothing, if it cannot handle the acknowledgement. The driver must then call
+        `on_appended`.
         """
         progress = self._progress.get(source)
         if (
@@ -442,7 +445,9 @@ class ReplicatedPrimary:
         return self._maybe_outdated(event.epoch, event.source)
 
     def on_link(self, node: NodeId) -> list[Effect]:
-        """Probe a replica after its link reconnected: messages in flight were lost."""
+        """Find out where a replica's log ends after its link has reconnected, because the messages
+        that were in flight are lost.
+        """
         progress = self._progress.get(node)
         if progress is None or self.deposed:
             return []
@@ -535,10 +540,10 @@ class ReplicatedPrimary:
             progress = before.get(node)
             node_epoch = node_epochs.get(node, 0)
             if progress is None:
-                # An in-sync member has kept its copy since it joined, so all its responses count.
-                # Any other replica may be behind in the metadata, and may yet apply an older row
-                # that makes it delete its copy. So its responses count only once it has seen this
-                # row version.
+                # `since` is the row version that a replica must have seen before its responses are
+                # trusted. A replica outside the in-sync set may be behind in the metadata, and an
+                # older row could still make it delete its copy. So it must have seen this row. An
+                # in-sync member has kept its copy since it joined, so it is always trusted.
                 since = 0 if node in node_epochs else row.version
                 progress = ReplicaProgress(node, node_epoch, self.tail, now_ms, since)
             elif node_epoch > progress.node_epoch:

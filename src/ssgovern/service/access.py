@@ -48,7 +48,9 @@ _SECRET_BYTES = 32
 TOKEN = "token:"
 """Prefix of a token's credential; the token id follows."""
 INTERNAL = "node"
-"""The `credential` of every principal that is a node. A node's token uses it as its token id."""
+"""The value of `Principal.credential` when the caller is another node. The same word is the id in a
+node's token.
+"""
 _UNKNOWN_HASH = bytes(32)
 _NO_TOKEN = (
     "access control is on and no token was sent: pass one (SDK token=, command line --token, "
@@ -81,9 +83,9 @@ class Principal:
         self.implied: dict[str, Reach] = {}
         """The rights that follow implicitly from the granted rights (`Capability.implied_rights`).
 
-        They are kept apart from `somewhere`, so that `check_somewhere` ignores them. Otherwise a
-        caller who has only an implied right would pass that check, and a query for other services
-        would get an empty result instead of being denied.
+        They are kept apart from `somewhere`, so that they do not satisfy `check_somewhere`. If they
+        did, a caller with only an implied right could query other services, and would get an empty
+        result instead of a denial.
         """
         self.expires_at_ms = 0
         self.refusal = ""

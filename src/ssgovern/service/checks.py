@@ -122,8 +122,8 @@ def registered(
     """Validate an instance and return its registration record.
 
     Fills in a missing id and overwrites `lease_ms`. Calls `admit_checks` if the instance has health
-    checks. This function accepts unusable hosts such as 0.0.0.0. The `hosts` module rejects them,
-    but only for new instances.
+    checks. Hosts that callers cannot connect to, such as 0.0.0.0, are not rejected here: the
+    `hosts` module does that, and only for new instances.
     """
     host = message.host
     if host[:1] == "[":
@@ -178,11 +178,12 @@ def registered(
 def condition(registration: native_pb2.Registration, *, by_client: bool) -> native_pb2.Condition:
     """Return a registration's condition in the form written to the log.
 
-    `by_client` means that the owner is a client session, not a lease. For such an owner, the flag
-    `or_joins` is added to the condition `none` (the instance must not exist).
+    `by_client` is true if the instance's owner will be a client session, not a lease.
 
-    Clients send `none` only when they re-register. The instance may have other owners by then, and
-    `or_joins` lets the client become one more owner. Released SDKs do not set the flag themselves.
+    A client sends the condition `none` ("the instance must not exist") only when it registers
+    again. By then the instance may have other owners, and the client should become one more. The
+    flag `or_joins` allows that. Released SDKs do not set the flag, so this function sets it for
+    them.
     """
     requested = registration.condition
     match requested.WhichOneof("there_is"):

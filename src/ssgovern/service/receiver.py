@@ -21,7 +21,9 @@ class PushReceiver(Protocol):
     """Receives the pushes of its subscriptions; in practice a connection."""
 
     behind: dict[ServiceKey, LogPosition]
-    """The subscriber's position in each service for which it has missed pushes."""
+    """The services for which the subscriber has missed pushes, each with the last position that the
+    subscriber has.
+    """
     applied: dict[ServiceKey, LogPosition] | None
     """The last applied position reported for each service, or None if the client never reports."""
 

@@ -75,10 +75,13 @@ class RecoveryProgress(NamedTuple):
 class WalSegment:
     """A WAL segment that has not been released.
 
-    `last` has an item for each shard that has entries or cut records in this segment. The item is
-    the position at which the shard's log ended after those records were written. If the segment
-    holds higher revisions of the shard, they were truncated or replaced. So the shard no longer
-    needs the segment once it has a snapshot of the same log at or after that position.
+    `last` tells when the segment can be released. For each shard with entries or cut records
+    (truncations) in this segment, it holds the position at which the shard's log ended after those
+    records were written.
+
+    The shard no longer needs the segment once it has a snapshot of the same log at or after that
+    position. The segment may also hold entries of the shard beyond that position, but those entries
+    have been truncated or replaced.
     """
 
     sequence: int
@@ -91,7 +94,8 @@ class WalSegment:
         return segment_name(self.sequence)
 
     def on_recovered(self, kind: int, shard: int, position: LogPosition) -> None:
-        """Update `last` for a recovered entry or cut.
+        """Update `last` after recovery has read an entry, or a cut record (a truncation of the
+        log).
 
         Only a cut moves `last` backwards. An entry at a lower position leaves `last` unchanged,
         because the entry may be a copy made by `Wal.write_again`. If a crash interrupted the

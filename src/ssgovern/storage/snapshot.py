@@ -239,8 +239,8 @@ def listed_shards(disk: Disk, identity: bytes) -> list[int]:
 async def remove_snapshots(disk: Disk, shard: int, *, but: LogPosition | None = None) -> None:
     """Durably remove a shard's snapshots, except the one at position `but`.
 
-    Before this call, the WAL must already hold the cut record, which starts the shard's log again.
-    Raises StorageFailedError.
+    The caller must first write the cut record that restarts the shard's log in the WAL. Raises
+    StorageFailedError.
     """
     names = [(name, snapshot_named(name)) for name in disk.names()]
     gone = [name for name, parsed in names if parsed and parsed[0] == shard and parsed[1] != but]

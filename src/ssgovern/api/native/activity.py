@@ -85,8 +85,10 @@ class ActivityRequests:
             )
 
     def _poll(self, left: deque[_EventPoll]) -> None:
-        """Check the long polls in `left` for new events. After each scan of the events, yield to
-        the event loop.
+        """Answer the long polls in `left` that have new events or have timed out.
+
+        After reading the events for one poll, it leaves the rest to the next iteration of the event
+        loop.
         """
         now_ms = self._loop.time() * 1000.0
         while left:

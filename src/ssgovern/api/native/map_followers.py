@@ -37,8 +37,8 @@ class MapFollowers(Generic[F]):
         self._placement = placement
         self._sent: dict[F, int] = {}
         self._encoded: dict[int, tuple[int, bytes]] = {}
-        """A cache of encoded updates. It maps the version that an update starts from to the version
-        that it leads to and its bytes.
+        """A cache of encoded shard map updates. The key is the map version before the update. The
+        value is the map version after the update, and the encoded update.
         """
         self._wake = asyncio.Event()
 

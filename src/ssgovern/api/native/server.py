@@ -152,7 +152,11 @@ class NativeServer:
         self._strangers: dict[NativeConnection, float] = {}
         self._congested: dict[NativeConnection, tuple[float, int]] = {}
         self._quiet_unparked: dict[NativeConnection, None] = {}
-        """Quiet connections are read rarely, so each sweep counts as an idle read for them."""
+        """The quiet connections (those with slow heartbeats) that are not parked yet.
+
+        A connection is parked after a number of idle reads. Quiet connections are read so rarely
+        that this would take long, so each sweep counts as one more idle read for them.
+        """
         self._with_output: list[NativeConnection] = []
         self.long_readers: dict[NativeConnection, None] = {}
         self.heartbeats = 0

@@ -137,8 +137,8 @@ class CheckService:
         self._registry.placement.check_read(shard_of(*key), replica_too=False)
 
     async def admit(self, instance: model_pb2.Instance, origin: str) -> None:
-        """Validate an instance's health checks, and record in them where the registration came
-        from.
+        """Validate an instance's health checks, and store in each check the address from which the
+        instance was registered (`origin`).
 
         Raises if a check's target is not allowed. A host name that does not resolve now is
         accepted, because each probe resolves and checks it again.
@@ -273,7 +273,9 @@ class CheckService:
 
 
 class _CheckWaiter:
-    """Marks a check's change as no longer in flight, then calls the wrapped waiter."""
+    """Wraps the waiter for a change to a health check. When the outcome arrives, it subtracts one
+    from that check's count of pending changes, and passes the outcome on.
+    """
 
     __slots__ = ("_in_flight", "_name", "_waiter")
 

@@ -109,8 +109,9 @@ class ServiceReads:
     ) -> Response:
         """Answer a query of all services, or of those on one node.
 
-        With `on_registration`, adding or removing an instance ends the query even if the response
-        is unchanged, because API gateways reload their routes whenever this query returns.
+        With `on_registration`, a waiting query is answered whenever an instance is added or
+        removed, even if the response is unchanged. API gateways rely on this: they reload their
+        routes each time the query returns.
         """
         access, principal, directory = self._context.access, call.caller.principal, self._directory
         query = BlockingQuery(

@@ -37,7 +37,9 @@ _LISTINGS_MAX = 1_024
 
 
 class _Group:
-    """The services of one group by lower-case name, with their packed records."""
+    """The services of one group, indexed by their names in lower case, and a cache of their encoded
+    DNS records.
+    """
 
     def __init__(self, followed: Followed) -> None:
         self.followed = followed

@@ -30,7 +30,9 @@ NATIVE_STATUS = {
 }
 
 OVERRIDE_KEY = "eureka.overridden-status"
-"""The metadata key that stores a status override other than OUT_OF_SERVICE."""
+"""The metadata key under which an operator's status override is stored. The override OUT_OF_SERVICE
+does not need this key, because it is the default for a disabled instance.
+"""
 
 Info = dict[str, Any]
 """An InstanceInfo in the form of its JSON."""

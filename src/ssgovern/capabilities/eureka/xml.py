@@ -58,7 +58,8 @@ def element(name: str, value: object) -> str:
     if not isinstance(value, dict):
         return f"<{name}>{escaped(str(value))}</{name}>"
     if name == "metadata":
-        # Metadata keys are user-defined, so `@` and `$` are not special there.
+        # Elsewhere, a key that starts with `@` is an XML attribute and `$` is the element's text.
+        # Users choose the metadata keys, so those keys get no such meaning here.
         return f"<{name}>{children(value)}</{name}>"
     attributes = "".join(
         f' {key[1:]}="{escaped(each)}"' for key, each in value.items() if key.startswith("@")

@@ -17,10 +17,10 @@ from ssgovern.errors import (
 
 _TEXT = "text"
 _ADOPTED = "ssg-adopted"
-"""The label that `ItemStep.ADOPT` sets on an item.
+"""The label that is added when an existing item is marked as a copy (`ItemStep.ADOPT`).
 
-Adopting an item publishes its content unchanged. That creates a new version only if something else
-changes, such as a label.
+Marking an item takes a new version with the same content. Publishing the same content creates a
+version only if something else differs, so this label provides the difference.
 """
 
 

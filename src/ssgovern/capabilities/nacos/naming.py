@@ -97,7 +97,7 @@ class Naming:
     # --- reading ---------------------------------------------------------------------------
 
     async def copy_of(self, caller: Caller, key: ServiceKey) -> ServiceCopy:
-        """Return a service's list, valid until the caller's next await."""
+        """Return the node's copy of a service's instances. It may change at the next `await`."""
         self._context.check_read(caller, key)
         return await self._context.catalogue.service(key)
 

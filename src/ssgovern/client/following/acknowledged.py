@@ -46,7 +46,7 @@ class Acknowledged:
         return ORIGIN if noted is None else noted[0]
 
     def within(self, pattern: Pattern) -> Iterator[ServiceKey]:
-        """Yield the services of a pattern that this client changed."""
+        """Yield the services that this client has changed and that match `pattern`."""
         return filter(pattern.matches, list(self._positions))
 
     def clear(self) -> None:

@@ -1,7 +1,8 @@
 """All watches of a client, the views they share, and the choice of nodes that feed them.
 
-Each service has one view, shared by all watches that cover it. Dialling and the session are handled
-elsewhere.
+A view is the client's copy of one service, and is shared by all watches that cover the service. A
+feed is a subscription at one node that supplies a watch with updates; it is current once it has
+caught up. Dialling and the session are handled elsewhere.
 
 Invariants:
 - A view outlives every connection and never goes back (`ServiceView`).
@@ -52,7 +53,7 @@ positions do not fit are fetched one by one.
 EMPTY_KEPT_S = 600.0
 """Pattern watches evict a service after it has been empty this long.
 
-This time is longer than any replica's lag.
+The time is chosen to be longer than any replica can lag behind its primary.
 """
 REBALANCE_FIRST_S = 5.0
 REBALANCE_LAST_S = 30.0
@@ -126,7 +127,9 @@ class Watches:
         return f"<Watches {len(self._watches)} services={len(self._entries)}>"
 
     def bind(self, host: FeederHost) -> None:
-        """Set the host. Call once, before the first watch opens."""
+        """Set the object that provides the shard map and the connections to nodes. Call once,
+        before the first watch opens.
+        """
         self._host = host
 
     @property
@@ -248,10 +251,10 @@ class Watches:
         if self.cache is None:
             return
         if isinstance(watch.target, ShardPattern):
-            # The cache has a marker that says whether it holds everything that matches a pattern.
-            # The loop below reads that marker only if some topic matches, but a `ShardPattern`
-            # often matches none. So read it here: if it exists, the empty result can be used
-            # without asking a node.
+            # `was_whole` says whether the disk cache holds every topic that matches the pattern.
+            # The loop below sets it only if at least one topic matches, but a `ShardPattern` often
+            # matches none. So set it here too: an empty result that is known to be complete can be
+            # used without asking a node.
             watch.was_whole = self.cache.has_all(watch.target)
         if isinstance(watch.target, Pattern):
             for kept in self.cache.load_matching(watch.target):
@@ -389,8 +392,8 @@ class Watches:
                 feed.feeder.remove(feed)
 
     def _narrow(self, watch: Watch) -> None:
-        """Mark a feed as current if it was waiting only for shards that have since been removed
-        from it.
+        """Recheck a watch's feeds after shards were taken away from them. A feed that was waiting
+        only for those shards is now up to date, and is marked as current.
         """
         for feed in watch.feeds():
             if feed.narrow():
@@ -426,8 +429,8 @@ class Watches:
         self._refresh(watch, self._runtime.wall_ms())
 
     def on_moved(self, feed: Feed) -> None:
-        """Handle a node's reply that it does not hold all shards of a feed, by refreshing
-        the map.
+        """Request a new shard map, because a node has replied that it does not hold all the shards
+        of this feed.
         """
         self._refresh(feed.watch, self._runtime.wall_ms())
         if self._host is not None:

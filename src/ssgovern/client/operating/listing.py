@@ -1,4 +1,5 @@
-"""Lists the rows of all shards, page by page, from the only node or from all primaries.
+"""Collects a listing, such as that of all services, from all shards. It is fetched page by page
+from each primary, or from the only node.
 
 Invariant: every shard is listed by a node that was its primary, or the listing fails. The shards of
 a failed node are retried on their current primary.

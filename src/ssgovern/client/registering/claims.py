@@ -148,8 +148,9 @@ class ShardClaims:
             for shard in shards:
                 self._due.pop(shard, None)
                 self._conflicts.pop(shard, None)
-            # Limit the time spent on restoring. The node's disk may stay full for a long time, and
-            # the node could serve our reads meanwhile.
+            # Limit the time spent on registering again, because other requests wait meanwhile. If
+            # the node's disk is full, registering may fail for a long time, although the node could
+            # still serve our reads.
             until_s = asyncio.get_running_loop().time() + RESTORE_TIMEOUT_S
             if claim_first:
                 # Register only the missing instances again, so that later updates to the other
@@ -167,7 +168,9 @@ class ShardClaims:
         self._restored_in = self._map.cluster_id
 
     async def run(self, link: NodeLink, channel: Channel) -> None:
-        """Claim a node's due shards for the lifetime of the connection."""
+        """For as long as the connection lasts, send a claim to this node whenever a shard that it
+        leads needs one.
+        """
         rng = self._runtime.rng
         backoff = Backoff(rng, first_s=RETRY_FIRST_S, most_s=RETRY_MOST_S)
         while True:

@@ -79,8 +79,10 @@ class ClusterMembership:
         stop: asyncio.Event,
         is_supervised: bool = False,
     ) -> None:
-        """`brought` holds the users, tokens and roles that this node had while it was a single
-        node.
+        """Set up the membership of a node that has peers.
+
+        If this node used to run as a single node, `brought` holds its users, tokens and roles from
+        that time.
         """
         self.identity = identity
         self.metadata = shards.metadata
@@ -171,7 +173,8 @@ class ClusterMembership:
 
     async def open(self) -> None:
         """Recover the Raft log, if this node votes."""
-        # The configuration defines the voters only until the cluster is founded.
+        # Until the cluster is founded, the configuration says whether this node votes. After that,
+        # the node's stored identity says so.
         founds = self._config.is_candidate and not self._me.cluster_id
         if (founds or self.identity.candidate) and not self._data_loss.votes:
             self._voting = True
@@ -463,7 +466,8 @@ class ClusterMembership:
             candidates=None if voting is None else voting.raft.candidates,
         )
         if not status.nodes:
-            # Before founding the metadata has no nodes, so list the configured ones.
+            # Until the cluster is founded, the metadata lists no nodes. Show the candidates from
+            # this node's configuration instead.
             for node, address in self._me.candidates:
                 is_there = node == me or self.links.is_open(node)
                 status.awaited.add(node_id=node, address=address, candidate=True, live=is_there)

@@ -126,7 +126,10 @@ class ClusterSecrets:
 
 
 def changed(before: Secrets, text: str) -> Secrets:
-    """Validate a changed file and return its secrets. Raises InvalidArgumentError."""
+    """Validate the new text of the secret file, and return the secrets in it.
+
+    Raises InvalidArgumentError.
+    """
     try:
         secrets = split(values.secret(text))
     except ValueError:

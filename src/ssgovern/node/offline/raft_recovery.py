@@ -114,7 +114,9 @@ async def recover_alone(
 
 
 def raised(state: ClusterState, voters: Sequence[NodeId]) -> ClusterState:
-    """Return a copy of the state with all nodes fenced and all counters advanced by a jump."""
+    """Return a copy of the state in which all nodes are fenced, and all epochs, versions and node
+    session numbers are increased by `EPOCH_JUMP`.
+    """
     new = state.copy()
     new.map_version += _RAISED
     for node in new.sorted_nodes():

@@ -156,7 +156,9 @@ class LogDriver:
         self._epoch_starts: dict[ShardId, Record] = {}
         """The record that starts each shard's new epoch, until that record is on disk."""
         self._epochs_refused = False
-        """Whether a full disk rejected `_epoch_starts`. They are retried before new proposals."""
+        """Whether the records in `_epoch_starts` could not be written because the disk was full. If
+        so, they are queued again before any new proposal.
+        """
         self._writes: deque[Write] = deque()
         self._after: deque[tuple[int, int, Callable[[], None]]] = deque()
         self._proposals_writing = 0
@@ -534,16 +536,18 @@ class LogDriver:
             await self._wal.roll()
 
     def holding(self, snapshotted: Mapping[int, LogPosition]) -> set[int]:
-        """Return the shards that prevent old segments from being released."""
+        """Return the shards that still need entries in old WAL segments, and so keep those segments
+        from being removed.
+        """
         return self._wal.holding(snapshotted)
 
     async def write_again(self, entries: Callable[[], Sequence[LogEntry]]) -> int:
-        """Write entries again at the end of the log, and return the number of the first segment
-        that may hold one of the new copies.
+        """Copy entries that are already in the WAL to its end. Return the number of the first
+        segment that may hold one of the copies.
 
-        `entries` is called while no write is in progress. If its result has any entry of a shard,
-        it must have all the entries that follow that shard's snapshot. Raises DiskFullError,
-        StorageFailedError.
+        `entries` returns the entries to copy, and is called while no write is in progress. For each
+        shard, it must return either no entry or all the entries after the shard's snapshot. Raises
+        DiskFullError, StorageFailedError.
         """
         async with self._wal_lock:
             return await self._wal.write_again(entries())

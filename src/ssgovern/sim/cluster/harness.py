@@ -312,8 +312,8 @@ class ClusterRun:
             return
         self._nemesis.heal()
         if self._replacement.is_open:
-            # Restart the operator so that it finishes the replacement. Healing does not restart
-            # clients that were killed.
+            # A node replacement is unfinished, so start the simulated operator again to finish it.
+            # The operator is a client, and `heal` does not restart clients that were killed.
             start(self._operator())
         self._stage.is_calm = True
         if self._settle():

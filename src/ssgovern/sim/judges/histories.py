@@ -31,7 +31,7 @@ Answer = bool | Table
 
 
 class RecordedCall:
-    """One recorded request. It is answered once, refused once, or left open."""
+    """One recorded request. It gets at most one outcome: an answer or a refusal."""
 
     def __init__(self, client: str, request: RecordedRequest, invoked: float) -> None:
         self.client = client

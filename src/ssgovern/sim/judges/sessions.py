@@ -105,8 +105,8 @@ class SessionsJudge:
             return
         self.expired += 1
         if last_seen is None or session.ended:
-            # Do not check whether the session expired too early. The node is only retrying the
-            # expiry here, because the log rejected its first record.
+            # Skip the check for a premature expiry. The session has already expired once: the node
+            # could not write that to the log, and is now trying again.
             return
         now = self.running_ms()
         silent_ms, closed_ms = now - last_seen, 0.0 if closed is None else now - closed

@@ -83,7 +83,9 @@ class _SyncNoRemoval(PassingDisk):
 
 
 class _TrustPagesInCache(PassingDisk):
-    """Skips the in-place rewrite that recovery needs when there is no space to copy the log."""
+    """Ignores `rewrite`. When the disk has no space for a copy of the log, recovery relies on that
+    call to make the log durable in place.
+    """
 
     async def rewrite(self, name: str, offset: int, chunks: Sequence[bytes]) -> None:
         pass
@@ -205,7 +207,9 @@ class _LogTrustingReplay(ShardReplay):
 
 
 class _LogBelowIgnoringReplay(ShardReplay):
-    """Skips the entries that the snapshot covers, even those that truncate later entries."""
+    """Skips every entry at or below the snapshot's revision. This is a bug, because such an entry
+    may have replaced an older one and thereby truncated the entries after it.
+    """
 
     def _on_entry(self, record: WalRecord) -> None:
         if record.revision > self.snapshot.revision:
@@ -220,7 +224,9 @@ class _ForgetfulReplay(ShardReplay):
 
 
 class _RepetitionCutsReplay(ShardReplay):
-    """Treats a rewritten entry as a replacement that truncates later entries."""
+    """Mistakes a second copy of an entry (see `Wal.write_again`) for a different entry with the
+    same revision, and so truncates the entries after it.
+    """
 
     def _on_entry(self, record: WalRecord) -> None:
         if self._begun and self._base < record.revision <= self.tail.revision:

@@ -122,14 +122,18 @@ class DiskImage:
         _apply(file.cache, offset, written)
 
     def reserve(self, name: str, size: int) -> None:
-        """Preallocate space if it is available; later processes read it as zeros."""
+        """Preallocate space for a file, if the disk has room. After a restart, the unused part
+        reads as zeros.
+        """
         file = self._file(name)
         grows = size - max(len(file.cache), file.reserved)
         if 0 < grows <= self.capacity_bytes - self.used_bytes:
             file.reserved = size
 
     def begin_life(self) -> None:
-        """Make the space that the previous process preallocated readable, as zeros."""
+        """Prepare the disk for a new process: space that the previous process preallocated now
+        reads as zeros at the end of each file.
+        """
         for file in self._all_files():
             _extend(file.cache, file.reserved)
             file.reserved = 0
@@ -222,7 +226,9 @@ class DiskImage:
         self._files = dict(self._durable_files)
 
     def evict_clean_pages(self) -> None:
-        """Drop clean cached pages, which exposes the data loss of a failed sync."""
+        """Drop the clean pages from the page cache. Data that a failed sync did not write can then
+        no longer be read, so its loss becomes visible.
+        """
         for file in self._all_files():
             cache = bytearray(file.durable)
             for write in file.pending:
@@ -233,7 +239,9 @@ class DiskImage:
             file.cache = cache
 
     def flip_bit(self, name: str, offset: int, bit: int) -> None:
-        """Flip a bit on disk and, as after a restart, in the cache."""
+        """Flip a bit on disk. Flip it in the page cache too, as if the file had been read again
+        after a restart.
+        """
         file = self._file(name)
         for stored in (file.durable, file.cache):
             if offset < len(stored):

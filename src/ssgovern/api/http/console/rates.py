@@ -1,9 +1,8 @@
 """Cluster-wide chart data, combined from each node's recent measurements.
 
-This module does no I/O. The nodes' measuring periods start at different times, so the value of a
-chart point is the sum of each node's rate in the period that contains the point's timestamp.
-Invariants: a finished point never changes, so pages receive only new ones; memory is bounded by
-`limits.CHART_PERIODS_MAX`, regardless of the number of nodes.
+This module does no I/O. Each node measures its rates in periods, and the periods of different nodes
+start at different times. To compute the chart's point for a given time, this module takes each
+node's period that contains that time, and adds up their rates.
 """
 
 from __future__ import annotations

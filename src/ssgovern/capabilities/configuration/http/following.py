@@ -35,7 +35,9 @@ from ssgovern.wire.pb import configuration_pb2 as pb
 
 
 async def changes(context: ApiContext, request: ApiRequest) -> Answer | Stream:
-    """Return the changes to the items of a prefix, since a position or as a stream."""
+    """Return the changes to the items whose names have a given prefix: either those since a given
+    position, or a continuous stream.
+    """
     return await follow(context, request, CONFIG, _ItemFormat())
 
 

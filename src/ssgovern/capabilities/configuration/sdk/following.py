@@ -328,8 +328,8 @@ class ItemFollower:
             await asyncio.sleep(_RELEASE_POLL_S)
 
     async def _complete_releases(self) -> None:
-        """Poll for the items that partly received releases still lack, until no update is held
-        back.
+        """Poll for the missing items of releases that have arrived only in part. Stop when no
+        update is waiting for the rest of its release.
         """
         try:
             while self._pending:

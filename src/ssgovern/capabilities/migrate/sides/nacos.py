@@ -72,7 +72,9 @@ class _NacosPlace(NamedTuple):
 
 
 class NacosSide:
-    """Reads and writes instances, and reads configuration."""
+    """A Nacos server that takes part in a migration. Its instances are read and written, but its
+    configuration is only read.
+    """
 
     title = "Nacos"
     traits = TargetTraits(lag_s=5.0, one_per_address=True)
@@ -103,8 +105,8 @@ class NacosSide:
         return found
 
     async def put(self, copy: SideInstance, previous: SideInstance | None) -> bool:
-        """Register a copy of an instance, unless an instance that is not a copy has the same
-        address.
+        """Register a copy of an instance in Nacos. Return False instead if a program has registered
+        directly at the same address.
         """
         if await self._is_taken(copy):
             return False
@@ -130,7 +132,10 @@ class NacosSide:
             await self._deregister(copy)
 
     async def renew(self, copies: Sequence[SideInstance]) -> list[SideInstance]:
-        """Send heartbeats. They have no body, so they cannot register or change an instance."""
+        """Send a heartbeat for each copy, and return the copies that Nacos no longer has.
+
+        The heartbeats have no body, so they cannot register or change an instance.
+        """
 
         async def beat(copy: SideInstance) -> bool:
             answer = await self._send("PUT", f"{_INSTANCE}/beat", self._names(_place(copy)))

@@ -30,7 +30,7 @@ class OldRegistryDownError(OldRegistryError):
 
 
 FAILURES = (OldRegistryError, SsGovernError)
-"""The errors that the methods of a side raise."""
+"""The errors that a request to either registry of a migration may raise."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -172,7 +172,7 @@ class NacosHoldings:
     def _on_failed(self, session: NacosSession) -> None:
         """After a failed write, close the connection if this node is not ready.
 
-        A client switches to another node only when its connection closes.
+        This makes the client try another node, which it does only when its connection closes.
         """
         if self._backend.not_ready():
             session.close()

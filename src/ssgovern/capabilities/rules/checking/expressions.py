@@ -113,8 +113,8 @@ class _Automaton:
     def __init__(self) -> None:
         self.places: list[tuple[str, Any]] = []
         self.follow: list[Counter[int]] = []
-        """For each place, the places that can come next, each with the number of ways to
-        get there.
+        """A place is a position in the expression that matches one character. `follow[a][b]` is the
+        number of ways in which place `b` can come directly after place `a`.
         """
 
     def sequence(self, nodes: Any) -> _Piece:

@@ -33,7 +33,9 @@ from ssgovern.errors import DeadlineExceededError, SsGovernError
 ROUTE = "ssgovern.route"
 """The key of the request extension in which a caller gives the path's template."""
 IDEMPOTENT = "ssgovern.idempotent"
-"""The request extension that overrides whether the method is safe to repeat."""
+"""The key of the request extension in which a caller says whether the request is safe to repeat,
+regardless of its HTTP method.
+"""
 
 _FAILURES: dict[str, AttemptError | None] = {
     "ConnectError": "connect",
@@ -412,12 +414,12 @@ class _BlockingBody(_Body):
 
 
 def _leave_cancelled(pools: InstancePools[Any], lease: InstancePool[Any], user: object) -> None:
-    """After a call was cancelled, replace its pool if a connection is stuck as busy although no
-    call uses it.
+    """Remove a cancelled call from its pool's users, and replace the pool if a connection has
+    leaked.
 
-    httpcore leaves such a connection behind if a task is cancelled while it waits for one of
-    httpcore's locks. Such connections are never freed, so they would fill the pool until every call
-    to the instance times out.
+    A leaked connection counts as busy although no call uses it. httpcore leaks one if a task is
+    cancelled while it waits for one of httpcore's locks. Leaked connections are never freed, so
+    they would fill the pool until every call to the instance times out.
     """
     lease.users.discard(user)
     busy = sum(not (each.is_idle() or each.is_closed()) for each in lease.pool.connections)

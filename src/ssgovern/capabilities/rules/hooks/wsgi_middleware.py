@@ -128,8 +128,8 @@ def serve(
         raise
     finally:
         CURRENT.reset(token)
-    # Do not wrap bodies of these types: servers recognise them, and compute a length or use
-    # sendfile.
+    # Return lists, tuples and file wrappers as they are. Servers check for these types in order to
+    # compute the content length or to use sendfile, and wrapping would hide the type.
     if type(body) in (list, tuple, environ.get("wsgi.file_wrapper")):
         request.end(request.status)
         return body

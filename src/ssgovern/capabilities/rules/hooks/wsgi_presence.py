@@ -40,9 +40,9 @@ _EXIT_S = 3.0
 _NUDGE = signal.SIGURG
 """The signal that we send to a worker's main thread, to make that thread run our code.
 
-Only the main thread may set the SIGTERM handler, and a worker with a preloaded application might
-otherwise never run our code in that thread. The signal is sent once the worker has set its own
-handlers. SIGURG is a safe choice, because it is ignored by default.
+Only the main thread may set the SIGTERM handler. If the application was loaded before the fork, a
+worker's main thread might never run our code without this signal. The signal is sent once the
+worker has set its own handlers. SIGURG is a safe choice, because it is ignored by default.
 """
 
 
@@ -66,8 +66,8 @@ class WsgiPresence:
         self._grace_s = grace_s
         self._is_master = False
         self._reset()
-        # Create a presence only to validate the arguments, so that an error is raised here instead
-        # of later in the background thread.
+        # Build the object that registers the instance, and discard it. This validates the
+        # arguments, so that an error is raised here instead of later in the background thread.
         self._presence("")
         os.register_at_fork(before=self._before_fork, after_in_child=self._after_fork)
         atexit.register(self.close)
@@ -79,7 +79,9 @@ class WsgiPresence:
             self._maybe_hold_signal()
 
     def on_request(self) -> None:
-        """Start the thread and intercept the stop signal, now that the process is set up."""
+        """Start the registering thread if it is not running, and intercept the stop signal. A
+        request has arrived, so the server has finished setting up this process.
+        """
         self.is_settled = True
         if self._thread is None or not self._thread.is_alive():
             self._start()
@@ -100,7 +102,9 @@ class WsgiPresence:
         self._wake: Callable[[], object] = lambda: None
         self._handler: Any = None
         self._inherited: Any = None
-        """The SIGTERM handler inherited from the master, before the worker sets its own."""
+        """The SIGTERM handler that this worker inherited from the master process. While it is still
+        installed, the worker has not set its own handler yet.
+        """
         self._signalled_s: float | None = None
         self._is_drained = False
 
@@ -150,8 +154,10 @@ class WsgiPresence:
         address: str | None = None
         until_s = time.monotonic() + _LOOK_S
         while time.monotonic() < until_s:
-            # Register only if two polls in a row find the socket. The server's master process must
-            # not register, and it is recognized only when it forks, just after it starts listening.
+            # Register only if two polls in a row find the listening socket. The server's master
+            # process must not register, but `_before_fork` can tell that this process is the master
+            # only when it forks. A master forks just after it starts listening, so the second poll
+            # leaves time for that.
             before, address = address, listening_at(self._listen)
             if before is not None and address is not None:
                 self._is_serving = True

@@ -148,7 +148,7 @@ class Conversion:
 
     def __init__(self, service: str) -> None:
         self.service = service
-        """The default service, for foreign rules that name none."""
+        """The service that an imported rule applies to if the rule does not name one."""
         self.notes: dict[str, None] = {}
         self.documents: dict[tuple[str, str], Plain] = {}
         self._checked: dict[tuple[str, str], tuple[list[Any], int]] = {}

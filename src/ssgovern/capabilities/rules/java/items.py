@@ -14,7 +14,9 @@ class JavaName(NamedTuple):
     """The parts of an item's name."""
 
     subject: str
-    """An application, or Dubbo's `INTERFACE:VERSION:GROUP`."""
+    """What the item's rules are for: an application name, or a Dubbo interface in the form
+    `INTERFACE:VERSION:GROUP`.
+    """
     suffix: str
 
     @classmethod

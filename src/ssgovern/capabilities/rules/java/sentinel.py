@@ -207,9 +207,10 @@ def _per_key(rule: LimitRule, resource: str) -> SentinelRule:
 
 def _breakers(service: str, rules: RuleSet) -> Iterator[Expression[BreakerRule, SentinelRule]]:
     def conflict(earlier: Expression[BreakerRule, SentinelRule], *_: object) -> str:
-        # An earlier breaker conflicts only if its level is `service` and it matches on more than
-        # the caller's name. Breakers that match only on the caller's name cannot conflict, because
-        # `Callee.rules_for` gives each caller just the first one that matches.
+        # Tell whether the breaker `earlier` keeps a later breaker from being translated. It does
+        # only if its level is `service` and it matches on more than the caller's name. A breaker
+        # that matches only on the caller's name is no obstacle, because `Callee.rules_for` gives
+        # each caller just the first such breaker that matches.
         if earlier.rule.level != "service" or depends_only_on_caller(earlier.rule.match):
             return ""
         return "which comes first"

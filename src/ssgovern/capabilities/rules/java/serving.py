@@ -34,8 +34,8 @@ End times refer to the wall clock, which may be adjusted while the timer runs.
 
 
 class _SourceView(ServiceView):
-    """The same as `ServiceView`. It exists because the gateway keeps one client for each view
-    class, and these subscriptions need a client of their own.
+    """A subclass that adds nothing, and only gives this module's subscriptions a client of their
+    own. That works because the gateway keeps a separate client for each view class.
     """
 
     __slots__ = ()

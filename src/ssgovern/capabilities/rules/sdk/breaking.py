@@ -61,7 +61,7 @@ class SlidingCount:
 
 
 class Circuit:
-    """The breaker of one instance, method or service."""
+    """The state of a breaker for one instance, method or service."""
 
     __slots__ = (
         "_closed_at_s",
@@ -205,7 +205,9 @@ class BreakerGroup:
         self._notify = notify
         self.circuits: dict[str, Circuit] = {}
         self.opened: dict[str, Circuit] = {}
-        """The circuits that are open or half-open."""
+        """The circuits (breaker states) that are not closed: they reject all calls, or admit only
+        probes.
+        """
         self.population = 0
         """The number of available instances, for a breaker of level `instance`."""
         self.configure(rule)

@@ -1,4 +1,5 @@
-"""Keeps one target or guard supplied with instances and rules, on the client's loop.
+"""Keeps a governor's state for one service (a target or a guard) supplied with that service's
+instances and rules. Runs on the client's event loop.
 
 Invariants: the target receives a new instance list before the client acknowledges that list, so a
 drain completes only once calls avoid the drained instance; a host name is treated as a service only
@@ -39,8 +40,8 @@ FIRST_LIST_S = 5.0
 FIRST_LIST_DOTTED_S = 1.0
 """Replaces `FIRST_LIST_S` for a name with a dot, which is most likely a host on the internet."""
 SILENCE_S = 10.0
-"""For this long after a lookup has timed out, calls to host names with a dot do not wait for a
-node's answer at all.
+"""How long nodes are assumed to be unreachable after a lookup has timed out. During this time, a
+call to a host name with a dot goes ahead without waiting for a lookup.
 
 The period ends early if that lookup is answered.
 """
@@ -51,7 +52,9 @@ _POLL_S = 0.05
 
 
 class ServiceFollower:
-    """Follows the rules of a service and, for a target, its instances."""
+    """Follows the rules of a service. If this process calls the service, it also follows the
+    service's instances.
+    """
 
     def __init__(
         self,
@@ -126,8 +129,8 @@ class ServiceFollower:
 
     def _on_rules(self, rules: RuleSet) -> None:
         subject = self.subject
-        # Set the rules and pass on the instance list under one lock, so that no call in another
-        # thread sees only one of the two changes.
+        # New rules may come with a new instance list. Apply both under one lock, so that a call in
+        # another thread never sees one without the other.
         with subject.surroundings.lock:
             subject.set_rules(rules, self._limiter_for)
             if self._pairing is not None:

@@ -265,8 +265,8 @@ class Governor:
             return loads_of(self.guards.values())
 
     def identity(self, service: str = "") -> CallerIdentity:
-        """Return the identity of a service that this process serves. For any other name, return the
-        identity of the process itself.
+        """Return the identity under which this process serves `service`. If it does not serve that
+        service, return the identity of the process itself.
         """
         return self._identities.get(service) or self._surroundings.identity
 

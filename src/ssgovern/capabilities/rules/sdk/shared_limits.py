@@ -4,8 +4,9 @@ A limit is *divided* if its rate is at least `DIVIDED_PER_S` and it has no `by`:
 share, and its calls do not wait for a node. Any other limit is *small*: the client asks the primary
 about each call, and waits at most `QUOTA_ASK_MS` for the answer.
 
-While a divided limit has too many clients, they too ask the primary about each call, provided that
-the rate is at most `ASKED_PER_S_MAX`. They then use their shares only when no node answers.
+If a divided limit has too many clients, it is treated like a small one, provided that its rate is
+at most `ASKED_PER_S_MAX`: the clients ask the primary about each call, and use their shares only
+when no node answers.
 
 While the primary does not answer, the client asks a *stand-in* instead: the first other node with a
 copy of the shard. The algorithms are in `quota/`.
@@ -59,13 +60,16 @@ these requests would overload the primary.
 _ASK_S = limits.QUOTA_ASK_MS / 1000.0
 _SWITCH_S = limits.QUOTA_SWITCH_MS / 1000.0
 _PATIENT_S = 5.0
-"""After a late answer from the primary, calls do not switch to the stand-in for this long.
+"""After the primary has answered late, calls keep asking it for this long, and do not switch to the
+stand-in (another node that holds the shard).
 
 Otherwise a primary that is merely slow and its stand-in would both keep admitting calls.
 """
 _REQUEST_S = 0.5
 _HURRIED_S = 0.025
-"""The pause between reports while shares are moving between clients."""
+"""The shorter pause between a client's reports that applies while the primary is redistributing a
+limit among the clients.
+"""
 _SILENT_S = 0.1
 """After this long without an answer from a node, calls stop waiting for it."""
 _REJECTED_S = 5.0
@@ -87,8 +91,10 @@ def _kind_of(rule: LimitRule) -> type[Allowance | Estimates | RateLimiter]:
 
 
 class _Crowd(NamedTuple):
-    """Extra state for a call under a divided limit that has too many clients to work with shares
-    alone, so that each call is also put to a node.
+    """The client's own share of a limit, and that share's verdict on one call.
+
+    It is used when a divided limit has too many clients for shares to work. The client then asks a
+    node about each call, and falls back on its share if no node answers.
     """
 
     allowance: Allowance
@@ -354,9 +360,9 @@ class SharedLimits:
             self._primary_silence.on_sent(now_s)
             may_switch = (
                 now_s >= self._patient_until_s
-                # Turning to another node helps only if the limit allows at least one call in the
-                # time for which we would wait for the primary. With a lower limit, waiting loses
-                # nothing.
+                # Asking another node is worthwhile only if the limit admits at least one call
+                # during `_ASK_S`, the time that a call waits for the primary. With a lower limit,
+                # nothing is lost by waiting.
                 and question.request.calls_per_s * _ASK_S >= 1.0
                 and self._may_stand_in(question.estimates, now_s)
                 and bool(self._stand_in())

@@ -134,8 +134,9 @@ class RealAlarmCluster:
     ) -> bool:
         """Return whether an alarm, rather than an operator, last turned the switch on.
 
-        Use the document's history rather than the ledger. The history is written atomically with
-        the switch, and also shows if an operator turned the switch off and on between two rounds.
+        The answer comes from the document's history, not from the ledger. The history is written
+        atomically with the switch. It also reveals if an operator turned the switch off and on
+        again between two evaluations.
         """
         items, comment = self._in(hold.namespace).configuration, ""
         for listed in await items.history(name.item, group=store.group_of(name)):

@@ -143,7 +143,8 @@ def mail_for(receiver: AlarmReceiver, events: Sequence[AlarmEvent], now_ms: int)
     """Return the e-mail that delivers events."""
     mail, first = EmailMessage(SMTP), events[0]
     more = f", and {len(events) - 1} more" if len(events) > 1 else ""
-    # Break up `=?`: `email` would decode `=?...?=` in a name, which could yield any character.
+    # Insert a space into `=?`. The `email` package would decode `=?...?=` in a name as encoded
+    # text, and so the name could put any character into the header.
     mail["Subject"] = _line(f"{_MARK} {title_text(first)}{more}").replace("=?", "= ?")
     mail["From"], mail["To"], mail["Date"] = receiver.sender, ", ".join(receiver.to), _time(now_ms)
     mail["Message-ID"] = f"<{first.id}.{first.time_ms}@{receiver.sender.rpartition('@')[2]}>"

@@ -46,8 +46,9 @@ def documents_page(
             return response
         start = key._replace(service=f"{key.service}\0")
         if key.service[:1] != "@":
-            # Only rules matter, and their names start with `@`. Jump over the group's other items:
-            # first those that sort before `@`, then those after it.
+            # This item is not a rule document, because their names start with `@`. If it sorts
+            # before `@`, skip ahead to the group's rule documents. Otherwise skip the rest of the
+            # group.
             after = "@" if key.service < "@" else max(start.service, _AFTER_ALL)
             start = key._replace(service=after)
             keys = iter(directory.after(start))

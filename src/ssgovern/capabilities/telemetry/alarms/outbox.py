@@ -103,9 +103,7 @@ def settle(
 
 
 def still_open(ledger: AlarmLedger, receiver: str) -> list[AlarmEvent]:
-    """Return the `firing` events that were addressed to a receiver and whose alarms are
-    still open.
-    """
+    """Return a receiver's `firing` events for the alarms that have not cleared yet."""
     open_episodes = {each.episode for each in ledger.alarms}
     return [
         event

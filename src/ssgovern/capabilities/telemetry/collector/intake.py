@@ -24,8 +24,8 @@ _LOADED_RECORDS = 1_000
 _SILENCE_S = 0.06
 """The collector stops gathering requests for a commit when none has arrived for this long."""
 _GATHER_PAUSE_S = 1.0
-"""How long the collector stops gathering requests into larger commits, after gathering has failed
-to fill one of DuckDB's row groups.
+"""Under load, the collector delays a commit to gather enough requests for one of DuckDB's row
+groups. If too few arrive in time, it does not try gathering again for this long.
 """
 
 

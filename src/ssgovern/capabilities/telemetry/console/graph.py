@@ -20,8 +20,8 @@ _EXPLAINING_SHARE = 0.5
 service's own p99.
 """
 _KEPT_RANK = 1.3
-"""An edge that is already shown is kept as long as its rank is within this factor times the number
-of edges to show. This keeps edges from appearing and disappearing all the time.
+"""Keeps edges from constantly appearing and disappearing. If the picture shows the top N edges, an
+edge that is already shown stays until it drops out of the top N * `_KEPT_RANK`.
 """
 
 
@@ -45,8 +45,8 @@ def is_slow(figures: CallFigures) -> bool:
 
 
 def condition_of(figures: CallFigures) -> Condition:
-    """Classify calls by their own figures. The condition of the services that are called in turn is
-    not considered.
+    """Return the condition of a service or an edge, such as idle or failing. Only its own figures
+    count, not those of the services further down the call chain.
     """
     if not figures.calls:
         return "idle"
@@ -88,7 +88,7 @@ def slowest(services: Iterable[JudgedService]) -> list[JudgedService]:
 
 
 def failing(services: Iterable[JudgedService]) -> list[JudgedService]:
-    """Sort the services with errors by their share of errors."""
+    """Return the services that have errors, the one with the highest error ratio first."""
     found = (each for each in services if each.calls.errors)
     return sorted(found, key=lambda each: -each.calls.errors / each.calls.calls)
 
@@ -119,8 +119,9 @@ def chosen(
     `shown` are the pairs of the previous picture.
     """
     busiest = sorted(hops, key=lambda p: (hops[p], -edges[p].calls if p in edges else 0, p))
-    # Leave an arrow from unknown callers out of the ranking if the service that it points to calls
-    # other services. The code below adds such an arrow whenever that service is shown.
+    # A pair with an empty caller stands for calls from unknown callers. Do not rank such a pair if
+    # its callee also calls other services. The pair is not lost: the end of this function adds it
+    # whenever its callee is shown.
     callers = {caller for caller, _ in hops}
     busiest = [pair for pair in busiest if pair[0] or pair[1] not in callers]
     troubled = [p for p in busiest if p in edges and condition_of(edges[p]) != "ok"][: top // 3]

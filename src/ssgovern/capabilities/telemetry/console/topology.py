@@ -147,7 +147,9 @@ async def _latest_graph(visit: PageVisit) -> tuple[TimeWindow, str, CallGraph]:
     at = visit.address
     ranges = [("", True)]
     if not (at.text("range") or at.text("until")):
-        # The first calls of a new system lie after the settled range, and are not older calls.
+        # The default range ends at the last interval that all services have reported ("settled"). A
+        # system that has just started has only newer calls, so try a range that ends now before
+        # trying the wider ranges.
         ranges += [("", False), *((each, True) for each in _WIDER)]
     for wider, is_settled in ranges:
         window = visit.window(wider, settled=is_settled)

@@ -1,7 +1,8 @@
 """Sends the outboxes' contents to collectors, from the reporter's thread.
 
-Each process ranks the collectors by its own hash, so processes spread evenly, and a collector's
-failure moves only the processes that used it.
+Each process has its own order of preference among the collectors, computed from a hash. The
+processes therefore spread evenly, and if a collector fails, only the processes that used it switch
+to another.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ class Courier:
         self._failing_since_s: float | None = None
         self._has_warned = False
         self.is_accepted = True
-        """False if a collector rejected the most recent request that was answered."""
+        """Whether collectors accept this process's reports, judging by the latest answer."""
 
     def deliver(
         self, outbox: ReportOutbox, sender: Mapping[str, str], *, is_last: bool = False
@@ -66,8 +67,8 @@ class Courier:
                 if each.id not in outbox.in_doubt or self._send(outbox, sender, each)
             ]
             if ready:
-                # Abandon old unacknowledged reports, but only if some collector works. While all
-                # collectors are down, dropping the reports gains nothing.
+                # Give up on old reports that were sent but never acknowledged. Do so only while
+                # some collector is working: if all are down, no newer report could be sent anyway.
                 outbox.abandon_older(now_s - (0 if is_last else limits.REPORT_DOUBT_S))
             while ready and outbox.has_unsent:
                 if not self._send(outbox, sender, ready[0]):

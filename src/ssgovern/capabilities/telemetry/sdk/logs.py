@@ -87,7 +87,7 @@ class LogTap:
         logging.Logger.callHandlers = call_handlers  # type: ignore[method-assign,assignment]
 
     def copy(self, logger: logging.Logger, record: logging.LogRecord) -> None:
-        """Put a record into the inbox, unless it is left out."""
+        """Queue a copy of a log record for the collector, unless the record is filtered out."""
         # Skip our own records, and guard against recursion: a filter or an argument's `__str__` may
         # itself log.
         if record.name == _OWN_LOGGER or getattr(self._inside, "is_set", False):

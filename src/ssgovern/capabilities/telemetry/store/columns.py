@@ -161,7 +161,9 @@ class ColumnBatch:
 def append_columns(
     connection: Connection, table: str, types: tuple[type, ...], columns: Sequence[Column]
 ) -> None:
-    """Append columns of one length to a table within the current transaction."""
+    """Append rows to a table within the current transaction. The rows are given as columns of equal
+    length.
+    """
     if not (columns and columns[0]):
         return
     batch = ColumnBatch(types, columns)
