@@ -668,9 +668,9 @@ class Registry(ClusterCalls, ConfigCalls, DiscoveryCalls, ActivityCalls):
         the instance, and waits for the subscribers again. The instance is not removed if a
         subscriber was too slow, or if its id was registered again in the meantime.
 
-        For an owner, this sets the status to stopping until the next registration. With `any_owner`
-        it sets `enabled=False`, which lasts until `update(enabled=True)` or a removal with
-        `any_owner`.
+        If this client owns the instance, draining sets its status to stopping, until it is
+        registered again. With `any_owner`, draining sets `enabled=False` instead. That lasts until
+        you call `update(enabled=True)`, or remove the instance with `any_owner`.
         """
         key = self._key(service, group)
         check_instance_id(arguments.text("instance_id", instance_id))
@@ -716,9 +716,9 @@ class Registry(ClusterCalls, ConfigCalls, DiscoveryCalls, ActivityCalls):
                 return await self._deregister(
                     key, instance_id, after_grace, any_owner=True, if_revision=revision
                 )
-            # This client owns the instance, so it needs no revision check. Its own record of what
-            # it has registered (`_holdings`) shows whether it registered this id again during the
-            # drain.
+            # Do not remove an instance that was registered again during the drain. This client owns
+            # the instance, so it can tell that from its own record of registrations (`_holdings`),
+            # and needs no revision check on the node.
             held = self._holdings.held(key, instance_id)
             if held is not None and held.status in (Status.UP, Status.STARTING):
                 return None

@@ -5,9 +5,10 @@ holds each shard at most once. Second, a shard's copies span as many zones as po
 node holds its fair share of copies, give or take one. Because of the first two rules, a node in a
 zone or on a machine with few nodes may hold more copies than other nodes.
 
-A move transfers one copy between two nodes. If no single move helps, the shortest chain of moves is
-found (an augmenting path, as in maximum flow) and its last move is returned. Each move of the chain
-is valid by itself, and later searches find the remaining moves.
+A move transfers one copy between two nodes. If no single move improves the balance, the planner
+looks for the shortest chain of moves that does (an augmenting path, as in maximum flow). It returns
+only the last move of that chain. This is safe because each move of the chain is valid by itself,
+and later searches find the remaining moves.
 """
 
 from __future__ import annotations
@@ -146,7 +147,11 @@ class CopyBalance:
         self.held[node].remove(shard)
 
     def best_target(self, shard: ShardId, without: NodeId = NOBODY) -> NodeId:
-        """Pick the node for a new copy: prefer an unused zone, then the most spare capacity."""
+        """Pick the node that should receive a new copy of a shard.
+
+        Prefer a node in a zone that has no copy of the shard, and then the node with the most spare
+        capacity. The copy on the node `without` is treated as if it were already gone.
+        """
         staying = [node for node in self.staying(shard) if node != without]
         taken = {self.zone_of[node] for node in staying}
         best, best_key = NOBODY, (False, 0, 0)
@@ -229,7 +234,10 @@ class CopyBalance:
 
 
 class PrimaryBalance:
-    """Finds hand-overs that balance primaries, assuming that those in progress complete."""
+    """Finds hand-overs that spread the primaries evenly over the nodes.
+
+    A hand-over that is already in progress is counted as if it had finished.
+    """
 
     def __init__(
         self,

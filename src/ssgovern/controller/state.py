@@ -1,7 +1,7 @@
 """Cluster metadata: the state that every node derives by replaying the metadata log.
 
-`replay` makes no decisions and cannot fail, because each record contains its full result.
-Heartbeats, log positions and timers are in `soft`.
+`replay` makes no decisions and cannot fail, because each record contains its full result. State
+that is not logged (heartbeats, log positions and timers) is in the module `soft`.
 
 `validate` checks the invariants listed in `rows`, and that no fenced node is in an in-sync set.
 """

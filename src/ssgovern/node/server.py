@@ -110,7 +110,11 @@ async def _run_node(
 
 
 async def open_http(node: Node, config: ServerConfig, runtime: Runtime) -> OpenPort:
-    """Open a node's HTTP port. Only a node that has one loads the HTTP and metrics libraries."""
+    """Open a node's HTTP port.
+
+    The import is deferred, so that a node without this port does not load the HTTP and metrics
+    libraries.
+    """
     from ssgovern.node import http
 
     return await http.open_http(node, config, runtime)

@@ -3,8 +3,12 @@
 The log also determines the membership: the latest config entry applies, committed or not (thesis
 4.1), and truncating that entry reverts it.
 
-Invariants: indexes are consecutive; terms never decrease; `base <= snapshot <= applied <= commit <=
-last`; `durable <= handed <= last`; committed entries are never truncated.
+Invariants:
+- Indexes are consecutive, terms never decrease, and committed entries are never truncated.
+- `base_index <= snapshot.index <= applied <= commit <= last_index`, where `base_index` is the index
+  just before the first entry that the log still holds.
+- `durable <= handed <= last_index`, where `handed` is the last index that the driver was asked to
+  write, and `durable` is the last index known to be on disk.
 """
 
 from __future__ import annotations

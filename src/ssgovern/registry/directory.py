@@ -1,8 +1,9 @@
 """A sorted index of a node's services that have instances.
 
-Pure. One directory covers all shards of a node, and serves paged listings and pattern lookups. A
-client with restricted read access is served from a filtered copy, so the services that it may not
-read neither make its pages shorter nor appear in its page tokens.
+Pure. One directory covers all shards of a node, and serves paged listings and pattern lookups.
+
+A client that may read only some services is served from a copy of the directory that holds only
+those services. That way its pages are full, and its page tokens never name a hidden service.
 """
 
 from __future__ import annotations

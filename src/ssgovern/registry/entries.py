@@ -64,7 +64,10 @@ class StoredInstance:
 
 
 class CheckedInstance(StoredInstance):
-    """An instance with health checks. A subclass, so that other instances need no such field."""
+    """An instance that has health checks.
+
+    This is a separate class so that other instances spend no memory on the field `definitions`.
+    """
 
     __slots__ = ("definitions",)
 

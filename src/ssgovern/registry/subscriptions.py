@@ -73,9 +73,10 @@ class SubscriptionTable(Generic[S]):
         last.
         """
         self._within: dict[Reach, SubscriptionTable[S]] = {}
-        """One nested table per reach (set of readable services).
+        """The subscriptions of clients that may read only some services, in one table per reach.
 
-        Subscriptions in a nested table are stored with `reach=None`.
+        A reach is the set of services that a client may read. Because it is the table's key, the
+        subscriptions inside the table are stored with `reach=None`.
         """
         self._covering: dict[ServiceKey, list[SubscriptionTable[S]]] = {}
         """A cache that maps a service to the tables in `_within` whose subscribers may read it."""

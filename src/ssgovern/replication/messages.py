@@ -82,7 +82,10 @@ class InSyncRefused:
 
 @dataclass(slots=True)
 class AppendEntries:
-    """Entries that follow `prev`, and how far the primary has committed. May be empty."""
+    """Carries the entries that follow position `prev`, and the primary's commit point.
+
+    The list of entries may be empty.
+    """
 
     shard: ShardId
     source: NodeId

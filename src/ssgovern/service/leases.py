@@ -133,7 +133,7 @@ class Leases:
         return checks.lease_id(lease.session_id, lease.session_secret)
 
     def renew(self, request: native_pb2.RenewRequest, now_ms: float) -> native_pb2.RenewResponse:
-        """Give each lease a full TTL and report whether it exists."""
+        """Renew each lease in the request for a full TTL, and report for each whether it exists."""
         checks.renewals(len(request.renewals))
         response = native_pb2.RenewResponse()
         for renewal in request.renewals:
@@ -218,7 +218,10 @@ class Leases:
                 self._maybe_forget(session, state)
 
     def _maybe_forget(self, lease: ServerSession, state: ShardState) -> bool:
-        """Drop a lease that has no instances and no registrations in flight."""
+        """Drop a lease if it has no instances and no registrations in flight.
+
+        Return whether the lease was dropped.
+        """
         if lease.in_flight or lease.id in state.owned or self._table.find(lease.id) is not lease:
             return False
         self._table.unclaim(lease, 1 << state.shard)

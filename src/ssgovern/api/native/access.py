@@ -215,7 +215,10 @@ GUARDS: dict[int, Guard] = {
 def recheck_connections(
     access: Access, connections: Iterable[NativeConnection], changed: Sequence[Principal]
 ) -> None:
-    """Close connections whose principal is invalid or may no longer read its subscriptions.
+    """Close the connections that a change of users, tokens or roles has made invalid.
+
+    A connection is invalid if its principal (the authenticated user or token) is no longer valid,
+    or may no longer read something that the connection subscribes to.
 
     A connection opened while access control was off is authenticated now, with the token that it
     sent in its hello.

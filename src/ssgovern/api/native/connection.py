@@ -124,7 +124,7 @@ class ConnectionHost(Protocol):
         """Handle a completed handshake."""
 
     def leaving(self, connection: NativeConnection) -> None:
-        """Abort a connection that has lost its session, if it is still open after a timeout."""
+        """Give a connection that has lost its session some time to close, and then abort it."""
 
     def count_idle_read(self, connection: NativeConnection) -> None:
         """Note a read that held only heartbeats and reports of applied positions.
@@ -244,9 +244,9 @@ class NativeConnection(FrameConnection):
         self.principal: Principal | None = None
         self.token = ""
         self.nonce = b""
-        """The challenge sent on this connection.
+        """The challenge that this node sent to the client for authentication.
 
-        A client that is a node computes its token from it.
+        If the client is itself a node, it computes its token from this challenge.
         """
         self.in_flight = 0
         self.subscriptions: dict[int, Target] = {}

@@ -5,8 +5,9 @@ handling it. So a connection that sends only heartbeats and applied positions is
 transport stops reading, and a timer reads all parked sockets that are ready. Other input, the end
 of the stream or an error returns the connection to its transport. Writing is not affected.
 
-A poll costs as much as about twenty heartbeats, so a node with fewer heartbeats polls less often.
-A heartbeat then costs about the same, however many nodes share the clients.
+One poll of the parked sockets costs as much as handling about twenty heartbeats. A node that
+receives fewer heartbeats therefore polls less often. This keeps the cost per heartbeat about the
+same, whether the clients are spread over few nodes or many.
 
 Only sockets without TLS are parked, and only on Linux. To the rest of the node, parking looks like
 a network delay of up to `limits.PARKED_POLL_MS_MAX`.
@@ -47,8 +48,9 @@ class Parkable(Protocol):
 def is_idle_read(received: bytes) -> bool:
     """Whether `received` holds only heartbeats and reports of applied positions.
 
-    It must also be shorter than a full read, which shows that the socket has no more data. The
-    frames are not validated, because a wrong guess only delays that client's next read.
+    The result is False if `received` filled the whole read buffer, because the socket may then have
+    more data. The frames are not validated, because a wrong result only delays the next read from
+    that client.
     """
     if len(received) >= _READ_BYTES:
         return False
@@ -134,9 +136,10 @@ class Parking:
 
     @contextmanager
     def postponed(self, ms_max: float) -> Iterator[None]:
-        """Skip the polls during a block, for at most `ms_max`.
+        """Do not poll the parked connections during a `with` block, for at most `ms_max`.
 
-        An overdue poll is not postponed again, so a series of blocks cannot starve the heartbeats.
+        If the previous poll was already skipped, this has no effect. So a series of such blocks
+        cannot keep the heartbeats from being read.
         """
         if not self._is_overdue:
             self._postponed_until_s = self._loop.time() + ms_max / 1000.0
@@ -185,8 +188,9 @@ class Parking:
                 # An error or the end of the stream is left for the transport to read and report.
                 received = os.read(descriptor, _READ_BYTES) if events == select.EPOLLIN else b""
             except OSError:
-                # Ignoring this error hides nothing from the transport. The socket was reported as
-                # having data, and the kernel returns waiting data before it reports any error.
+                # It is safe to ignore this error, because it cannot be the report of a broken
+                # connection, which the transport must see. The poll found data on the socket, and
+                # the kernel delivers such data before it reports that the connection broke.
                 received = b""
             if not is_idle_read(received):
                 self.unpark(connection)

@@ -26,9 +26,11 @@ class WorkQueue:
         return f"<WorkQueue waiting={len(self._waiting)}>"
 
     def try_acquire(self, later: Callable[[], None]) -> bool:
-        """Take a slot in this iteration, or return False and call `later` when one is free.
+        """Return whether an expensive request may run in this iteration of the event loop.
 
-        `later` runs with a slot reserved, so its first call to `try_acquire` succeeds.
+        Each iteration has a limited number of slots for such requests, and a True result takes one.
+        After a False result, `later` is called once a slot is free. That slot is reserved for
+        `later`, so its first call to `try_acquire` succeeds.
         """
         if self._is_given:
             self._is_given = False

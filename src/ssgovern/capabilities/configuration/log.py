@@ -345,7 +345,10 @@ class Items(Part):
         return outcome
 
     def _resealed(self, resealed: pb.ConfigResealed) -> Outcome:
-        """Store re-encrypted versions. Nothing is pushed: followers never receive ciphertext."""
+        """Store versions that were encrypted again with another key.
+
+        Subscribers need no push, because they never receive the encrypted form of a version.
+        """
         key = topic_of(CONFIG, key_from_wire(resealed.item))
         item = self.topics.get(key)
         for new in resealed.versions:

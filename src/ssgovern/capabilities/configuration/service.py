@@ -149,10 +149,9 @@ class ConfigService:
         self.publishes += 1
 
     def draft(self, request: pb.PublishConfigRequest, author: str, now_ms: float) -> VersionDraft:
-        """Check a request and build its log entry.
+        """Propose the log entry that `plain_draft` built.
 
-        The caller runs the draft's validation, which may take long. Raises NotCachedError if the
-        group's schema has to be fetched from another node first.
+        Call both methods in the same iteration of the event loop.
         """
         name, sent = request.item, request.version
         location = locate(name.namespace, name.group, name.service)

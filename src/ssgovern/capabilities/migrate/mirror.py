@@ -1,6 +1,7 @@
 """Decides which instances of a source registry should have copies in a target registry.
 
-Pure: two lists and the time come in, changes go out. A bridge has one mirror for each direction.
+Pure: the input is the two registries' lists of instances and the time, and the output is the
+changes to make. A *bridge* keeps two registries in step, with one mirror for each direction.
 
 Invariants: only originals are copied, so no arrangement of bridges can form a loop; only copies
 with this mirror's origin are changed or removed; an unreadable source causes no removal. All state

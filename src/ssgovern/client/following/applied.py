@@ -1,8 +1,11 @@
 """Reports to one node the positions that this client has applied.
 
-Pure: collects applied views and builds frames, which are sent with heartbeats or on the node's
-request. Invariants: a position is reported only once callers can read the list, and never while the
-view waits for a snapshot; at most one report per view is pending; reports go only to nodes that
+Pure. A *view* is the client's copy of one topic, such as a service's list of instances. This module
+notes which views have changed, and builds the frames that report their positions. The frames are
+sent with heartbeats, or when the node asks for them.
+
+Invariants: a position is reported only once callers can read the list, and never while the view
+waits for a snapshot; at most one report per view is pending; reports go only to nodes that
 requested them in the hello response.
 """
 

@@ -233,5 +233,8 @@ class WeightedPool(Generic[W]):
 
 
 def lacks_only_health(instance: Instance) -> bool:
-    """Whether an instance could take traffic if its health were ignored, as a last resort."""
+    """Whether an instance could take traffic if its health were ignored.
+
+    Such an instance is used only as a last resort.
+    """
     return instance.status is Status.UP and instance.enabled and instance.weight > 0.0

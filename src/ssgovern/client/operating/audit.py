@@ -80,9 +80,10 @@ def merged(
 ) -> tuple[list[native_pb2.AuditEntry], dict[int, int], bool]:
     """Merge the nodes' entries into one page of the newest entries.
 
-    Return the page, the new cursor of each node, and whether more entries may follow. Each node
-    supplied at most `limit` entries, highest number first. That order is preserved even if the
-    node's clock was set back.
+    Return the page, the new cursor of each node, and whether more entries may follow.
+
+    `by_node` holds at most `limit` entries from each node, the most recently written first. The
+    entries of one node keep that order in the page, even if the node's clock was set back.
     """
     in_time = heapq.merge(
         *([(each.time_ms, node, each) for each in entries] for node, entries in by_node.items()),

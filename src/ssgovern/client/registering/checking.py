@@ -66,9 +66,10 @@ def _address_of(instance: Instance) -> Address:
 async def refused_checks(
     session: ClientSession, wanted: Sequence[tuple[ServiceKey, Instance]], deadline: float
 ) -> dict[int, SsGovernError]:
-    """Have a node validate the instances' checks; return the errors by index in `wanted`.
+    """Ask a node to validate the instances' health checks, and return the errors.
 
-    This needs a separate request: an older node would silently ignore checks in a registration, and
+    Each error's key is the index of its instance in `wanted`. The validation cannot be left to the
+    registration itself, for two reasons: an older node would silently ignore the checks in it, and
     no node resolves host names during a registration.
     """
     errors: dict[int, SsGovernError] = {}

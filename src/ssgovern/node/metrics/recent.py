@@ -26,7 +26,7 @@ class _Period(NamedTuple):
 
 
 class RecentMetrics:
-    """One node's metrics for each recent period of time.
+    """A short history of one node's metrics, divided into periods of time.
 
     The argument `entries` is a function that returns how many entries have been committed so far.
     """

@@ -30,7 +30,10 @@ class Damaged:
     """Data loss that a node has not yet reported to its cluster."""
 
     shards: tuple[ShardId, ...] = ()
-    """Incomplete shards: they must be fetched from other nodes, and not promoted here."""
+    """The shards whose copy on this node is incomplete.
+
+    The node must fetch them from other nodes before it may become their primary.
+    """
     votes: bool = False
     """Whether the Raft state was lost. If so, the node must be removed and re-added to vote."""
 

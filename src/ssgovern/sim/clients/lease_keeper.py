@@ -1,8 +1,9 @@
 """A client that keeps leases through `Registrar` and `Gateway`, as the HTTP API does.
 
-It renews some leases, deregisters some and abandons others. The lease judge checks the log against
-simulated time, independently of the nodes: a renewed lease lasts its full time to live, even across
-a failover, and an abandoned one expires soon afterwards.
+It renews some leases, deregisters some and abandons others. The lease judge then compares the log
+with the simulated time, without relying on the nodes. It checks that a renewed lease lasts its full
+time to live, even across a failover, and that an abandoned lease expires soon after its time to
+live has passed.
 """
 
 from __future__ import annotations

@@ -122,7 +122,7 @@ class Director:
         return next(self._judge.incomplete(), None) is None
 
     def _row(self) -> PlacementRow:
-        """Return the shard's row in the newest metadata of a living node."""
+        """Return the shard's row in the newest metadata that any running node has."""
         state = self._judge.newest()
         return PlacementRow() if state is None else state.rows[self.shard]
 
@@ -133,7 +133,7 @@ class Director:
         return self._row().primary == self.number(node)
 
     def leads_any(self, node: Process) -> bool:
-        """Whether a node leads any shard, by the newest metadata of a living node."""
+        """Whether a node leads any shard, according to the newest metadata on any running node."""
         state = self._judge.newest()
         return state is not None and any(row.primary == self.number(node) for row in state.rows)
 

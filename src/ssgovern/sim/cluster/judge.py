@@ -16,7 +16,7 @@ from ssgovern.sim.world.process import Process
 
 
 class ClusterJudge:
-    """Answers queries over all nodes of a cluster."""
+    """Answers questions about the state of a simulated cluster by looking at all its nodes."""
 
     def __init__(self, checker: ClusterChecker) -> None:
         self._checker = checker

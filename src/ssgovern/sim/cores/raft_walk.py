@@ -215,7 +215,10 @@ class RaftWalk:
         self.counts["read lost"] += len(batch.lost_reads)
 
     def _crash(self, node: NodeId) -> None:
-        """Crash and restart a node; none, all or a prefix of its pending batch survives."""
+        """Crash and restart a node.
+
+        The batch that the node was writing may be lost, saved completely, or saved up to some step.
+        """
         rng = self._rng
         if rng.random() < 0.7:
             self._begin_sync(node)

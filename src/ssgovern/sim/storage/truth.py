@@ -114,7 +114,7 @@ class ShardTruth:
         return self.facts[keep - 1].epoch if keep else 0
 
     def begin_epoch(self, rng: Random) -> int:
-        """Return a new highest epoch, occasionally skipping some."""
+        """Begin an epoch above all earlier ones, and return it. Some numbers may be skipped."""
         skipped = rng.choice((0, 0, 1, 2))
         self._spare += range(self.epoch_max + 1, self.epoch_max + 1 + skipped)
         self.epoch_max += skipped + 1

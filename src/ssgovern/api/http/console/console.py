@@ -563,8 +563,9 @@ def _check_method(call: ConsoleCall, by_method: Mapping[str, object]) -> None:
 def _check_ours(call: ConsoleCall) -> None:
     """Refuse a request that does not come from a page of this console.
 
-    Another origin can make a browser post a form here, but the custom header would require a CORS
-    preflight, which fails.
+    The console's pages send a custom header, which is required here. A page of another origin can
+    make a browser post a form to the console, but it cannot add that header: the browser would
+    first send a CORS preflight request, and that request fails.
     """
     site = call.headers.get("sec-fetch-site", "same-origin")
     if site not in ("same-origin", "none") or _CONSOLE_HEADER not in call.headers:

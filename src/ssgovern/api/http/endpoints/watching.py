@@ -77,9 +77,10 @@ def position_in(text: str) -> LogPosition:
 
 
 class Waker:
-    """Subscribes to pushes on behalf of a waiting request (see `service.push.PushReceiver`).
+    """Wakes a waiting HTTP request when the service that it watches has changed.
 
-    It discards pushed frames: they only wake the request, which then reads the state.
+    It subscribes to pushes on the request's behalf (see `service.push.PushReceiver`), but discards
+    the pushed frames. The woken request reads the state itself.
     """
 
     def __init__(self, context: ApiContext, request: ApiRequest) -> None:
@@ -137,7 +138,10 @@ def _position_of(answer: Answer) -> LogPosition:
 
 
 def _has_reached(context: ApiContext, key: ServiceKey, known: LogPosition) -> bool:
-    """Return whether this node is the primary, or a replica that has reached a position."""
+    """Return whether this node's copy of a service is recent enough for a reader at `known`.
+
+    It is if this node is the primary, or if it is a replica that has reached that position.
+    """
     reached = context.backend.registry.state_of(key).position
     return known <= reached or is_here(context.backend, key, fresh=True)
 

@@ -301,10 +301,12 @@ class Gate:
         return Reply(303, {**response_headers, "cache-control": "no-store"}, b"")
 
     async def confirm(self, user: str, password: str, scope: Scope) -> str:
-        """Return the user's password hash if the password matches; otherwise an empty string.
+        """Check the password of a user who is already logged in.
 
-        Throttled like a log-in, because another person may be using the logged-in browser. Raises
-        TooManyAttemptsError, OverloadedError, or UnavailableError if this node cannot verify it.
+        Return the user's password hash if the password is right, and an empty string otherwise.
+        Attempts are throttled like log-ins, because another person may be using the logged-in
+        browser. Raises TooManyAttemptsError, OverloadedError, or UnavailableError if this node
+        cannot verify the password.
         """
         hashed = self.access.password_hash(user)
         try:

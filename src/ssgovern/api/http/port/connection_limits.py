@@ -128,7 +128,10 @@ class ConnectionTable(Generic[T]):
         return self._staying > self.connections_max + self._spare
 
     def first_to_go(self, connection: T) -> T | None:
-        """Choose a connection to evict in favour of `connection`; None if no other can go."""
+        """Choose another connection to close, to make room for `connection`.
+
+        Return None if there is no other connection that may be closed.
+        """
         own = self._idle_at.get(self._addresses[connection], {})
         has_most = 2 * len(own) > len(self.idle)
         for waiting in (own if has_most else self.idle, self.idle, self.receiving):

@@ -110,7 +110,7 @@ class ItemSync:
         dry_run: bool,
         comment: str = "",
     ) -> None:
-        """`source` is the label for the new side of each diff."""
+        """`source` names where the desired items come from. Diffs show it as their new side."""
         self._target = target
         self._configuration = configuration
         self._source = source

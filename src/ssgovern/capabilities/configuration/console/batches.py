@@ -112,8 +112,8 @@ class Batches:
         for each in changes:
             version = _version(each.item, batch.comment)
             condition = Condition(each.present)
-            # Skip validating the existing item against a new schema if this batch also replaces
-            # that item.
+            # A new schema is normally checked against the present version of the item that it
+            # describes. Skip that check (`force`) if this batch also replaces the item.
             force = each.key in schemas
             try:
                 answer = await change(

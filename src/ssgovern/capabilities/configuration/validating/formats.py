@@ -16,9 +16,10 @@ from ssgovern.model.topics import SCHEMA
 
 
 class ItemFormat(NamedTuple):
-    """The two functions that define a format. Both must be pure and defined at module level.
+    """The two functions that define an item format. Both must be pure and at module level.
 
-    Each also receives the compiled forms of the item's siblings, the items with the same prefix.
+    Both functions take the item's content, followed by the compiled forms of its *siblings*, which
+    are the other items with the same name prefix. `compile` also takes the item's key first.
     """
 
     compile: Callable[[ServiceKey, bytes, Sequence[bytes]], bytes]

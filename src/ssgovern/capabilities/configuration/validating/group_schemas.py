@@ -31,7 +31,10 @@ class GroupSchemas:
     def __init__(self, registry: RegistryService) -> None:
         self._registry = registry
         self._cache: dict[ServiceKey, tuple[Text | None, float]] = {}
-        """Schema and expiry time by topic, least recently refreshed first."""
+        """The schemas fetched from other nodes, each with the time at which it expires.
+
+        The key is the schema's topic. The entry that was refreshed longest ago comes first.
+        """
 
     def __repr__(self) -> str:
         return f"<GroupSchemas cached={len(self._cache)}>"

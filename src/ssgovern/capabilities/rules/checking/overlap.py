@@ -28,7 +28,9 @@ from ssgovern.capabilities.rules.language.model import (
 
 
 def hidden_rules(documents: Iterable[RuleDocument]) -> Iterator[tuple[Rule, Rule]]:
-    """Yield `(rule, earlier)` if an earlier rule matches every request that `rule` matches.
+    """Find the rules that never apply, because an earlier rule matches all of their requests.
+
+    Each result is a pair of the hidden rule and the earlier rule.
 
     The documents must be for the same service. An earlier rule does not count if it is off or has
     an end time. Switches are not checked, because turning one on in an emergency must never be

@@ -74,7 +74,7 @@ class Exchange(LazyFacts, Generic[Response]):
         )
 
     def translate(self, error: SsGovernError) -> Exception:
-        """Convert a refusal into one of the library's own exceptions."""
+        """Convert an ss-govern error into an exception of the HTTP or gRPC library."""
         raise NotImplementedError
 
     def hand_over(self, response: Response, call: GovernedCall) -> bool:

@@ -63,6 +63,7 @@ def _django_route(path: str) -> str:
     try:
         return f"/{urls.resolve(path).route.removeprefix('^').removesuffix('$')}"
     except Exception:
-        # The application's path converters may raise too, and counting must not fail a request.
+        # Catch every error, because the application's path converters may raise anything. The route
+        # is only a label for call statistics, so looking it up must not fail the request.
         _logger.debug("Django does not resolve %r", path, exc_info=True)
         return ""

@@ -138,7 +138,7 @@ class Allowance:
         self._advance_until_s = 0.0
         """Until this time, the client may use its fair share before the primary has granted it.
 
-        The client allows itself this after its demand has jumped.
+        This happens after a jump in the client's demand, so that it need not wait for the grant.
         """
         self._tokens = 0.0
         self._borrowed = 0
@@ -184,7 +184,10 @@ class Allowance:
 
     @property
     def is_crowded(self) -> bool:
-        """Whether the client holds a share, and the limit has too many clients for exact shares."""
+        """Whether the client holds a share of a limit whose rate per client is very low.
+
+        Shares of such a limit are inexact; see `CROWDED_PER_S`.
+        """
         return self._held is not None and self._calls_per_s < CROWDED_PER_S * self._holders
 
     @property
@@ -303,10 +306,11 @@ class Allowance:
         return Demand(min(demand, DEMAND_MAX), self._held or 0, leaves=False, usage=usage)
 
     def on_grant(self, grant: GrantedShare, sent_s: float, now_s: float) -> None:
-        """Use a new share.
+        """Start to use a share that the primary has granted.
 
-        The client counts the lease from `sent_s`, when it sent the report, so the lease ends on the
-        client before it ends on the node.
+        The share is valid for a limited time, its lease. The client measures that time from
+        `sent_s`, the moment it sent its report. The lease therefore ends on the client before it
+        ends on the primary.
         """
         self._fill(now_s)
         if self._held is None and grant.contended:

@@ -4,10 +4,11 @@ Pure. The counters are kept on the primary of the service's shard. While the pri
 answer, a replica counts in its place, as the *stand-in*.
 
 The counters are kept only in memory. A node that lacks a counter starts it from the client's
-estimate, so that a failover does not give every key a new burst. For a while after that, some
-clients may be *absent*: they have not contacted this node, and their calls are still admitted
-elsewhere. The node therefore admits only the part of the rate that belongs to the clients that have
-contacted it.
+estimate, so that a failover does not give every key a new burst.
+
+For a while after such a start, some clients may be *absent*: they have not contacted this node, and
+their calls are still admitted elsewhere. To keep the total within the limit, the node uses only the
+part of the rate that belongs to the clients that have contacted it.
 """
 
 from __future__ import annotations
@@ -125,9 +126,10 @@ class _Recovery:
     shares: dict[bytes, float]
 
     def reserved_s(self, from_s: float, to_s: float) -> float:
-        """Return how much of a time span, in seconds, the counter must not drain for.
+        """Return how many seconds between `from_s` and `to_s` must not refill the counter's room.
 
-        That part of the rate is reserved for the clients that have not contacted this node.
+        The calls that the rate allows in those seconds are reserved for the clients that have not
+        contacted this node.
         """
         present = sum(self.shares.values())
         seconds = min(to_s, self.until_s) - max(from_s, self.since_s)
@@ -158,9 +160,10 @@ def _continued(old: _Counter | None, bucket: Bucket, claim: CounterClaim, now_s:
     used = min(max(used, claim.reading.used), bucket.burst)
     if not claim.full:
         return used
-    # The client saw the counter used up, so assume that it has stayed nearly used up. If this node
-    # is a replica that counts in place of the primary (`stand_in`), leave some room, because no
-    # call was admitted while the client waited for the primary.
+    # The client saw the counter used up, so assume that the counter is still nearly used up.
+    # `stand_in` means that this node is a replica that counts in place of the primary. In that case
+    # the client first waited for the primary in vain. No call was admitted during that wait, so
+    # leave room for the calls that the rate allows in that time.
     waited_s = limits.QUOTA_SWITCH_MS / 1000.0 if claim.stand_in else 0.0
     # Raise the level by a whole number of calls. Its fractional part then stays the same, so the
     # next call is admitted at the same moment as it would have been on the previous node.

@@ -22,7 +22,7 @@ AlarmKey = tuple[str, str, str, str]
 
 
 class AlarmRecord(BaseModel):
-    """Part of a stored item."""
+    """The base class of the models in which the state of alarms is stored."""
 
     model_config = ConfigDict(defer_build=True)
 
@@ -57,13 +57,13 @@ class AlarmProgress(AlarmRecord):
     is_open: bool = False
     """Whether the alarm has fired and is not resolved. Missing data does not close it."""
     streak_s: int = 0
-    """For how long the readings have called for a change of state, without interruption.
+    """How long the readings have contradicted the alarm's state, without interruption.
 
-    They do so if they meet the condition while the alarm is not open, or fail to
-    meet it while the alarm is open.
+    While the alarm is not open, this is how long its condition has been met. While the alarm is
+    open, this is how long its condition has not been met.
     """
     quiet_s: int = 0
-    """How long there has been no reading."""
+    """How long the alarm's metric has had no value."""
     unseen_s: int = 0
     """How long nothing has been reported for the alarm's service, instance or machine."""
     has_lost_data: bool = False

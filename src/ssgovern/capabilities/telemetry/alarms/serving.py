@@ -1,7 +1,8 @@
 """A node's operations on alarms, shared by the HTTP API, the native protocol and the console.
 
-They read the ledger through the gateway, so they work while no collector runs. `reach` holds the
-services for which the caller has the right that an operation needs; None means all.
+The operations read the alarms' stored state (the ledger) through the gateway, so they work even
+while no collector runs. The argument `reach` limits an operation to the services for which the
+caller has the required right; None means all services.
 """
 
 from __future__ import annotations
@@ -103,9 +104,10 @@ class AlarmOperations:
         return bodies.AlarmHistory(events=events[: query.limit], more=len(events) > query.limit)
 
     def _filter(self, query: bodies.AlarmsQuery) -> Callable[[str, str], bool]:
-        """Return a function that tests whether the caller sees a namespace and service.
+        """Return a function that tells whether to show the caller the alarms of a service.
 
-        The service `*` is visible to every caller that may read any service of the namespace.
+        The function takes a namespace and a service. Alarms of the service `*`, which stands for
+        all services, are shown to every caller that may read at least one service of the namespace.
         """
         check_name("namespace", query.namespace)
         sees_some = self._reach is None or bool(visible_in(self._reach, query.namespace))

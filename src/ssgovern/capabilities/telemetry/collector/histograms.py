@@ -20,10 +20,11 @@ K = TypeVar("K", bound=Hashable)
 CALLERS_FIRST = (CallView.CALLER, CallView.CALLEE, CallView.CALLER_SPANS, CallView.CALLEE_SPANS)
 CALLEES_FIRST = (CallView.CALLEE, CallView.CALLER, CallView.CALLEE_SPANS, CallView.CALLER_SPANS)
 NEARLY_ALL = 0.9
-"""A source of counts is complete if it saw this fraction of the highest count of any source.
+"""The fraction of the calls that a source of counts must have seen to be treated as complete.
 
-The sources are the values of `CallView`. Even complete sources differ a little, because callers and
-callees report at different times.
+The same calls can be counted by several sources (the values of `CallView`), and the fraction is
+relative to the source with the highest count. It is below 1 because callers and callees report at
+different times, so even complete sources differ a little.
 """
 
 

@@ -1,4 +1,7 @@
-"""One collector's part of an answer, read from its own stores. Parts can be merged exactly."""
+"""Reads one collector's part of the answer to a query from that collector's own stores.
+
+The parts from several collectors can be merged without any loss of accuracy.
+"""
 
 from __future__ import annotations
 

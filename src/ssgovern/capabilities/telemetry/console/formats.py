@@ -35,7 +35,7 @@ def percent(share: float) -> str:
 
 
 def duration(ms: float) -> str:
-    """Format a duration from microseconds to days."""
+    """Format a duration in a suitable unit, from microseconds up to days."""
     if ms >= 60_000:
         return span(ms)
     if ms >= 999.5:

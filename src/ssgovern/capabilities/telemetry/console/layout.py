@@ -165,8 +165,8 @@ def _cycle_entry(
 ) -> str:
     """Choose the node to place next when every remaining node still has an unplaced caller.
 
-    That happens if the calls form a cycle. Prefer a node that has a caller already placed, and many
-    callees.
+    That happens if the calls form a cycle. Prefer a node that calls others and is called by a node
+    that is already placed. Among those, prefer many callees and few unplaced callers.
     """
     return min(waiting, key=lambda n: (not callees[n], not column[n], waiting[n] - len(callees[n])))
 

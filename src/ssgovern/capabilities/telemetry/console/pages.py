@@ -81,7 +81,7 @@ async def _fill_collectors(visit: PageVisit) -> None:
 
 
 async def _open_trace(call: ConsoleCall) -> Response:
-    """Redirect the form for a trace id to the trace's page."""
+    """Handle the form in which a user enters a trace id, by redirecting to that trace's page."""
     at = PageAddress.of(call.path, {}, call.query, LONG_RANGES)
     trace = records.trace_id_in(at.text("id")) or part(at.text("id") or "-")
     return Response(status_code=303, headers={"location": at.to(f"/traces/{trace}")})

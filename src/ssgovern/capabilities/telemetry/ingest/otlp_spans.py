@@ -69,8 +69,8 @@ def read_spans(body: bytes, namespace: str, batch: TelemetryBatch, book: Address
             continue
         emitter, lane = emitter_of(resource.resource, namespace, batch.check_attributes)
         if batch.admits(emitter, "spans", count):
-            # Count the attributes only in a large request. Each takes at least two bytes, so a
-            # smaller request cannot exceed the limit.
+            # Check the number of attributes only if the request is large. An attribute takes at
+            # least two bytes, so a smaller request cannot have too many of them.
             if len(body) > 2 * limits.TELEMETRY_ATTRIBUTES_MAX:
                 _check_attributes(resource, batch)
             # Use `[:]`, because slicing is several times as fast as protobuf's iterator.
@@ -111,7 +111,10 @@ class _EmitterSpans:
         """
 
     def add_all(self, *, names_routes: bool) -> None:
-        """Store every span, and count the calls. With `names_routes`, span names supply routes."""
+        """Store every span, and count the calls.
+
+        If `names_routes` is set, a server span without a route gets the route from its name.
+        """
         groups, invalid, corrected = self._grouped(self._encodings)
         self._batch.lose(self._emitter, "spans", "invalid", invalid)
         self._batch.lose(self._emitter, "spans", "clock", corrected)
@@ -132,7 +135,10 @@ class _EmitterSpans:
         return group_spans(encodings, plausible.start, now_us, plausible.stop, self._unjoined)
 
     def _split_by_name(self, traits: CallTraits, group: SpanGroup) -> None:
-        """Add server spans in one group for each route in a name such as `GET /orders/{id}`."""
+        """Split a group of server spans by route, and add each of the resulting groups.
+
+        The route is taken from the span's name: `GET /orders/{id}` has the route `/orders/{id}`.
+        """
         _, names, encodings, _, _ = group
         by_route: dict[str, list[bytes]] = {}
         for name, each in zip(names, encodings, strict=True):

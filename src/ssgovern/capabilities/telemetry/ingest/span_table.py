@@ -1,6 +1,7 @@
-"""Holds the spans of one request in groups, with their numbers packed into bytes.
+"""Holds the spans of one request, in groups, until they are stored.
 
-Storing the spans then needs no Python object for each number.
+The spans' numeric fields are packed into bytes, so that storing the spans does not have to create a
+Python object for each number.
 """
 
 from __future__ import annotations

@@ -35,9 +35,13 @@ _FORMAT = b"ssgtrac2"
 class TraceFilter:
     """Tells whether a file may hold a trace, and in which stretches of its rows.
 
-    The filter has two pairs of bitmaps. The first pair answers for the whole file, with one bit at
-    each position. The second pair has, at each position, one bit for each stretch. A trace's two
-    positions in a pair are its id modulo two coprime numbers.
+    The filter consists of two Bloom filters, each made of two bitmaps. A trace id selects one
+    position in each bitmap: the id modulo that bitmap's number of positions. The two bitmaps of a
+    Bloom filter have coprime numbers of positions.
+
+    The first Bloom filter has one bit at each position, and tells whether the file may hold the
+    trace. The second has one bit for each stretch at each position, and tells which stretches may
+    hold the trace.
     """
 
     def __init__(self, rows: int, bitmaps: bytes) -> None:
@@ -104,7 +108,8 @@ class TraceFilter:
     def _bits(self, bitmap: int, id_: int) -> int:
         """Return the bits that one bitmap holds for a trace id, as an integer.
 
-        If the bitmap has a bit for each stretch of rows, the first stretch is the highest bit.
+        Bitmaps 0 and 1 yield a single bit. Bitmaps 2 and 3 yield one bit for each stretch of rows,
+        and the highest of these bits stands for the first stretch.
         """
         positions, width = self._layout[bitmap]
         first = bitmap * 8 * len(self._bitmaps) // _BITMAPS + id_ % positions * width
