@@ -162,7 +162,7 @@ def with_entries(*, built_in: bool = False) -> tuple[str, ...]:
 
 
 def with_piece(piece: str) -> Iterable[tuple[Capability, Any]]:
-    """Yield (capability, loaded component) for each capability that defines the field `piece`."""
+    """Yield each capability that has the component named `piece`, with that component loaded."""
     for capability in capabilities().values():
         if named := getattr(capability, piece):
             yield capability, capability.load(named)

@@ -1,8 +1,10 @@
 """An SDK client inside a node, through which the node reaches its whole cluster.
 
 It connects to the node's own native port and then follows the shard map like any client, with
-failover and safe retries. Independent of HTTP. Invariants: it opens on first use; every request has
-a deadline; a request to several nodes returns a response or an error for each.
+failover and safe retries. It does not depend on HTTP.
+
+Invariants: the client is opened on first use. Every request has a deadline. A request to several
+nodes returns a response or an error for each node.
 """
 
 from __future__ import annotations

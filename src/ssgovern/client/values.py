@@ -184,4 +184,4 @@ class ClusterStatus:
     lost_after_ms: int = 0
     """When a node is down for this long, its shards are copied elsewhere."""
     awaited: tuple[ClusterNode, ...] = ()
-    """The candidates of a cluster that is not founded yet, and whether each is up."""
+    """Until the cluster is founded, this lists its candidates, each with whether it is up."""

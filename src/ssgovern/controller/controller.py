@@ -4,8 +4,9 @@ Pure: time is an argument. `decide` and `decide_pass` leave `ClusterState` uncha
 are appended to the metadata log, and every candidate, including this one, replays them once
 committed. Each decision must be replayed before the next is made.
 
-Standbys hold only the `ClusterState`. The elected candidate creates a `Controller` after replaying
-every entry committed before its term. Consensus and shard contents are handled elsewhere.
+Candidates that are not the controller hold only the `ClusterState`. The elected candidate creates a
+`Controller` after replaying every entry committed before its term. Consensus and shard contents are
+handled elsewhere.
 """
 
 from __future__ import annotations
@@ -152,7 +153,10 @@ class Controller:
         now_ms: float,
         positions: Mapping[ShardId, LogPosition] | None = None,
     ) -> None:
-        """Record a heartbeat and the log tails that changed since the previous one.
+        """Record a node's heartbeat.
+
+        `positions` says where the node's shard logs end, for the logs that have changed since its
+        previous heartbeat.
 
         Raises FencedError if the session was fenced: the node must register again.
         """
@@ -206,13 +210,14 @@ class Controller:
     def decide_pass(self, now_ms: float) -> Decision:
         """Decide the fencing, promotions and moves that are due.
 
-        Call again once the records are replayed. `Decision.sentence` is empty if there is nothing
-        to log. Cheap when nothing changed.
+        Call this method again once the decision's records have been replayed. `Decision.sentence`
+        is empty if there is nothing to log. The call is cheap if nothing has changed.
         """
         draft = Draft(self.state)
-        # Mark nodes as lost before fencing any. The time after which a node counts as lost is
-        # measured from the replay of its fencing record. A node that is fenced in this pass still
-        # has an older start time, so in the opposite order it could be marked as lost immediately.
+        # Mark nodes as lost before fencing any. A node is lost once it has been fenced for long
+        # enough, and that timer starts when its fencing record is replayed. For a node fenced in
+        # this pass, the timer has not been restarted yet. In the opposite order, such a node could
+        # therefore be marked as lost immediately.
         mark_lost_nodes(draft, self.soft, now_ms)
         fence_silent_nodes(draft, self.soft, self.rules, now_ms)
         remove_exited_replicas(draft, self.soft, self.rules)
@@ -229,8 +234,9 @@ class Controller:
             add_progress(draft, self.soft, self.rules, now_ms)
             add_moves(draft, self.soft, self.rules, now_ms)
             remove_emptied_nodes(draft)
-        # If this pass produced records, appending them to the log may still fail. So forget that
-        # this state was planned for, which makes the next pass plan again.
+        # A pass skips planning if the state is the one that it last planned for. Do not remember
+        # this state if the pass produced records: appending them to the log may fail, and the next
+        # pass must then plan again.
         self._planned_for = None if draft.records else key
         return self._with_alarm(draft.decision(), draft.state)
 

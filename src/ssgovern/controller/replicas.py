@@ -172,9 +172,9 @@ def decide_transfer(state: ClusterState, shard: ShardId, to: NodeId) -> Decision
 def decide_unclean(state: ClusterState, rules: Rules, shard: ShardId, node: NodeId) -> Decision:
     """Promote an out-of-sync holder on an operator's order, as a last resort.
 
-    Acknowledged writes that the holder's log lacks are lost, even if a node that has those writes
-    comes back later. Raises InvalidArgumentError if no loss is necessary, or if the node is not a
-    live holder.
+    Acknowledged writes that are missing from the promoted node's log are lost, even if a node that
+    has them comes back later. Raises InvalidArgumentError if the shard can have a primary without
+    such a loss, or if `node` is not a live node that holds the shard.
     """
     row = _existing(state, shard)
     if row.primary == node:

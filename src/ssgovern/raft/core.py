@@ -75,7 +75,7 @@ class Ready(NamedTuple):
     """A snapshot from the leader. It replaces the log on disk, and then the application's state."""
     hard_state: HardState | None
     entries: tuple[RaftEntry, ...]
-    """Entries to append after truncating the log on disk from `entries[0].index` on."""
+    """Entries to append. Any entries on disk at or after `entries[0].index` are deleted first."""
     messages: tuple[Message, ...]
     """Messages to send once the fields above are synced."""
     last: tuple[int, int]
@@ -334,9 +334,9 @@ class Raft:
                 assert_never(message)
 
     def _adopt_term(self, message: Message) -> bool:
-        """Adopt a message's higher term, unless it is only proposed by a pre-vote.
+        """Move to the higher term of a message. Return False if the message must be ignored.
 
-        Returns False if the message must be ignored instead.
+        A pre-vote only proposes a term, so its term is not adopted.
         """
         match message:
             case PreVote():

@@ -1,7 +1,8 @@
 """A ring buffer of recent instance changes, for operators.
 
-Pure, and bounded by count and by bytes. It stores only references to the instance before and after:
-most events are never read, so the difference is computed on reading.
+Pure, and bounded by count and by bytes. An event only refers to the instance as it was before the
+change and as it was after. The difference between the two is computed when the event is read,
+because most events are never read.
 
 Invariants: events are numbered from 1 without gaps, in the order this node applied them; the buffer
 holds `first` to `last`.

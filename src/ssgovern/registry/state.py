@@ -88,7 +88,10 @@ class ShardState(Topics[Service]):
         self.events: RecentEvents | None = None
         """Optional buffer that records changes for operators."""
         self._rules = 0
-        """Which version of the logic applies the current entry, as recorded in that entry."""
+        """The version of the state machine's logic with which the current entry must be applied.
+
+        Each entry records this version.
+        """
 
     def __repr__(self) -> str:
         return (
@@ -587,9 +590,9 @@ class ShardState(Topics[Service]):
     def catch_up(self, key: ServiceKey, known: LogPosition) -> CatchUp:
         """Return the update for a subscriber whose copy of a topic is at position `known`.
 
-        A position is trusted only if it is part of this log. If the position's epoch ended at an
-        earlier revision in this log, the subscriber has seen entries that this log never committed
-        (as in Kafka's KIP-320). Such a subscriber gets a snapshot.
+        The subscriber's position is trusted only if it is part of this log. Suppose that this log
+        left the position's epoch before it reached the position's revision. Then the subscriber has
+        seen entries that this log never committed (as in Kafka's KIP-320), and it gets a snapshot.
         """
         topics = self.topics_like(key)
         if topics is None:
@@ -665,7 +668,7 @@ class ShardState(Topics[Service]):
 def _with_checks(
     entry: StoredInstance, old: StoredInstance | None, revision: int, time_ms: int
 ) -> StoredInstance:
-    """Return a new registration with its health check definitions stored apart from its document.
+    """Return the registration with its health check definitions moved out of the encoded instance.
 
     The results of the checks are carried over from `old`, the registration that it replaces.
     """

@@ -90,7 +90,7 @@ def encode_short_batch(node_epoch: int, runs: bytes, held: bytes) -> bytes:
 
 
 class PeerBatch(NamedTuple):
-    """A decoded batch. `node_epoch` is the sender's node session."""
+    """A decoded batch. `node_epoch` is the number of the sender's session with the controller."""
 
     node_epoch: int
     messages: list[Message]

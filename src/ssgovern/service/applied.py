@@ -458,9 +458,9 @@ class AppliedPositions:
         audience = self._audience(key)
         silent = [each for each in audience if each.applied is None]
         laggards = self._lacking(wait, now_s)
-        # Count only the subscribers that rejected the awaited revision or a later one. A subscriber
-        # may still report that it rejected an earlier version, because the version that corrects it
-        # may have been published to only some subscribers.
+        # Count only the subscribers that rejected the awaited revision or a later one. A rejection
+        # of an earlier version does not concern this wait. A subscriber can still report one if the
+        # corrected version was published only to other subscribers.
         awaited = max(1, (wait.target or wait.position).revision)
         rejected = [
             each for each in audience if self._usage(each, key).rejected_revision >= awaited

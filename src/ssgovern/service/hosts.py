@@ -1,8 +1,8 @@
 """Rejects new instances whose host cannot be connected to, such as 0.0.0.0.
 
-Older versions accepted any host, and some services work despite such a host. An instance that
-already exists therefore only causes a warning, even when its client registers it again after a
-failover or a reconnect. Invariant: only new registrations are rejected.
+Older versions accepted any host, and some services work despite such a host. So an instance that
+already exists is not rejected, and only causes a warning. That also holds when its client registers
+it again after a failover or a reconnect. Invariant: only new registrations are rejected.
 """
 
 from __future__ import annotations
@@ -84,8 +84,8 @@ def _host_of(entry: StoredInstance) -> str:
 def _is_restored(record: InstanceToRegister) -> bool:
     """Whether a client is registering an instance again because the node has lost it.
 
-    Only in that case does a client session make its registration conditional on the instance not
-    existing (`condition.none`).
+    Such a registration carries the condition that the instance does not exist (`condition.none`).
+    Client sessions set that condition in no other case.
     """
     condition = record.condition
     return (

@@ -5,8 +5,9 @@ would stay for ever. The instance is kept for its `remove_after_ms` or, if that 
 retention time configured on the node. An instance that is unhealthy only because of a check is
 removed only if it sets `remove_after_ms`.
 
-Invariants: removal is conditional on the revision, so an instance that came back stays; only a
-shard's primary removes its instances; one call checks and removes a bounded number of instances.
+Invariants: a removal takes effect only if the instance's revision has not changed, so an instance
+that came back in the meantime stays. Only a shard's primary removes the shard's instances. One call
+checks and removes a bounded number of instances.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import model_pb2, native_pb2
 
 _PASS_GAP_MS_MIN = 500
-"""The shortest pause between two passes, however close together the deadlines are."""
+"""The shortest pause between two scans for instances to remove, even if one is due sooner."""
 
 
 class RetentionRule(NamedTuple):
@@ -69,9 +70,10 @@ class LostInstances:
         return now_ms >= self._due_ms
 
     def remove(self, states: Sequence[ShardState], now_ms: int) -> int:
-        """Propose removing instances past their retention time; return their number.
+        """Propose the removal of instances whose retention time is over; return how many.
 
-        Continues the pass over all shards where the last call stopped, or begins a new one.
+        One pass over all shards can take several calls. Each call continues where the previous one
+        stopped, or begins a new pass.
         """
         if self._scan is None:
             self._scan = (entry for state in states for entry in _unhealthy(state))

@@ -20,7 +20,10 @@ from ssgovern.wire.pb import log_pb2
 
 
 class PendingEnds:
-    """Queues session ends by shard, and queues a proposed one again if the log rejects it."""
+    """The ends of sessions that have yet to be written to each shard's log.
+
+    If the log rejects an end that was proposed, that end is queued again.
+    """
 
     def __init__(self) -> None:
         self.by_shard: dict[ShardId, dict[SessionId, log_pb2.SessionEnd]] = {}

@@ -1,7 +1,8 @@
 """Lists a node's sessions in pages, for operators.
 
-Pages are ordered by id. The order is cached, because sorting 100,000 ids per page would stall the
-event loop. So a very new session may be missing from a listing, but none is listed twice.
+Sessions are listed in the order of their ids. The sorted ids are cached, because sorting 100,000
+ids for every page would stall the event loop. As a result, a very new session may be missing from a
+listing, but no session is listed twice.
 """
 
 from __future__ import annotations

@@ -1,8 +1,10 @@
 """Serves consistent snapshots of shards for backups, one chunk at a time.
 
-The snapshot is captured when its first chunk is requested (cheaply: only references are copied) and
-encoded as it is read, while the shard keeps changing. Invariants: a snapshot holds only committed
-state; each reader has at most one open snapshot; the number of open snapshots is limited.
+A snapshot is captured when its first chunk is requested. That is cheap, because only references are
+copied. The chunks are encoded as they are read, while the shard keeps changing.
+
+Invariants: a snapshot holds only committed state. Each reader has at most one open snapshot, and
+the total number of open snapshots is limited.
 """
 
 from __future__ import annotations

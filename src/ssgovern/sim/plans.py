@@ -25,7 +25,7 @@ class ClientPlan:
 
 
 def lease_keepers(seed: int, where: str = "a node") -> tuple[ClientPlan, ...]:
-    """Return a plan for a client that keeps leases alive, for some seeds; otherwise no plan.
+    """Return the plan of a client that keeps leases alive. Some seeds get no such client.
 
     The choice uses a separate random stream, so that the seed's other draws are unaffected.
     """

@@ -175,9 +175,9 @@ class SegmentReader:
     def _find_proof(self) -> WalRecord | None:
         """Search past the damage for a record that proves that the damaged bytes were durable.
 
-        Each record stores the LSN up to which the log was synced when the record was written. In a
-        proof, that LSN lies after the damage, but not after the record itself. A regular expression
-        quickly finds bytes that could encode a number in that range.
+        Each record stores the LSN up to which the log had been synced when the record was written.
+        A record is a proof if that LSN lies between the damage and the record itself. A regular
+        expression quickly finds bytes that could encode an LSN in that range.
 
         Crafted bodies could cause many false matches, so the search checksums only a limited number
         of bytes. If it reaches that limit, it raises CorruptionError, because it is then unknown

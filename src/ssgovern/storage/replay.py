@@ -84,9 +84,10 @@ class ShardReplay:
                 return
             self._truncate(revision - 1)
         elif revision != end + 1:
-            # This gap has two possible causes. Either entries were lost, or a crash interrupted
-            # `Wal.write_again`, in which case a complete copy of the entries follows.
-            # `_has_snapshot` tells the two apart later.
+            # The revisions have a gap, which has two possible causes. Either entries were lost, or
+            # a crash interrupted `Wal.write_again` while it was copying old entries to the end of
+            # the WAL. In the second case, a complete copy of the entries follows. `_has_snapshot`
+            # tells the two cases apart later.
             self._restart(revision - 1, None)
         if epoch < self.tail.epoch:
             raise self._corruption(f"entry {record.position!r} follows {self.tail!r}")
@@ -152,7 +153,8 @@ class ShardReplay:
     def _has_snapshot(self) -> bool:
         """Whether the replayed log agrees with the snapshot, so that its later entries are valid.
 
-        False means that the snapshot is ahead of this log or conflicts with it, and replaces it.
+        The result is False if the snapshot is ahead of the log or conflicts with it. The snapshot
+        then replaces the log.
         """
         snapshot, tail = self.snapshot, self.tail
         if snapshot.revision > tail.revision:

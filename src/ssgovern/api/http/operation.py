@@ -95,9 +95,9 @@ class Operation:
     tagged: bool = False
     """Whether responses have an ETag. If so, a GET also honours If-None-Match."""
     anywhere: bool = False
-    """Whether the required right on any one service is enough to use the operation.
+    """Whether a caller may use the operation even if it has the right for only some services.
 
-    The results then include only the services in `ApiRequest.reach`.
+    The results then include only those services (`ApiRequest.reach`).
     """
     raw: bool = False
     """Whether the `raw` query parameter makes the operation return raw content, not JSON."""

@@ -189,8 +189,8 @@ class NativeRequest(Generic[R]):
     ) -> None:
         """Call `function(*args)` and pass the result to `then`, which replies or proposes.
 
-        An error from either becomes the reply. With `long`, the function runs off the event loop
-        and must not touch the node's state.
+        If `function` or `then` raises an error, that error is sent as the reply. If `long` is true,
+        `function` runs outside the event loop, and so must not touch the node's state.
         """
         if not long:
             then(function(*args))
@@ -227,7 +227,10 @@ class NativeRequest(Generic[R]):
         connection.flush()
 
     def try_admit(self) -> bool:
-        """Whether an expensive query may run now. If not, its handler is called again later."""
+        """Return whether an expensive query may run now.
+
+        If it may not, the request is put aside, and its handler is called again later.
+        """
         return self._connection.try_admit(_CAPABILITY, self._request_id, self._body)
 
     def note(

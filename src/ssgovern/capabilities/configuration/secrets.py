@@ -71,14 +71,15 @@ class Keys:
 
     @property
     def first(self) -> str:
-        """Id of the key that encrypts; empty if the node has no key."""
+        """The id of the key with which new secrets are encrypted; empty if the node has no key."""
         self._maybe_reload()
         return next(iter(self._keys), "")
 
     def seal(self, item: ServiceKey, version: pb.ConfigVersion, checksum_key_id: str = "") -> None:
         """Encrypt the content of a version. Raises InvalidArgumentError if there is no key.
 
-        The checksum uses the key `checksum_key_id` if this node has it, else the first key.
+        The version also gets a keyed checksum of its content. The checksum is made with the key
+        `checksum_key_id` if this node has that key, and otherwise with the key that encrypts.
         """
         key_id = self.first
         if not key_id:

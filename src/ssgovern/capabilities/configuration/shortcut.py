@@ -1,8 +1,8 @@
 """The fast path for publishing plain text on the native port.
 
-Invariant: responses, audit entries and log entries equal those of the general path in `native`. The
-general path handles all other publishes, and also any plain publish that is rejected before it
-reaches the log.
+Invariant: this path produces the same responses, audit entries and log entries as the general path
+in `native.py`. The general path handles all other publishes. It also takes over a plain publish
+that this path rejects before it reaches the log.
 """
 
 from __future__ import annotations

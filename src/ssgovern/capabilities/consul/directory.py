@@ -1,7 +1,8 @@
 """This node's copy of all services, indexed by Consul node and service ID.
 
-A request to an agent names only a service ID, so every node must be able to find the service by
-that ID. The copy starts with the first request that needs it and stays until the port closes.
+Clients use a node as their Consul agent, and their requests name only a service ID. So every node
+must be able to find any service by that ID. The copy is created by the first request that needs it,
+and is kept until the port closes.
 """
 
 from __future__ import annotations
@@ -43,8 +44,7 @@ class NodeDirectory:
         self._expected: OrderedDict[tuple[str, str], None] = OrderedDict()
         """The (node, service ID) of each new registration that this index does not show yet."""
         self.registered_at = 0
-        """When an instance was last added, removed or given other tags, as a `ChangeClock` number.
-        """
+        """The value of the `ChangeClock` when the set of instances or their tags last changed."""
         self.rendered: dict[object, bytes] = {}
         """A cache of encoded responses. It is cleared whenever an entry changes."""
 
@@ -66,9 +66,10 @@ class NodeDirectory:
     async def before_registering(self, node: str, service_id: str) -> ConsulEntry | None:
         """Return the entry that a registration replaces, or None if the ID is new.
 
-        The answer comes from this node's copy of the services. The first call waits for that copy
-        to load. Later calls wait until the copy includes this node's recent writes, but only if the
-        ID is already in the copy or in `_expected`.
+        The answer comes from this node's copy of the services, and the first call waits for that
+        copy to load. Later calls answer at once if the ID is unknown. If the ID is in the copy, or
+        was recently registered through this node (`_expected`), they first wait until the copy
+        includes this node's recent writes.
         """
         name = node, service_id
         if self._followed is None or name in self._expected or self.registered(*name):
@@ -116,7 +117,7 @@ class NodeDirectory:
         return next((each for each in self.named(node, service_id) if each.is_of_consul), None)
 
     def with_check(self, node: str, check_id: str) -> ConsulEntry | None:
-        """Return the entry of a node that has this check."""
+        """Return the entry on the Consul node `node` that has the check `check_id`, or None."""
 
         def has_it(entry: ConsulEntry) -> bool:
             is_run = any(each.id == check_id for each in entry.instance.checks)

@@ -1,8 +1,8 @@
 """Consul sessions, stored as instances with a lease in the group `consul-sessions`.
 
-Sessions therefore expire and fail over like any other lease. Invariants: an id is random and
-registered once, so a session that has ended never returns; only the primary of a session's shard
-can confirm that the session has ended.
+Sessions therefore expire and fail over like any other lease. Invariants: a session's id is random
+and is registered only once, so a session that has ended never returns. Only the primary of a
+session's shard can confirm that the session has ended.
 """
 
 from __future__ import annotations

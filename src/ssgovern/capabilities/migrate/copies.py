@@ -1,8 +1,9 @@
 """Originals, and the copies that a bridge makes of them in another registry. Pure.
 
-Invariant: a copy's id differs from its original's. When an instance moves to the other registry,
-its new registration is therefore separate from the copy there. The new registration does not
-replace the copy, become a second owner of it, or inherit its operator overrides.
+Invariant: a copy's id differs from its original's. This matters when a program migrates and
+registers directly with the registry that holds its copy. Because the ids differ, the new
+registration does not replace the copy, become a second owner of it, or inherit its operator
+overrides.
 """
 
 from __future__ import annotations

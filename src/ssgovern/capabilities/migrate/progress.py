@@ -56,7 +56,7 @@ class BridgeProgress:
             click.echo(self._stamped(text), err=True)
 
     def problem(self, subject: object, text: str) -> None:
-        """Print a problem, unless the subject already has one."""
+        """Print a problem, unless an earlier problem with the same `subject` is still on record."""
         if subject not in self._problems:
             if len(self._problems) >= _PROBLEMS_MAX:
                 del self._problems[next(iter(self._problems))]

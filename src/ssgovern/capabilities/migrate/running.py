@@ -35,7 +35,10 @@ from ssgovern.runtime.tasks import TaskGroup
 
 _RENEWAL_S_MAX = 15.0
 _ITEM_INTERVALS = 3
-"""Configuration is read only every this many intervals, because a read fetches all its content."""
+"""The bridge reads configuration items only once in this many intervals.
+
+Such a read is expensive, because it fetches the content of every item.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +62,10 @@ class BridgeOptions:
 
 @dataclass(frozen=True, slots=True)
 class OldEnd:
-    """The connection to the old registry, and the origin that marks copies made from it."""
+    """The connection to the old registry, and the name by which copies refer to that registry.
+
+    That name is `origin`. Every copy of one of the old registry's instances is marked with it.
+    """
 
     http: OldRegistryHttp
     origin: str

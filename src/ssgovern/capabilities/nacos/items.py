@@ -1,9 +1,10 @@
 """Reads and publishes items of the configuration centre on behalf of Nacos clients.
 
 The gateway acts with a node's rights, so this module must authorize and audit callers itself.
-Invariants: every read or change for a caller checks its right; a version names the caller as its
-author and every change is audited; secret content crosses the network encrypted, and neither it nor
-its MD5 reaches a caller without `config-read-secret`.
+
+Invariants: the caller's right is checked for every read and change. A new version names the caller
+as its author, and every change is audited. Secret content is encrypted when it crosses the network.
+A caller without `config-read-secret` gets neither secret content nor its MD5.
 """
 
 from __future__ import annotations
@@ -142,8 +143,9 @@ class NacosItems:
         if wanted.if_md5:
             request.if_version = before.version
             if latest.present:
-                # For a beta release, compare `casMd5` with the newest version, even one on trial.
-                # Otherwise compare it with the present version.
+                # `casMd5` is the hash of the content that the client expects to replace. For a beta
+                # release, compare it with the newest version, even one on trial. For other
+                # releases, compare it with the version that is published to all clients.
                 number = before.version if wanted.addresses else latest.present
                 await self._compare(caller, key, number, wanted.if_md5)
         version = request.version

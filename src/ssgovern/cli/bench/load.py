@@ -317,8 +317,8 @@ async def drive(
 ) -> tuple[LoadRun, float]:
     """Run one session per workload; return the counters and the elapsed seconds.
 
-    `check` receives the number of acknowledged registrations before the sessions end and their
-    instances are removed. Raises SsGovernError.
+    `check` is called with the number of acknowledged registrations. It runs before the sessions
+    end, so their instances are still registered. Raises SsGovernError.
     """
     run = LoadRun(requests_max)
     routes = PrimaryRoutes(addresses, tls, token)

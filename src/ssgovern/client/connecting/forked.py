@@ -1,10 +1,11 @@
 """Connections that a forked child must not keep open.
 
 A child inherits every descriptor, and a connection closes only when all copies of its descriptor
-are closed. So a killed parent would still look connected. In the child, each descriptor is
-redirected to the null device instead of being closed. That leaves the parent's selector and TLS
-state intact, sends nothing, and keeps the descriptor's number from being reused while Python
-objects still refer to it.
+are closed. So if the parent were killed, the child's copies would make it still look connected.
+
+The child therefore redirects each of these descriptors to the null device. It does not simply close
+them. Redirecting leaves the parent's selector and TLS state intact, and sends nothing. It also
+keeps the descriptor's number from being reused while Python objects still refer to it.
 """
 
 from __future__ import annotations

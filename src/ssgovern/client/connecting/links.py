@@ -4,9 +4,11 @@ Handles dialling, hellos, heartbeats and backoff. The owner decides which connec
 prepares them for use. All connections share one session.
 
 Invariants: while no connection is open, all known addresses, including the caller's, are tried in
-turn; there is always a pause between two rounds; at most one task dials a node. If a hello goes
-unanswered, the `resumed` flag in the response to the next hello is not trusted, because the first
-hello may have created a new, empty session.
+turn; there is always a pause between two rounds; at most one task dials a node.
+
+A hello that goes unanswered may still have created a new, empty session on the node. The response
+to the next hello would then say `resumed`, although the old session is gone. So that flag is not
+trusted after an unanswered hello.
 """
 
 from __future__ import annotations
@@ -54,7 +56,10 @@ STABLE_AFTER_S = 3.0
 REDIAL_FIRST_S = 0.1
 REDIAL_MOST_S = 3.0
 LED_SPREAD_S = 0.5
-"""Maximum jitter before dialling a node that became primary of this client's shards."""
+"""The longest random delay before dialling a node that has just become a primary.
+
+The delay applies to a node that now leads a shard which this client uses.
+"""
 IDLE_CLOSE_S = 30.0
 """An unused connection is closed after this long."""
 
@@ -112,7 +117,7 @@ class NodeLink:
         self.unsure = False
         """Whether the node may have lost this client's registrations.
 
-        That is possible if a hello may have opened a new session instead of resuming the old one.
+        It may have, unless the client is sure that its hello resumed the old session.
         """
         self.follows = False
         """Whether the node pushes changes of the shard map."""
@@ -183,7 +188,7 @@ class LinkOwner(Protocol):
         """Return the node expected at an address, or 0 if it is unknown."""
 
     def feeder_for(self, node_id: NodeId) -> Feeder:
-        """Create the `Feeder`, which manages the subscriptions at one node, for a new node."""
+        """Create the `Feeder` for a new node. A feeder manages the subscriptions at its node."""
 
     def on_hello(self, link: NodeLink, address: Address, hello: native_pb2.HelloResponse) -> None:
         """Handle a hello response. Raises if the node must not be used."""
@@ -289,7 +294,10 @@ class NodeLinks:
         return [channel for channel in found if channel is not None and channel.is_open]
 
     def leave(self) -> None:
-        """Stop dialling and sending heartbeats. After a goodbye, they would revive the session."""
+        """Stop dialling and sending heartbeats.
+
+        Once the client has said goodbye, a new connection or a heartbeat would revive its session.
+        """
         self._closing.set()
 
     def close(self, error: SsGovernError) -> None:
@@ -485,9 +493,9 @@ class NodeLinks:
         if expected is not None and expected.node_id != node_id:
             if expected.open is None and expected.address == address:
                 # A different node answered, so this address may lead to several nodes, as a load
-                # balancer's does. Stop using the address for the expected node: whenever a hello
-                # reaches another node, it replaces this client's existing connection to that other
-                # node.
+                # balancer's does. Stop using it for the expected node. Each further try could reach
+                # another node, and the hello would then replace the connection that this client
+                # already has to that node.
                 expected.address = None
             raise UnavailableError(
                 f"expected node {expected.node_id} at {address}, but node {node_id} answered"

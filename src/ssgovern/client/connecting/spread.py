@@ -20,9 +20,9 @@ from ssgovern.client.connecting.shard_map import NOBODY, ClientMap
 from ssgovern.model import NodeId, ShardId
 
 _RANK_WEIGHT = 2.0
-"""The weight of a node's rank in its score.
+"""How much a node's rank counts when the client chooses the nodes to read shards from.
 
-The highest rank adds this much to the score, whereas each shard that the node can serve adds 1.
+A node scores 1 for each shard that it can serve, plus up to this much for its rank.
 """
 
 

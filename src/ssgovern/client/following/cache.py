@@ -95,7 +95,8 @@ class Cache:
         A marker records that all topics with a given prefix are cached.
         """
         self._of_services: dict[str, None] = {}
-        """The markers in `_whole` whose prefix covers services, as opposed to other topics."""
+        """The markers in `_whole` that are for prefixes of services, rather than of other topics.
+        """
         self._lacks_any = False
         """Whether a list was skipped because the cache is full."""
         self._wakeup = asyncio.Event()

@@ -61,7 +61,7 @@ class FeedOwner(Protocol):
 
     @property
     def is_single(self) -> bool:
-        """Whether there is only one node, so that requests need no shard mask."""
+        """Whether there is only one node. Requests then need not say which shards they are for."""
 
 
 class _PendingSubscription(NamedTuple):
@@ -153,9 +153,10 @@ class Feeder:
         self._dirty = dict.fromkeys(self._feeds)
 
     async def run(self, channel: Channel) -> None:
-        """Reconcile the node's subscriptions with the wanted feeds, on one connection.
+        """Keep the node's subscriptions in step with the feeds that the client wants.
 
-        Ends only by cancellation or by raising the error that makes the connection useless.
+        This method serves one connection. It runs until it is cancelled, or until it raises an
+        error that makes the connection unusable.
         """
         refusals = Backoff(self._runtime.rng, first_s=0.1, most_s=5.0)
         probes = Backoff(self._runtime.rng, first_s=PROBE_FIRST_S, most_s=PROBE_MOST_S)

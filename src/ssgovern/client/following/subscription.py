@@ -1,9 +1,10 @@
 """The caller's handle on subscribed lists: read them, wait for changes, choose an instance.
 
-Backed by a watch, and independent of connections. Invariants: `instances` is always the last good
-list, even before a node responds, during an outage and after `close`; iteration yields the changes
-from the initial list to the current one, merged if the caller is slow; the queue of changes is
-bounded.
+A subscription gets its data from a `Watch`, and knows nothing about connections.
+
+Invariants: `instances` is always the last good list, even before a node responds, during an outage
+and after `close`. Iterating yields the changes that lead from the initial list to the current one.
+The queue of these changes is bounded: they are merged if the caller is slow.
 """
 
 from __future__ import annotations

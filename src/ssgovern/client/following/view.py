@@ -1,9 +1,11 @@
 """A client's view of one service: its last good list and that list's log position.
 
-Pure: applies pushes and returns the changes that the caller sees. Invariants: only a node's message
-changes the list, so an outage never empties it; the position never decreases unless the client
-switches clusters; a delta is applied only if it follows the current position, and any other newer
-delta is a gap that requires a snapshot.
+The view is pure: it applies pushes, and returns the changes that the caller sees.
+
+Invariants: only a node's message changes the list, so an outage never empties it. The position
+never decreases unless the client switches clusters. A delta is applied only if it continues from
+the current position. If a newer delta does not, a change is missing (a gap), and the view needs a
+snapshot.
 
 Several nodes, some lagging, may push the same service. All these nodes have copies of one log, so
 their positions can be compared as (epoch, revision). A newer epoch wins even with a lower revision,
@@ -42,7 +44,7 @@ class CompanionRevisions(NamedTuple):
     revision: int
     """The revision of the list."""
     needed: Mapping[str, int]
-    """For each companion's name, the revision that the client's copy of it must have reached."""
+    """The lowest revision that the client needs of each companion topic, by the topic's name."""
 
 
 class ServiceView:
@@ -62,12 +64,13 @@ class ServiceView:
     def __init__(self, key: ServiceKey) -> None:
         self.key = key
         self.position = ORIGIN
-        """The position of the list; ORIGIN if it belongs to no known log."""
+        """The list's position in its shard's log, or ORIGIN if it is not known which log that is.
+        """
         self.loaded = False
         self.users: tuple[Callable[[str], Usage | None], ...] = ()
-        """For each reader that may reject a version, a callback that says which version it uses.
+        """One callback for each reader that can reject a version of the topic.
 
-        Each callback receives the topic's name. See `usage`.
+        Given the topic's name, the callback returns the version that its reader uses. See `usage`.
         """
         self.companions: CompanionRevisions | None = None
         self._by_id: dict[str, Instance] = {}
@@ -109,8 +112,8 @@ class ServiceView:
     def usage(self) -> Usage | None:
         """Return the version that the readers use, for reporting to the node.
 
-        A rejection by any reader takes precedence. Return None if a reader has not yet accepted or
-        rejected the latest version.
+        If any reader has rejected the latest version, that rejection is reported. The result is
+        None while some reader has neither accepted nor rejected it.
         """
         worst = UNVERSIONED
         for user in self.users:
@@ -145,8 +148,9 @@ class ServiceView:
     def on_snapshot(self, position: LogPosition, instances: Iterable[Instance]) -> Change | None:
         """Replace the list and return the difference. An older snapshot is ignored."""
         if self.loaded and position < self.position:
-            # The node lags, so keep our list. Stop waiting for a snapshot: if a change is still
-            # missing, a later delta will reveal the gap again.
+            # The snapshot is older than our list because the node lags, so keep our list. Also stop
+            # waiting for a snapshot: if a change is still missing, a later delta will reveal the
+            # gap again.
             self._gap = False
             return None
         fresh = {instance.id: instance for instance in instances}

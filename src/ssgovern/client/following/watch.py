@@ -1,7 +1,8 @@
 """The state of one subscribed service or pattern, and of the feeds that supply it.
 
-All readers of the same target in a client share one watch; `watches` chooses the nodes. Invariant:
-a watch is current while each of its shards has a current feed.
+A feed is a subscription at one node. All readers of the same service or pattern in a client share
+one watch; `watches.py` chooses the nodes for its feeds. Invariant: a watch is current while each of
+its shards has a current feed.
 """
 
 from __future__ import annotations
@@ -55,7 +56,7 @@ class Reader(Protocol):
 
 
 class Watch:
-    """One subscribed target, shared by its readers."""
+    """The client's subscription to one service or pattern, shared by all that read it."""
 
     __slots__ = (
         "coming",
@@ -100,7 +101,7 @@ class Watch:
 
     @property
     def is_fed(self) -> bool:
-        """Whether every shard has a current feed."""
+        """Whether each of the watch's shards has a feed that is delivering updates."""
         fed = dict.fromkeys(self.serving.values())
         return len(self.serving) == len(self.shards) and all(feed.is_current for feed in fed)
 
@@ -193,8 +194,7 @@ class Feed:
         """The services that the node has yet to send, or None while it is unknown which they are.
         """
         self.received: dict[ServiceKey, None] | None = None
-        """The services of a pattern that arrived before the full list of expected ones was known.
-        """
+        """For a pattern: the services received so far, while it is unknown which ones to expect."""
         self.behind: dict[ShardId, tuple[LogPosition, ServiceKey]] = {}
         """The shards in which the node's copy is behind.
 
@@ -229,13 +229,14 @@ class Feed:
     def stop(self) -> None:
         """Mark the feed as unsubscribed.
 
-        The feed then stays stale, even if the node pushes its services for another feed.
+        From then on the feed counts as stale, even if the node still pushes the same services
+        because another feed subscribes to them.
         """
         self.is_current = False
         self.awaited = self.received = None
 
     def narrow(self) -> bool:
-        """Stop waiting for the services of shards that have moved to other feeds.
+        """Stop waiting for services whose shards have been reassigned to other feeds.
 
         Return True if the feed was waiting and now has nothing left to wait for.
         """

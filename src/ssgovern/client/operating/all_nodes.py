@@ -64,7 +64,7 @@ async def ask_node(
     answer: type[M],
     deadline: float,
 ) -> M:
-    """Send a request to one node; retry only if it is the only node."""
+    """Send a request to one node. The request is retried only if the cluster has no other node."""
     if session.map.is_single:
         return await session.call(type_, request, answer, deadline, repeatable=True)
     return await session.ask(node, type_, request, answer, deadline)
@@ -113,8 +113,9 @@ async def ask_primaries(
 ) -> list[T]:
     """Query each primary for its shards; return responses that cover every shard exactly once.
 
-    `route` groups shards by their current primary. The shards of a failed node are routed again
-    after `pause`, which returns False when no time is left; the last error is then raised.
+    `route` groups shards by their current primary. If a node fails, this function calls `pause`,
+    and then routes that node's shards again. `pause` returns False when no time is left; the last
+    error is then raised.
     """
     responses: list[T] = []
     groups = await route(shards)

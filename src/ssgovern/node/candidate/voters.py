@@ -43,8 +43,8 @@ async def change_candidates(
 ) -> str:
     """Add or remove one candidate; return a description of the result.
 
-    `record` records the candidates in the metadata. Raises InvalidArgumentError or NotFoundError if
-    the change is invalid or times out.
+    `record` is a callback that writes a list of candidates to the metadata. Raises
+    InvalidArgumentError or NotFoundError if the change is invalid or times out.
     """
     if isinstance(wanted, AddCandidate):
         return await _add(members, state, wanted.node, record)
@@ -58,9 +58,9 @@ async def _add(
     record: Callable[[tuple[NodeId, ...]], Awaitable[None]],
 ) -> str:
     if node not in state.nodes:
-        # The node may have registered just now: a Raft follower can already list a node whose
-        # registration the controller has yet to apply. To wait for the controller, record the
-        # current candidates again. That changes nothing, but the call returns only after the
+        # The node may have registered just now. A Raft follower can show the node before the
+        # controller has applied its registration, so wait for the controller to catch up. Recording
+        # the current candidates again does that: it changes nothing, but returns only after the
         # decision in progress has been applied.
         await record((*members.candidates, *members.learners))
     known = _known(state, node)

@@ -31,7 +31,11 @@ S = TypeVar("S", bound=Section)
 
 
 class ProcessDirectories(NamedTuple):
-    """The numbers of the additional processes that have a subdirectory in a data directory."""
+    """The processes other than process 0 that have a subdirectory in a data directory.
+
+    `present` holds the numbers of those still in the cluster, and `left` of those that have left
+    it.
+    """
 
     present: tuple[int, ...]
     left: tuple[int, ...]

@@ -1,8 +1,8 @@
 """Validates and normalizes configuration values, whatever their key or source.
 
-A validator raises ValueError for an invalid value. The error has a message only if the key's
-description of allowed values would not explain the mistake. Invariant: free text (a name, a path, a
-secret) is never changed.
+A validator raises ValueError for an invalid value. The error usually has no message, because the
+user is shown which values the key allows. It has a message only if that would not explain the
+mistake. Invariant: free text (a name, a path, a secret) is never changed.
 """
 
 from __future__ import annotations
@@ -129,7 +129,7 @@ def namespace(text: str) -> str:
 
 
 def role_names(text: str) -> str:
-    """Join the names of roles by commas."""
+    """Normalize a comma-separated list of role names by dropping spaces and empty entries."""
     return ",".join(filter(None, map(str.strip, line_or_nothing(bare(text)).split(","))))
 
 

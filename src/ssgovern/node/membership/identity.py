@@ -111,8 +111,8 @@ def known_candidates(
 ) -> dict[str, Any]:
     """Return the values of `Identity.peers` and `Identity.directories`, by field name.
 
-    They describe the candidates among `nodes` other than this node. `named` holds the addresses
-    that the configuration already lists, which `peers` leaves out.
+    Both describe the other candidates in `nodes`. `named` holds the addresses that this node's
+    configuration already lists; these addresses are left out of `peers`.
     """
     others = [node for node in nodes if node.candidate and node.id != me]
     elsewhere = [(node.id, node.address) for node in others if named.get(node.id) != node.address]

@@ -401,7 +401,11 @@ class ClusterNemesis:
                     self._world.network.reset_connections(left.machine.name, right.machine.name)
 
     def _late(self) -> None:
-        """Delay a process's open connections, so that old data arrives after a reconnect."""
+        """Delay the data on a process's open connections.
+
+        If the process reconnects, data from an old connection can then arrive after the new one
+        opens.
+        """
         source = self._rng.choice([*self._nodes, *self._nodes, *self._clients])
         delay_s = self._rng.choice([3.0, 6.0, 12.0])
         for node in self._nodes:

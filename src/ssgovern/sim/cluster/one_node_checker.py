@@ -1,9 +1,10 @@
 """The additional invariants of a node without peers, whose disk holds the only copy.
 
-Recovery must find every committed entry (C3) and no rejected entry (P5). A power cut may lose
-writes only if `durability` is `interval(…)`, and then only the writes of the last interval. The
-node has no controller lease to lose, so reads are never stale (R2) and sessions expire on time (S2,
-S3).
+Recovery must find every committed entry (invariant C3) and no rejected entry (P5). A power cut may
+lose writes only if `durability` is `interval(…)`, and then only the writes of the last interval.
+
+Unlike a cluster node, this node does not depend on a lease from a controller. So its reads must
+never be stale (R2), and its sessions must expire on time (S2, S3).
 """
 
 from __future__ import annotations

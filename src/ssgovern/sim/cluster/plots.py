@@ -163,10 +163,10 @@ def _late_replica(d: Director) -> Steps:
 
 
 def _one_behind(d: Director) -> Steps:
-    """One of two in-sync replicas lags; the other two nodes crash, and one restarts.
+    """One of two in-sync replicas lags. The primary and the other replica then crash.
 
-    The restarted node has left the in-sync set, so the lagging replica is promoted. That replica
-    must have every committed entry.
+    That other replica restarts, but has left the in-sync set by then. So the lagging replica is
+    promoted, and it must have every committed entry.
     """
     yield until(d.is_founded)
     yield 2.0
@@ -423,7 +423,8 @@ def _cut_off_under_idlers(d: Director) -> Steps:
 def _quiet_owner_vanishes(d: Director) -> Steps:
     """A client is cut off just as the primary of its instance is killed.
 
-    The new primary had granted the client slow heartbeats, but must now apply the normal TTL.
+    While it was a replica, the new primary allowed this client to send heartbeats rarely. Now that
+    it is responsible for the instance, it must apply the normal TTL.
     """
     yield from _until_idle(d)
     client = _first(c for c in d.clients_of("idler") if d.is_quiet_at(c, d.copies_for(c)[1]))

@@ -44,7 +44,7 @@ class _DriverAcksBeforeSync(RaftDriver):
 
 
 class _PromiseLostAtRelease(RaftStorage):
-    """Deletes segments without rewriting the term and vote stored in them."""
+    """Deletes WAL segments without first copying the term and vote in them to a newer segment."""
 
     async def _repeat_promise(self) -> None:
         # Only increment the counter, as if the term and vote had been written. The counter is read

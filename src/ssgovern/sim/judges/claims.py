@@ -74,11 +74,12 @@ class Claims:
             )
 
     def floor(self, key: ServiceKey) -> tuple[int, int]:
-        """Return a lower bound on the state that a request starting now may observe.
+        """Return the oldest state that a request starting now is allowed to see.
 
-        The result is `(losses, revision)`. `revision` is the committed revision. `losses` counts
-        the power cuts so far that dropped acknowledged entries, which is permitted if the
-        `durability` setting left them unsynced. The bound holds only until `losses` changes.
+        The result is `(losses, revision)`. `revision` is the committed revision. `losses` is the
+        number of power cuts so far that have dropped acknowledged entries. (Such a loss is allowed
+        if the `durability` setting left the entries unsynced.) After another such loss, the result
+        no longer applies.
         """
         return self.ledger.losses, self.ledger.revision(key)
 
@@ -89,7 +90,10 @@ class Claims:
     def is_deregistered(
         self, key: ServiceKey, name: str, session_id: bytes, floor: tuple[int, int]
     ) -> int:
-        """Check an acknowledged removal; return its revision, or 0 if the log may have lost it."""
+        """Check that an acknowledged removal is in the log, and return its revision.
+
+        The result is 0 if a power cut may have dropped the removal from the log.
+        """
         self._may_register[key, name, session_id] = False
         self.acknowledged += 1
         losses, revision = floor

@@ -37,7 +37,10 @@ class Promises:
         self._last_request[lease.id] = self._world.now, lease.ttl_ms / 1000.0
 
     def promised(self, lease: LeaseGrant, sent: float) -> None:
-        """Record an acknowledged request: the lease must live for its TTL from `sent`."""
+        """Record an acknowledged request for a lease, which was sent at the time `sent`.
+
+        The lease must now live for at least its TTL, counted from that time.
+        """
         until = sent + lease.ttl_ms / 1000.0 / _FAST_CLOCK
         self._until[lease.id] = max(self._until.get(lease.id, 0.0), until)
 
@@ -64,7 +67,10 @@ class Promises:
             )
 
     def may_still_live(self, shard: ShardLedger, session_id: bytes, hold_s: float) -> bool:
-        """Return whether it is too early to demand that an abandoned lease has expired."""
+        """Whether a lease that its holder has stopped using may still be alive.
+
+        If the result is False, the lease should have expired by now.
+        """
         last = self._last_request.get(session_id)
         if last is None:
             return False

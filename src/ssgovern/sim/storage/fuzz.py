@@ -93,7 +93,8 @@ class _SmallChunkRecovery(WalRecovery):
 class _SmallChunkWal(Wal):
     """Reads the log in tiny chunks during recovery, so that records cross chunk boundaries.
 
-    Its low rewrite limit also forces recovery to continue in a new segment.
+    It also sets a low limit on the bytes that recovery rewrites, which forces recovery to continue
+    in a new segment.
     """
 
     recovery = _SmallChunkRecovery
@@ -102,8 +103,8 @@ class _SmallChunkWal(Wal):
 class _Batch(NamedTuple):
     """A batch to append.
 
-    `before` is used to undo the batch. For each shard that the batch changes, it holds the number
-    of changes and the log that the shard had before.
+    `before` is used to undo the batch. For each shard that the batch changes, it holds the shard's
+    state before the batch: its number of changes so far, and its log.
     """
 
     entries: list[LogEntry]
@@ -212,8 +213,9 @@ class CrashRun:
         if self._wal is None:
             # Keep the crash probability low during recovery; otherwise recovery would never finish.
             return 0.1 if self._at_deadly_moment else self._crash_chance
-        # If the previous process was killed at the deadly moment, crash sooner. That exposes any
-        # unsynced data that recovery has wrongly treated as durable.
+        # Each run picks one kind of moment at which crashes are most likely: its "deadly moment".
+        # If the previous process was killed at such a moment, crash this one sooner. That exposes
+        # any unsynced data that recovery has wrongly treated as durable.
         usual = 0.3 if self._shaken else self._crash_chance
         return 0.5 if self._at_deadly_moment else usual
 
@@ -235,8 +237,8 @@ class CrashRun:
         self._log_image.cut_power(rng, self._power_cut)
         self._snapshot_image.cut_power(rng, self._power_cut)
         truth.only_killed = False
-        # Inject bit rot only after a power cut. Otherwise the flipped bit could be lost together
-        # with the unsynced data.
+        # Inject bit rot only after a power cut, when no unsynced data is left. At other times the
+        # flipped bit could be in unsynced data, and a later power cut would erase it.
         rotten = self._must_refuse or truth.bit_rotted_anywhere
         if not rotten and rng.random() < self._bit_rot_chance:
             self._rot_a_bit()
@@ -466,8 +468,8 @@ class CrashRun:
     async def _install(self, wal: Wal) -> None:
         """Install another node's snapshot: write the snapshot, then a record that cuts the log.
 
-        Between these two steps, the shard gets no other writes, and no segment is released because
-        of the snapshot.
+        Between these two steps, the shard gets no other writes. The new snapshot is not used to
+        release WAL segments until both steps are done.
         """
         rng = self._branching
         shard = rng.randrange(self._shards_used)

@@ -66,7 +66,8 @@ class Streams:
     ) -> None:
         """Stream a page's changes until the time limit or until the browser disconnects.
 
-        `asker` identifies the client for its quota. Raises OverloadedError before anything is sent.
+        `asker` identifies the client, because each client may have only a limited number of
+        streams. Raises OverloadedError, before anything is sent, if the limit is reached.
         """
         self._shares.check(asker, "pages of the console are kept live by this node")
         shown = self._shown.pop(token, None)

@@ -1,7 +1,8 @@
 """Endpoints that read the committed instances of a service.
 
-Shards that this node holds are read locally, others from their primary. Work is bounded by the
-page: nothing here scans all of a node's state.
+If this node holds the service's shard, it reads its own copy. Otherwise it asks the shard's
+primary. The work for a request is bounded by the page size: nothing here scans all of a node's
+state.
 """
 
 from __future__ import annotations
@@ -47,10 +48,7 @@ class InstanceList(NamedTuple):
 
     key: ServiceKey
     position: LogPosition
-    """The shard's epoch, paired with the revision of the service's last change.
-
-    That revision is 0 if it is unknown.
-    """
+    """The shard's epoch, and the revision of the service's last change (0 if that is unknown)."""
     encoded: Encoded
 
     @property
@@ -119,7 +117,7 @@ async def _read_from_primary(gateway: Gateway, key: ServiceKey) -> raw_pb2.RawGe
 
 
 async def positions_there(context: ApiContext, key: ServiceKey) -> tuple[LogPosition, LogPosition]:
-    """Ask the primary for the position of the service's last change, and the shard's latest one."""
+    """Ask the primary for two positions: of the service's last change, and of the shard's."""
     found = await _read_from_primary(context.backend.gateway, key)
     epoch = found.epoch
     return LogPosition(epoch, found.service_revision), LogPosition(epoch, found.revision)

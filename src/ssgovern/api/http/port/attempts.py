@@ -63,7 +63,10 @@ class Attempts:
         self._failed.pop(keys[0], None)
 
     def take_back(self, keys: list[_Key]) -> None:
-        """Stop counting an attempt as failed, for example if its password was never checked."""
+        """Undo the counting of an attempt, for example because its password was never checked.
+
+        Every attempt is counted as a failure in advance, before its outcome is known.
+        """
         for key in keys:
             found = self._failed.get(key, _NONE)
             if found.times > 1:

@@ -1,8 +1,8 @@
 """Finishes releases whose publisher has crashed or disconnected.
 
-In the shards that it leads, a node abandons releases that stay undecided for too long, and applies
-the decision to items that are still prepared. A live publisher may write the same entries; the
-first one in the log wins.
+A node does this for the shards that it leads. It abandons releases that stay undecided for too
+long. Once a release is decided, it publishes or discards the versions that the release has
+prepared. A publisher that is still alive may do the same; the first entry to reach the log wins.
 """
 
 from __future__ import annotations
@@ -33,9 +33,10 @@ _logger = logging.getLogger("ssgovern.config")
 
 _SCAN_INTERVAL_S = 1.0
 _SETTLE_AFTER_S = 2.0
-"""How long a node waits before it tries to settle a prepared item in place of the publisher.
+"""How long a node leaves a prepared item to its publisher before settling the item itself.
 
-A live publisher normally settles the item within this time.
+To settle an item is to publish or discard its prepared version. A live publisher normally does that
+within this time.
 """
 
 

@@ -210,7 +210,7 @@ class Publisher(RawClient):
             )
 
     def _check_conflict(self, name: str, condition: int | None) -> None:
-        """Check that a conflict error was justified by a committed version.
+        """Check that a publish which was rejected as a conflict really had an outdated condition.
 
         Together with `_check_published`, this makes conditional publishes linearizable.
         """

@@ -1,8 +1,8 @@
 """A Consul agent as one side of a bridge.
 
 Names and fields are translated in the same way as by ss-govern's own Consul-compatible port. Copies
-are registered as services of the agent. Each copy has a TTL check that acts as its lease. While the
-original must receive no traffic, the copy also has a second check that is always critical.
+are registered as services of the agent. Each copy has a TTL check that acts as its lease. If the
+original instance must not receive traffic, its copy gets a second check, which is always critical.
 """
 
 from __future__ import annotations
@@ -152,7 +152,10 @@ def read_consul(service: str, entries: object, own_node: str) -> list[SideInstan
 
 
 def read_consul_keys(entries: object, group: str) -> dict[str, OldItem]:
-    """Return the items by their keys in Consul, leaving out folders and currently locked keys."""
+    """Convert Consul's key-value entries into configuration items, indexed by Consul key.
+
+    Folders and keys that are currently locked are left out.
+    """
     found = {}
     for entry in objects_in(entries, "keys"):
         key = text_in(entry.get("Key"))

@@ -1,9 +1,9 @@
 """ss-govern as one side of a bridge.
 
-The copied instances are owned by leases. The client's session does not own them, because it ends
-when the bridge stops. A lease's secret is derived from the origin and the service, so a restarted
-or second bridge owns the same copies. A guessable secret is safe here, because nodes also check the
-caller's right to the service.
+The copied instances are owned by leases rather than by the client's session, because the session
+ends when the bridge stops. A lease's secret is derived from the names of the source registry and
+the service. A restarted bridge, or a second one, therefore owns the same copies. Such a secret can
+be guessed, but that is safe, because nodes also check the caller's right to the service.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ class OurSide:
         """
 
     async def read(self, wanted: NameFilter) -> list[SideInstance]:
-        """List the services, and read the ones that changed."""
+        """Return the instances of the wanted services. Only changed services are read again."""
         registry = await self._gateway.registry(self._namespace)
         # Clear the cache first, so that it stays empty if this read fails. A failure may mean an
         # outage, after which the node may have been restored from a backup and may reuse revisions.
@@ -68,8 +68,8 @@ class OurSide:
     async def put(self, copy: SideInstance, previous: SideInstance | None) -> bool:
         """Register a copy of an instance.
 
-        The digest that marks the copy as up to date is written last. If the write is interrupted,
-        the bridge therefore tries it again.
+        The hash of the original is written last, because it marks the copy as up to date. If this
+        method is interrupted, the copy still looks outdated, and the bridge writes it again.
         """
         wanted = copy.instance
         status = wanted.status if wanted.healthy else Status.DOWN

@@ -83,7 +83,10 @@ class NacosSession:
             del self._by_id[pending.push.request_id]
 
     def repeat_overdue(self, now_s: float) -> None:
-        """Resend each push that was not acknowledged in time, or a newer one for its topic."""
+        """Resend each push that was not acknowledged in time.
+
+        If a newer push for the same topic is waiting, it is sent instead.
+        """
         before_s = now_s - limits.NACOS_ACKNOWLEDGE_MS / 1000.0
         for each in [each for each in self._by_id.values() if each.sent_s <= before_s]:
             self.forget(each.topic)

@@ -1,8 +1,8 @@
 """Pushes the changes of services and items to the connections that subscribed to them.
 
-Invariants: a service's changes are merged, and each push is encoded once for all subscribers of the
-same selection; every push of a service has a higher `lastRefTime` than every list of that service
-sent earlier.
+Invariants: several changes of a service are merged into one push. Each push is encoded once for all
+subscribers that select the same instances. The `lastRefTime` in a push is higher than in every list
+of that service that was sent before.
 """
 
 from __future__ import annotations
@@ -200,7 +200,7 @@ class NacosSubscriptions:
             self._context.access.check(listened.caller.principal, READ, *item.key)
 
     def close_unfed(self) -> None:
-        """Close each client connection whose service this node can no longer get updates for.
+        """Disconnect the subscribers of each service for which this node no longer gets updates.
 
         That happens when the node's own subscription to the service has failed. The clients then
         reconnect and subscribe again.

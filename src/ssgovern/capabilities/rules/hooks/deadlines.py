@@ -1,7 +1,8 @@
 """Cancels tasks at their deadlines, with one timer for all the attempts of a client.
 
 `asyncio.timeout` would set and cancel a timer for each attempt, which costs as much as evaluating
-the rules. Here the timer moves only for a new earliest deadline.
+the rules. The shared timer is instead set for the earliest deadline, so a new attempt changes it
+only if that attempt's deadline is earlier still.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """Makes httpcore connect to one chosen instance, whatever host the URL names.
 
-An asynchronous connection is a plain asyncio transport. httpcore's default goes
-through anyio, whose cancel scopes and extra loop turns cost more than all the rules of a call.
+Asynchronous connections use asyncio transports directly, for speed. By default httpcore would use
+anyio, whose cancel scopes and extra turns of the event loop take more time than applying all the
+rules to a call.
 """
 
 from __future__ import annotations

@@ -27,10 +27,10 @@ class LeftOut(NamedTuple):
 
 
 def left_out(documents: Iterable[RuleDocument], now_s: float) -> list[LeftOut]:
-    """Return the rules that are left out, in the order of their documents.
+    """Return the rules that cannot be translated for Sentinel or Dubbo, in document order.
 
-    Limits, breakers and switches are checked for Sentinel; lanes, switches, routes and calls for
-    Dubbo. A rule that is off is checked alone, as if it were on.
+    Limits, breakers and switches are checked for Sentinel. Lanes, switches, routes and calls are
+    checked for Dubbo. A rule that is off is checked on its own, as if it were on.
     """
     listed = list(documents)
     found: dict[tuple[str, int, str], LeftOut] = {}

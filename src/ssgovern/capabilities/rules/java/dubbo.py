@@ -1,8 +1,9 @@
 """Translates switches, routes, lanes and calls into Dubbo's condition, tag and override rules.
 
-A service is a Dubbo application. Condition and override rules are written per interface and not per
-application, because Dubbo would also apply application-level rules to that application's outgoing
-calls. The contents are JSON, which Dubbo reads as YAML.
+One of our services corresponds to a Dubbo application. Condition and override rules are
+nevertheless written for each interface. If they were written for the application, Dubbo would also
+apply them to that application's outgoing calls. The rules are written as JSON, which Dubbo's YAML
+parser accepts.
 """
 
 from __future__ import annotations
@@ -79,7 +80,7 @@ class _Selection(NamedTuple):
 class _Condition(NamedTuple):
     selection: _Selection
     portions: tuple[tuple[str, int], ...]
-    """The destinations of a call, each as a condition that selects providers, and a weight.
+    """The destinations of a call, as pairs of a condition that selects providers and a weight.
 
     If the tuple is empty, the call is rejected.
     """
@@ -105,7 +106,10 @@ def obstacles(rules: RuleSet) -> Iterator[tuple[Rule, str]]:
 
 
 def sole_application(mapping: bytes) -> str:
-    """Return the application that offers an interface, or "" unless there is exactly one."""
+    """Return the application that offers an interface, given the interface's mapping item.
+
+    The result is "" if the item names no application, or more than one.
+    """
     names = {each.strip() for each in mapping.decode(errors="replace").split(",")} - {""}
     return names.pop() if len(names) == 1 else ""
 
@@ -245,8 +249,8 @@ def _route_conflict(earlier: Expression[RouteRule, _Condition], rule: RouteRule,
     if earlier.translation is None:
         return "which is left out"
     # Dubbo applies both rules: the later rule filters the providers that the earlier rule chose.
-    # That is harmless in two cases: the filter keeps all these providers; or it keeps none, and the
-    # rule lets Dubbo ignore an empty result.
+    # That is harmless if the filter keeps all these providers. It is also harmless if the filter
+    # keeps none and the later rule tells Dubbo to ignore an empty result.
     harmless = all(
         {*later} <= {*chosen} or (rule.otherwise == "any" and are_disjoint(chosen, later))
         for chosen in _targets(earlier.rule)

@@ -1,7 +1,7 @@
 """Rules as immutable, hashable values.
 
-Durations are seconds, shares run from 0 to 1. Values are assumed valid: `parsing.py` checks them.
-docs/rules.md describes every field.
+Durations are in seconds, and shares are fractions from 0 to 1. These classes do not validate their
+values; `parsing.py` does that. docs/rules.md describes every field.
 """
 
 from __future__ import annotations
@@ -100,7 +100,7 @@ class Portion:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Mirroring:
-    """Sends copies of a share of the calls to the instances `to`, and discards their responses."""
+    """Copies a share of the calls to the instances that match `to`, and discards the responses."""
 
     to: Labels
     share: float = 1.0
@@ -250,7 +250,10 @@ class ProbePolicy:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BreakerRule(Rule):
-    """Stops calls to a failing callee. For each level, the first rule that matches decides."""
+    """Stops calls to a failing callee.
+
+    Among the breaker rules with the same `level`, the first one that matches a call applies.
+    """
 
     level: Literal["instance", "method", "service"] = "instance"
     failure: FailureTest = FailureTest()

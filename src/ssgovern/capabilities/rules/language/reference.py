@@ -95,7 +95,7 @@ class Way:
     instances: tuple[Instance, ...]
     """Empty if these calls fail."""
     is_widened: bool = False
-    """Whether the route fell back to all instances in its scope, because none matches `to`."""
+    """Whether no instance matches `to`, so that the route uses all instances that it may reach."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -106,7 +106,7 @@ class RuleDecision:
     entered: LaneRule | None
     """The lane into which this caller puts the request, or None if it assigns none."""
     may_enter: tuple[tuple[LaneRule, float], ...]
-    """The lanes that the request may enter instead by random selection, each with its share."""
+    """The other lanes into which the request may be put at random, each with its share."""
     switch: SwitchRule | None
     caller_limits: tuple[LimitRule, ...]
     breakers: Mapping[str, BreakerRule]

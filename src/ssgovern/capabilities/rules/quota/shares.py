@@ -37,9 +37,10 @@ _SLACK_MIN_US = 25_000
 _SLACK_MAX_US = 200_000
 _SLACK_MEMORY_S = 1.0
 _SLACK_OFFERS = 2.0
-"""The factor by which the extra calls offered in one reporting period exceed the slack.
+"""How many extra calls are offered in one reporting period for each call that is spare.
 
-Clients leave many of their extra calls unused, so more are offered than are really spare.
+A call is spare if the shares allowed it but no client made it. Clients leave many of their extra
+calls unused, so more are offered than are really spare.
 """
 
 
@@ -194,9 +195,9 @@ class ShareTable:
         due = division.due(demand, capacity)
         others = division.granted - holding.share
         share = min(due, capacity - others)
-        # If the client's share differs from the share that was last sent to it, the client missed
-        # that answer. It may miss this answer too and go on using its old share, so keep the old
-        # share reserved.
+        # If the client reports a share other than the one last sent to it, it missed our last
+        # answer. It may miss this answer too and go on using its old share, so keep the old share
+        # reserved.
         kept = 0 if held == holding.sent else min(held, capacity - others)
         holding.share, holding.sent = max(share, kept), share
         holding.reported_s, holding.demand = now_s, demand
@@ -233,7 +234,8 @@ class ShareTable:
             name, holding = next(iter(self._holdings.items()))
             if holding.reported_s > before_s:
                 return
-            # During recovery, do not give the expired share to other clients: keep it reserved,
+            # A new primary is in recovery while it learns which shares the old primary granted.
+            # During that time, do not give the expired share to other clients. Keep it reserved,
             # like the share of a client that has not reported yet.
             division = self._divisions[name[0]]
             if division.claimed:
@@ -266,8 +268,9 @@ class ShareTable:
 
 
 def _recovery_end(held: int, now_s: float, took_over_s: float | None) -> float:
-    """Return the time until which clients may still use shares unknown to this node."""
-    # If the client holds a share that this node does not know of, the node has lost state. That can
-    # happen without a takeover, if the node was paused or cut off. So start recovery now.
+    """Return when recovery ends. Until then, clients may use shares unknown to this node."""
+    # `held` is the share that the client says it has. If there is one although this node does not
+    # know of it, the node has lost state. That can happen without a change of primary, if the node
+    # was paused or cut off. So start recovery now.
     since_s = now_s if held else took_over_s
     return now_s if since_s is None else since_s + limits.QUOTA_RECOVERY_MS / 1000.0

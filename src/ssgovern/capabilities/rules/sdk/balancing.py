@@ -101,7 +101,7 @@ class UpstreamPool:
             self.pick = self._in_turn if balance.by == "round-robin" else self._at_random
 
     def _least_loaded(self, _: RequestFacts) -> Upstream:
-        """Draw two different instances by weight; take the one with less load per weight."""
+        """Draw two instances at random by weight; pick the one with less load for its weight."""
         sums, last = self._sums, len(self._sums) - 1
         first = bisect_right(sums, self._random() * sums[last], 0, last)
         one = self.upstreams[first]

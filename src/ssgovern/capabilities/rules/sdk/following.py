@@ -141,7 +141,7 @@ class RuleFeed:
             await asyncio.sleep(_REOPEN_S)
 
     async def _follow_once(self, service: str, group: str, pattern: ShardPattern) -> str:
-        """Follow until something fails; return the reason."""
+        """Follow a service's rules until the subscription fails, and return why it failed."""
         failures: asyncio.Queue[str] = asyncio.Queue(1)
         follower = ItemFollower(
             self._registry._source(self._client, group, self._labels, "", None),
@@ -194,16 +194,17 @@ class RuleFeed:
     def missing(self, companions: CompanionRevisions) -> list[str]:
         """Return the rule items that must still arrive before an instance list can be used.
 
-        `companions` came with that list, and names the changes of rules that preceded it.
+        `companions` came with that list. It gives the revision that each rule item must have.
         """
         follower = self._followers.get(self.service.service)
         if self._is_rejected:
             return []
         if follower is None:
             return list(companions.needed)
-        # The instance list names the rule items that existed at its revision. Any other item that
-        # this client has was either deleted before that revision or created after it. To find out
-        # which, require that the item is up to date at that revision.
+        # The instance list names the rule items that existed at its revision. If this client has an
+        # item that the list does not name, the item was either deleted before that revision or
+        # created after it. To find out which, require our copy of the item to be up to date as of
+        # that revision.
         needed = {
             name: companions.revision for name in follower.versions if not name.endswith(SCHEMA)
         }

@@ -1,8 +1,11 @@
 """The caller's state for one host: its instances, compiled rules and counters.
 
-No I/O: a follower passes in instances and rules, and hooks start calls. Invariant: once
-`set_instances` or `set_rules` returns, every choice of an instance obeys the change. A drain relies
-on this, because the client acknowledges a list right after it has been passed in.
+This module does no I/O. The code that subscribes to the service passes in instances and rules, and
+hooks start calls.
+
+Invariant: once `set_instances` or `set_rules` returns, every choice of an instance obeys the
+change. A drain relies on this: right after passing in a list, the client tells the node that it has
+applied that list.
 """
 
 from __future__ import annotations
@@ -79,9 +82,9 @@ class CallTarget:
         self.name = name
         self.surroundings = surroundings
         self.is_external = True
-        """Whether the host name counts as an external host rather than a registered service.
+        """Whether `name` is treated as an external host rather than as a registered service.
 
-        It does until an instance has been seen under that name, or a rule written for that name.
+        This is true until the client sees an instance or a rule for a service of that name.
         """
         self.instances: tuple[Instance, ...] = ()
         self.upstreams: dict[str, Upstream] = {}
@@ -185,7 +188,7 @@ class CallTarget:
 
     def announce(self, addresses: Container[str]) -> None:
         """Tell the listeners which addresses may still be called."""
-        # `valuerefs` is a copy, so other threads may add listeners meanwhile.
+        # `valuerefs()` returns a copy, so other threads can safely add listeners during this loop.
         for reference in self.listeners.valuerefs():
             if (listener := reference()) is not None:
                 listener.on_addresses(self, addresses)

@@ -1,7 +1,7 @@
 """A collector's link to the nodes: its registration, its peers and the rights of senders.
 
-Invariant: nothing is accepted before a node has said whether access is controlled. After that, the
-collector keeps working while the nodes are away.
+Invariant: the collector accepts nothing until a node has told it whether access control is on. From
+then on, it keeps working even while no node is reachable.
 """
 
 from __future__ import annotations
@@ -97,7 +97,10 @@ class CollectorMembership:
         self._registered_proof = proof
 
     async def run(self) -> None:
-        """Renew the admission until cancelled, because access control and secrets can change."""
+        """Ask the cluster regularly to admit this collector again, until cancelled.
+
+        This is how the collector learns of changes to access control and to secrets.
+        """
         last_failure = ""
         while True:
             await asyncio.sleep(limits.TELEMETRY_RIGHTS_MS / 1000.0)

@@ -24,8 +24,8 @@ Points = Sequence[tuple[int, float]]
 class ChartUnit(NamedTuple):
     """How a chart shows the values of one unit.
 
-    `write` formats a value. The vertical axis reaches at least `least`, and its top is rounded up
-    using powers of `base`.
+    `write` formats a value. The top of the vertical axis is never below `least`. It is rounded up
+    to a small multiple of a power of `base`.
     """
 
     write: Callable[[float], str]
@@ -134,6 +134,9 @@ def _spread(places: Sequence[float]) -> list[float]:
 
 
 def _round_above(value: float, base: int) -> float:
-    """Round `value` up for the top of a chart's axis, so that half the result is round too."""
+    """Round `value` up to a number that suits the top of a chart's axis.
+
+    The number is chosen so that its half, which labels the middle of the axis, is round too.
+    """
     power = float(base ** math.floor(math.log(value, base)))
     return next((n * power for n in (1, 2, 4, 6, 8) if n * power >= value), base * power)

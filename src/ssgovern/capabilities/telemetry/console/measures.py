@@ -1,8 +1,9 @@
 """Defines the quantities shown for machines and runtimes, and the metrics behind each. Pure.
 
 The metric names are those of our SDK, of OpenTelemetry's host metrics, and of its Java, Go, Node,
-.NET and Python runtimes. A measure lists several sources and uses the first one that the sender
-reports. Sources based on a container's limits are therefore listed first.
+.NET and Python runtimes. Each quantity, called a measure, lists several metrics from which it can
+be computed. It uses the first one that the sender reports. Metrics based on a container's limits
+are listed first, so that they are preferred.
 """
 
 from __future__ import annotations

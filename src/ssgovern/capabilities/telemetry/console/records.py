@@ -19,15 +19,19 @@ _SPANS_PER_PAGE = 200
 _SKIPPED_MAX = 900
 """The most log lines that a page can skip.
 
-A page begins at a millisecond whose first lines may already have appeared on earlier pages, so it
-skips those lines. The query still has to fetch them, and they count against its limit.
+Each page starts its query at a whole millisecond. Some lines of that millisecond may have appeared
+on earlier pages, and the page skips those. The query still has to fetch them, so they count against
+its limit.
 """
 _TRACE_ID = re.compile(r"(?:00-)?([0-9a-f]{32}|[0-9a-f]{16})(?:-[0-9a-f]{16}-[0-9a-f]{2})?")
 _DURATION = re.compile(r"([0-9]{1,7}(?:[.,][0-9]{0,6})?) ?(ms|s|)")
 
 
 def trace_id_in(text: str) -> str:
-    """Return the id in a trace id or a `traceparent` header, or an empty string."""
+    """Return the trace id in `text`, or an empty string if there is none.
+
+    `text` may be the id alone, or the value of a `traceparent` header.
+    """
     found = _TRACE_ID.fullmatch(text.strip().lower())
     return found[1] if found else ""
 
@@ -50,7 +54,8 @@ async def fill_traces(visit: PageVisit) -> None:
     if order == "newest":
         rows = sorted(rows, key=lambda each: -each.start_us)
         if found.more:
-            # The next page must end earlier, even if one millisecond fills this one.
+            # The next page, of older traces, must end at least 1 ms before this page ends.
+            # Otherwise paging would get stuck if all traces on this page began in one millisecond.
             older = at.but(before=min(found.next_until_ms, found.until_ms - 1))
     visit.show("found", "traces", rows, max((e.duration_us for e in rows), default=0) or 1, older)
 

@@ -35,7 +35,10 @@ class WaterfallRow(NamedTuple):
 
     @property
     def id(self) -> str:
-        """The row's id in URLs. A client span and a server span may have the same span id."""
+        """The row's id in URLs.
+
+        It includes the span's kind, because a client span and a server span may have the same id.
+        """
         return f"{self.span.span_id}-{self.span.kind}"
 
     @property
@@ -55,8 +58,8 @@ def waterfall(spans: Sequence[TraceSpan]) -> list[WaterfallRow]:
         children[parent].append(index)
     rows: dict[int, WaterfallRow] = {}
     first_us = end_us = 0
-    # Start from the roots, then from every span that has not been reached yet. Such a span has a
-    # cycle among its ancestors.
+    # Start from the roots. Then start from every span that has still not been reached, which
+    # happens if its chain of parents contains a cycle.
     roots = sorted(children[None], key=lambda index: bool(spans[index].parent_id))
     for root in (*roots, *range(len(spans))):
         if root in rows:
@@ -108,8 +111,9 @@ def _child_row(span: TraceSpan, parent: WaterfallRow) -> WaterfallRow:
     start_us = span.start_us + offset_us
     is_answer = (above.kind, span.kind) == ("client", "server")
     if start_us < parent.start_us or (is_answer and start_us > parent.end_us):
-        # The span's time contradicts its parent's, so their clocks differ. Centre the span in its
-        # parent: as in NTP, assume that the request and the response take equally long.
+        # The span's time contradicts its parent's, so the two were timed by clocks that differ.
+        # Centre the span within its parent. Like NTP, this assumes that the request and the
+        # response took equally long to travel.
         start_us = parent.start_us + max(above.duration_us - span.duration_us, 0) // 2
     else:
         start_us = _near(span, parent.start_us, parent.end_us, offset_us)

@@ -35,7 +35,7 @@ _logger = logging.getLogger("ssgovern.reporter")
 FLUSH_S = 2.0
 _TICK_S = 0.2
 _FIRST_S = 1.0
-"""How soon a report follows when reporting starts, and again after the process's first call."""
+"""The delay before the first report. The process's first call is also reported this soon."""
 _SPREAD = 0.1
 """Each process delays its report by up to this fraction of an interval.
 
@@ -229,7 +229,10 @@ _reporter = ProcessReporter(LogTap(), {})
 
 
 def report_for(governor: ReportedGovernor, link: RegistryLink, registry: Registry) -> None:
-    """Report for a governor whose client is open, unless reporting is off."""
+    """Start reporting a governor's telemetry, unless reporting is off.
+
+    The governor's client must be open already.
+    """
     _reporter.attach(governor, link, registry)
 
 

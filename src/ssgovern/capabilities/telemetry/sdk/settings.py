@@ -97,7 +97,10 @@ def item_of(service: str) -> str:
 
 
 def implied_rights(action: str, services: ServiceKey) -> Iterator[tuple[str, ServiceKey]]:
-    """Yield the right to read the report settings, if `action` is a right to send telemetry."""
+    """Yield the rights that come with the right `action`.
+
+    A program that may send telemetry may also read the items that hold its report settings.
+    """
     if action in ("register", "telemetry-write"):
         for item in (item_of(services.service), NAMESPACE_ITEM):
             yield "config-read", ServiceKey(services.namespace, DEFAULT_GROUP, item)

@@ -57,7 +57,10 @@ class ReportedGovernor(Protocol):
         """Return the current state of the governor's breakers and limits."""
 
     def loads(self) -> Mapping[str, float]:
-        """Return how full the concurrency limit is, for each served service with such a limit."""
+        """Return how much of its concurrency limit is in use, for each service served here.
+
+        Services without such a limit are left out.
+        """
 
 
 class ReportSource:
@@ -113,7 +116,7 @@ class ReportSource:
             self.link.soon(task.cancel)
 
     def detach(self) -> None:
-        """Stop receiving spans, and let another process report the machine."""
+        """Stop receiving spans, and let another process report the machine's metrics."""
         self.governor.counts.span_sink = None
         self.claim.release()
 

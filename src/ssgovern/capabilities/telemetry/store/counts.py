@@ -34,9 +34,10 @@ FILE = "counts.duckdb"
 FIRST_CALL = "first call"
 """The key in the table of marks under which the time of the earliest call is stored."""
 NAME_USED_S = 2 * DAY_S + HOUR_S
-"""How long rows can keep referring to a name's numeric id, counted from the name's `since_s`.
+"""How long a numeric id can stay in use, counted from its `since_s` in the tables of names.
 
-A name keeps its numeric id for a day, and a row may arrive a day late.
+Rows refer to names by these ids. An id is given to new rows for a day, and such a row may arrive a
+day late.
 """
 
 _SCHEMA = """
@@ -93,8 +94,9 @@ class CallColumns(NamedTuple):
 def marks_of(connection: Connection) -> dict[str, int]:
     """Return the table `marks`, which holds the store's bookkeeping values by name.
 
-    For each resolution LEVEL, `rolled LEVEL` is the serial number of the last commit that has been
-    summed into it, and `kept LEVEL` is the time before which its rows have been deleted.
+    Each resolution LEVEL has two such values. `rolled LEVEL` is the serial number of the last
+    commit whose rows have been summed into that resolution. `kept LEVEL` is the time before which
+    the resolution's rows have been deleted.
     """
     return dict(connection.execute("select name, value from marks").fetchall())
 
@@ -168,8 +170,8 @@ class CountStore:
     ) -> None:
         """Store the batches' counts, and the additional `losses`, in one durable transaction.
 
-        `losses` counts telemetry that was dropped. `renames` maps an address to the service that
-        was found behind it.
+        `losses` counts telemetry that was dropped. `renames` is for callees that were known only by
+        their address: it gives the service that has since been identified at each address.
         """
         # Collect the new running totals here, and remember them only after the commit. Otherwise,
         # after a failed commit, a retry would skip its samples as already seen.
@@ -242,7 +244,8 @@ class CountStore:
                 if last is not None and time_ms <= last[0]:
                     continue
                 totals[name] = time_ms, value
-                # If a running total is lower than before, a restart has reset it.
+                # Compute no rate without an earlier sample, or if the total has dropped, which
+                # means that a restart has reset it.
                 if last is None or value < last[1]:
                     continue
                 value = (value - last[1]) * 1000.0 / (time_ms - last[0])

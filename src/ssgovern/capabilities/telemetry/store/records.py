@@ -63,7 +63,7 @@ class RecordsMissingError(Exception):
 
 
 class RecordStore(Protocol):
-    """Spans and logs. One thread writes and maintains; any thread may read.
+    """A store of spans and logs. One thread writes and maintains it; any thread may read it.
 
     A batch may be written twice after a crash, so readers remove repeats. All methods block, and
     raise SsGovernError. Reads may also raise RecordsMissingError.
@@ -147,7 +147,8 @@ def summary_of(span: StoredSpan) -> SpanSummary:
 def whole_span(span: StoredSpan) -> TraceSpan:
     """Return a span with its attributes and events."""
     whole = Span.FromString(span.row[-1])
-    # If the span's time was corrected, its events move with it.
+    # If the span's start time was corrected when it was stored, shift its events by the same
+    # amount.
     shift_us = span.row[0] - whole.start_time_unix_nano // 1000
     events = [
         SpanEvent(

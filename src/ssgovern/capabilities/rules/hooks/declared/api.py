@@ -148,7 +148,7 @@ class Api:
         return self._owned[is_async]
 
     def _may_fall_back(self, operation: DeclaredOperation, error: Exception) -> bool:
-        """Whether there is a fallback, and the error indicates an outage, not a bad request."""
+        """Whether to call the fallback: there must be one, and `error` must indicate an outage."""
         if operation.declaration.fallback is None:
             return False
         if isinstance(error, self._library.HTTPStatusError):
@@ -189,8 +189,8 @@ class _Verb:
     """A decorator that declares a method of an `Api` as a request to `path`.
 
     `fallback` is called when the service is unavailable. It receives the method's arguments and
-    `error` as keyword arguments. `idempotent` overrides the default for whether a request may be
-    sent again although it may already have reached the service.
+    `error` as keyword arguments. `idempotent` says whether it is safe to repeat a request that may
+    already have reached the service; it overrides the default.
     """
 
     def __init__(self, method: str) -> None:

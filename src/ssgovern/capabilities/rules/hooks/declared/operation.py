@@ -82,7 +82,7 @@ class DeclaredOperation:
         self._fallback_names = self._check_fallback()
 
     def bind(self, arguments: Sequence[Any], keywords: Mapping[str, Any]) -> dict[str, Any]:
-        """Return the arguments of a call by name, with defaults and `self`."""
+        """Map each parameter name to its value in this call, including `self` and defaults."""
         bound = self._signature.bind(*arguments, **keywords)
         bound.apply_defaults()
         return bound.arguments
