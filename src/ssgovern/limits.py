@@ -69,14 +69,18 @@ CONFIG_ZIP_DIRECTORY_BYTES_MAX = 8 << 20
 CONFIG_ZIP_BYTES_MAX = 1 << 30
 """Total uncompressed size of a zip file, which is read one item at a time."""
 CONFIG_CONSOLE_FILE_BYTES_MAX = 2 << 20
-"""Size of a zip file uploaded to the console. The next two constants limit the uncompressed size
-and the file count of console imports and exports.
+"""The largest zip file that can be uploaded to the console.
+
+`CONFIG_CONSOLE_ZIP_BYTES_MAX` limits the uncompressed size of a console import or export, and
+`CONFIG_CONSOLE_ZIP_FILES_MAX` the number of its files.
 """
 CONFIG_CONSOLE_ZIP_BYTES_MAX = 16 << 20
 CONFIG_CONSOLE_ZIP_FILES_MAX = 500
 CONFIG_SEARCH_CHARS_MAX = 200
 CONFIG_SEARCH_BYTES_MAX = 2 << 20
-"""Bytes of content scanned per page of a search. At the limit, a partial page is returned."""
+"""How many bytes of content a node searches for one page of results. At the limit, it returns the
+page even if the page is not full.
+"""
 CONFIG_GROUP_SCHEMA_MS = 5_000
 """How long a group schema fetched from another node is cached."""
 CONFIG_SCHEMA_TIMEOUT_MS = 2_000
@@ -119,8 +123,8 @@ heartbeat can pass between them.
 NAMED_CHARS_MAX = FRAME_BODY_BYTES_MAX // 5
 """Total characters of the names in one request.
 
-The request must fit into a frame, so five bytes are allowed for each character: four for UTF-8 and
-one for overhead.
+The request must fit into one frame. The value assumes the worst case of five bytes per character:
+four for UTF-8 and one for the encoding's overhead.
 """
 MESSAGE_BYTES_MAX = 256 << 20
 """The largest multi-frame message that a client accepts."""
@@ -180,12 +184,14 @@ CHANGES_SCAN_MAX = 20_000
 """The most services that a node scans for one response to a request for changes."""
 
 SESSION_ENDS_PER_TICK = 8_192
-"""Units of work spent on expiring sessions per tick. Each session costs one unit, plus one for each
-shard that it uses. Remaining sessions wait for the next tick, so that a mass expiry does not block
-the loop.
+"""Limits how many sessions expire in one tick, so that a mass expiry does not block the event loop.
+Each session counts once, and once more for each shard that it uses. The remaining sessions wait for
+the next tick.
 """
 SESSION_CLAIM_BATCH_MAX = 2_048
-"""Sessions that a new primary adopts per loop iteration, rounded up to whole shards."""
+"""How many sessions a new primary takes over in one iteration of the event loop. It may exceed this
+number to finish a shard.
+"""
 ENDING_INSTANCES_MAX = 2_048
 """The most instances of ended sessions that a node may be removing at the same time.
 
@@ -228,8 +234,8 @@ EVENTS_WAIT_MS_MAX = 30_000
 EVENTS_POLL_MS = 100
 """Polling interval for requests that wait for an event."""
 EVENTS_WAITING_MAX = 324
-"""Requests waiting for an event on one node; shared among clients. Further requests fail with
-`OverloadedError`.
+"""How many requests on one node may be waiting for an event. These places are divided fairly among
+the clients. Further requests fail with `OverloadedError`.
 """
 EVENT_FIELDS_MAX = 32
 EVENT_VALUE_CHARS_MAX = 200
@@ -246,9 +252,9 @@ SESSIONS_ORDER_MS = 2_000
 SHARE_TIMES_LEFT = 8
 """The factor that keeps one client from using up a bounded resource (see `transport.shares`).
 
-A client may hold at most this many times as much as is still free. A single client can therefore
-take at most eight ninths of the total. The rule applies to every limit that is described here as
-"shared among" clients or addresses.
+With a factor of 8, a client may hold at most 8 places for each place that is still free. A single
+client can therefore take at most eight ninths of the total. The rule applies wherever this file
+says that something is "divided fairly" among clients or addresses.
 """
 
 # --- connections and queues ---------------------------------------------------------------
@@ -372,7 +378,9 @@ CLUSTER_COMMANDS_MAX = 16
 
 # --- HTTP ---------------------------------------------------------------------------------
 HTTP_CONNECTIONS_SPARE = 64
-"""Extra connections beyond `limits.connections_max`, for health checks only."""
+"""How many connections are accepted beyond the setting `limits.connections_max`. They serve only
+health checks.
+"""
 HTTP_HEAD_BYTES_MAX = 16 << 10
 """Combined size of the request line and the headers."""
 HTTP_BODY_BYTES_MAX = 64 << 10
@@ -408,26 +416,34 @@ HTTP_FORWARD_MS = 8_000
 HTTP_PAIRS_MAX = 8
 """Metadata pairs per filter."""
 HTTP_SCAN_MAX = 5_000
-"""Instances scanned per filtered page. At the limit, a partial page is returned."""
+"""How many instances a node examines for one page of a filtered listing. At the limit, it returns
+the page even if the page is not full.
+"""
 HTTP_SCAN_PAGES_MAX = 20
-"""Pages of services scanned to fill one filtered page. At the limit, a partial page is returned."""
+"""How many pages of services a node reads to fill one page of a filtered listing. At the limit, it
+returns the page even if the page is not full.
+"""
 HTTP_TARGETS_BYTES_MAX = 64 << 20
 """Size of one response to Prometheus's service discovery; enough for about 200,000 instances."""
 HTTP_PAGE_CACHE_BYTES = 16 << 20
 """Size of the response cache. A cached response is valid until its service changes."""
 HTTP_WATCHES_MAX = 576
-"""Long polls and change streams combined; shared among clients."""
+"""The most long polls and change streams, counted together. These places are divided fairly among
+the clients.
+"""
 HTTP_EVENT_STREAMS_MAX = 288
-"""The most open event streams; shared among clients.
+"""The most open event streams. These places are divided fairly among the clients.
 
 For each stream, this node keeps one request waiting on every node. The other nodes see all these
 requests as coming from a single client. So this limit must not exceed the part of
 `EVENTS_WAITING_MAX` that a single client may use.
 """
 HTTP_DRAINS_MAX = 72
-"""The most HTTP requests that wait for subscribers to apply a change; shared among clients.
+"""How many HTTP requests may be waiting until subscribers have applied a change. These places are
+divided fairly among the clients.
 
-This limit must not exceed the part of `AWAIT_APPLIED_MAX` that a single client may use.
+The node forwards all these requests as a single client. So this limit must not exceed the part of
+`AWAIT_APPLIED_MAX` that a single client may use.
 """
 HTTP_WAIT_MS = 60_000
 """The longest time for which a long poll may wait."""
@@ -501,7 +517,9 @@ ACCESS_ROLE_BYTES_MAX = 32 << 10
 REACH_PATTERNS_MAX = ACCESS_GRANTS_MAX * ACCESS_ROLES_EACH_MAX
 """Service patterns that one user or token can be granted for one action."""
 REACHES_KEPT_MAX = 64
-"""A node caches the list of matching services for at most this many `Reach` pattern sets."""
+"""The size of a node's cache of the services that callers may see. It has one list for each set of
+access patterns (`Reach`).
+"""
 ACCESS_NAME_BYTES_MAX = 64
 ACCESS_NOTE_BYTES_MAX = 256
 ACCESS_PASSWORD_BYTES_MAX = 256
@@ -590,8 +608,8 @@ DESCRIPTORS_SPARED = 64
 the rest.
 """
 DESCRIPTORS_LAST = 32
-"""A new connection is rejected with an error if the number of its file descriptor is this close to
-the process's limit.
+"""Keeps new connections from taking a process's last file descriptors. A connection is rejected
+with an error if its descriptor is one of this many highest numbers that the process may use.
 """
 DESCRIPTORS_LOG_MS = 60_000
 """Minimum interval between log lines about descriptor exhaustion."""
@@ -795,7 +813,8 @@ largest number of results that it may require.
 """
 CHECK_OUTPUT_EVERY_MS = 60_000
 CHECK_OUTPUT_BURST = 5
-"""The rate limit for logging check results that change the output but not the state.
+"""Limits how often a health check writes to the shard's log when only its output text has changed,
+and not its state.
 
 `CHECK_OUTPUT_BURST` such results are written to the log without delay. After that, one is written
 per `CHECK_OUTPUT_EVERY_MS`.
@@ -823,14 +842,14 @@ FOREIGN_PARAMETERS_MAX = 256
 FOREIGN_JSON_DEPTH_MAX = 32
 FOREIGN_TICKET_CHARS_MAX = 512
 FOREIGN_FOLLOWED_MAX = SUBSCRIPTIONS_PER_SESSION_MAX - 1_000
-"""The most services and groups of which a node keeps a local copy, in order to answer clients that
-speak another registry's protocol.
+"""A node answers the clients of other registries' protocols from local copies of services and
+groups. This is the most copies that it keeps.
 
 At the limit, the least recently used copy is dropped.
 """
 FOREIGN_GROUPS_MAX = 256
-"""The most groups of which a node keeps a complete local copy. Each such group needs a subscription
-on every node.
+"""How many groups a node may copy in full. To keep such a copy up to date, it must subscribe at
+every node.
 """
 FOREIGN_UNUSED_MS = 240_000
 """How long a node keeps its local copy of a service or group that nobody reads."""
@@ -853,7 +872,8 @@ CONSUL_LAG_MS = 250
 local copy.
 """
 CONSUL_PAUSE_MS = 100
-"""How long a blocking query on all services pauses after a change that did not affect its response.
+"""How long a blocking query on all services waits before it computes its response again, if the
+last change left the response the same.
 """
 CONSUL_RENDERED_MAX = 16
 """How many encoded responses are cached for one service or list, one for each distinct query."""
@@ -862,8 +882,8 @@ CONSUL_ENTRIES_CACHED = 8_192
 again.
 """
 CONSUL_EXPECTED_MAX = 4_096
-"""How many new registrations a node remembers while they have not yet appeared in its local copy of
-the services.
+"""A new registration takes a moment to appear in the node's local copy of the services. The node
+remembers at most this many registrations that have not appeared yet.
 """
 CONSUL_FILTER_CHARS_MAX = 2_048
 CONSUL_FILTER_DEPTH_MAX = 16
@@ -893,15 +913,17 @@ CONSUL_SWEEP_MS = 1_000
 NACOS_MESSAGE_BYTES_MAX = HTTP_CONFIG_BODY_BYTES_MAX
 """Size of one gRPC message. It is enough for the largest configuration item, escaped as JSON."""
 NACOS_HEADER_BYTES_MAX = 8 << 10
-"""Size of the HTTP/2 headers of one call. Nacos sends its own headers inside the message."""
+"""The most bytes of HTTP/2 headers in one gRPC call. Nacos's own headers do not count, because they
+are sent inside the message.
+"""
 NACOS_CALLS_MAX = 256
-"""Concurrent calls of one connection. Clients queue further ones."""
+"""The most gRPC calls in progress on one connection. A client queues any further calls itself."""
 NACOS_BUFFERED_BYTES_MAX = 64 << 20
 """How many bytes of incomplete input and unsent output one connection may buffer. A connection that
 exceeds this limit is closed.
 """
 NACOS_BUFFERED_TOTAL_BYTES_MAX = 256 << 20
-"""Unfinished input and unsent output of all connections together.
+"""How many bytes of incomplete input and unsent output all connections may buffer together.
 
 Beyond it, connections that buffer more than `NACOS_BUFFERED_BYTES_FREE` are closed.
 """
@@ -1053,15 +1075,15 @@ Further answers fail with `OverloadedError`.
 """
 TELEMETRY_COLLECTORS_MAX = 64
 TELEMETRY_TOTALS_MAX = 5_000
-"""How many histograms a collector keeps for Prometheus. The same limit applies to the number of its
+"""How many histograms a collector keeps for Prometheus to scrape. It also keeps at most this many
 counters of lost data.
 """
 TELEMETRY_FORWARD_BYTES_MAX = 32 << 20
 """Total size of requests waiting to be forwarded. Further ones are dropped and counted."""
 TELEMETRY_SPAN_NAMES_MAX = 5_000
 TELEMETRY_SUBSCRIPTIONS_MAX = 10_000
-"""The most subscriptions, and the most instances, that a node reads to find out which services
-subscribe to which. The topology page draws these relations as dotted edges.
+"""The topology page draws a dotted edge if one service subscribes to another. To find these pairs,
+a node reads at most this many subscriptions and this many instances.
 """
 TELEMETRY_PAGE_WAIT_MS = 2_000
 """How long loading a console page waits for the collectors."""
@@ -1109,7 +1131,9 @@ ALARMS_STORED_MAX = 2_000
 Further alarms are evaluated, but not listed.
 """
 ALARMS_OPEN_MAX = 500
-"""Alarms that have fired and are not resolved. Further ones stay pending."""
+"""The most alarms that may be open, which means fired and not yet resolved. Further alarms stay
+pending instead of firing.
+"""
 ALARMS_RULES_LISTED_MAX = 2_000
 """The most alarm rules that the ledger lists.
 

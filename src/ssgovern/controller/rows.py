@@ -195,7 +195,9 @@ def handover_begun(row: PlacementRow, successor: NodeId) -> PlacementRow:
 
 
 def handover_cancelled(row: PlacementRow) -> PlacementRow:
-    """Cancel a hand-over. If the primary's resignation still arrives, it is rejected, because it
+    """Cancel a hand-over.
+
+    The primary may already have sent its resignation. That resignation will be rejected, because it
     names the previous row version.
     """
     return replace(row, version=row.version + 1, successor=NOBODY)

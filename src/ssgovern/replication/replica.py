@@ -95,7 +95,7 @@ class ReplicaLog:
         """
         self._writes = 0
         self.persisted = 0
-        """The sequence number (`mark`) of the latest `Persist` that has completed."""
+        """The sequence number of the latest write (`Persist` effect) that has completed."""
         self._pending: deque[_PendingWrite] = deque()
         self._story: deque[str] = deque(maxlen=STORY_LINES)
 
@@ -153,7 +153,8 @@ class ReplicaLog:
         if entries:
             effects.append(self._append(entries))
         effects.append(self._appended(event.source, held))
-        # Commit no further than `held`. Our entries beyond it may come from another primary.
+        # Commit only up to `held`, the end of this batch. Our log is known to match the primary's
+        # up to there, but later entries may come from another primary.
         committed = min(event.committed, held)
         if committed > self.committed:
             effects.append(self._commit(committed))

@@ -59,8 +59,8 @@ _CATCH_UP_RETENTION_FACTOR = 16
 factor.
 """
 _COMMIT_REPEAT_TICKS = 2
-"""After a commit position was sent on its own, in a run without entries, it is sent again after
-this many ticks.
+"""How many ticks a primary waits before it repeats a commit position that it has sent without any
+entries.
 
 Waiting two ticks ensures that at least one whole tick interval passes. A busy shard sends new
 entries within that time, and so never needs to repeat the position.
@@ -408,9 +408,9 @@ class ReplicatedPrimary:
             return None
         in_flight = progress.in_flight
         if len(in_flight) >= self._settings.in_flight_max:
-            # The in-flight limit was reached, so some entries may be waiting to be sent. Let
-            # `on_appended` send them. If the limit was not reached, any unsent entries go out with
-            # the next batch.
+            # The replica has as many appends in flight as allowed, so entries may be waiting for
+            # this acknowledgement. Leave it to `on_appended`, which sends them. Below the limit
+            # this is not needed, because unsent entries go out with the next batch.
             return None
         while in_flight and in_flight[0] <= held:
             in_flight.popleft()
@@ -516,9 +516,9 @@ class ReplicatedPrimary:
         for progress in self._progress.values():
             progress.on_tick(self._settings.snapshot_ticks_max)
             if self._pending_change is None and self._is_outdated(progress):
-                # Reset the progress, so that a probe is sent and the response reveals the replica's
-                # new session. Otherwise a replica that has all entries would get no append to
-                # respond to.
+                # We know this replica only under an outdated node session. Reset its progress, so
+                # that it is sent a probe and its response tells us the new session. Without the
+                # probe, a replica that has all entries would receive nothing to respond to.
                 progress.reset(progress.node_epoch, self.tail)
             self._send_to(progress, effects)
         desired = self._desired_in_sync(now_ms)

@@ -57,8 +57,8 @@ def read_changes(
         if instances >= limits.CHANGES_INSTANCES_MAX or looked_at >= limits.CHANGES_SCAN_MAX:
             break
         state = registry.state_at(shard)
-        # If the capability has no state in this shard, treat the shard as having no topics. If the
-        # client has cached topics for this shard all the same, they came from a different log.
+        # If the capability has no state in this shard, treat the shard as having no topics. A
+        # client may still have topics cached for the shard, but it got those from a different log.
         topics = state.topics_like(pattern) or Topics[Topic[Any]]()
         changed = state.changed_since(topics, position)
         if changed is None:

@@ -135,8 +135,8 @@ async def open_segment(
     """Durably create the next segment, or replace the last one, and add it to `state`.
 
     The segment starts with `tail`, the encoded last records of the log. Each item of `tail` must
-    hold whole records. The current epoch promises that are not in `tail` are written next, so that
-    they survive the removal of older segments.
+    hold whole records. After them come the shards' current epoch promises, except those that `tail`
+    already holds. Repeating the promises lets them survive the removal of older segments.
 
     Raises DiskFullError (nothing changed), StorageFailedError.
     """

@@ -24,7 +24,9 @@ class ConnectionLimits:
     def __init__(
         self, most: int, most_per_address: int, *, descriptors: int = 0, spare: int = 0
     ) -> None:
-        """`descriptors` is the process's file descriptor limit, or 0 if unknown.
+        """Allow `most` connections in total, and `most_per_address` from one address.
+
+        `descriptors` is the process's file descriptor limit, or 0 if unknown.
 
         The descriptor limit is used only to compute each client address's fair share. Other nodes
         can still connect when descriptors run out, because the server then evicts the oldest

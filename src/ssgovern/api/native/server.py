@@ -221,7 +221,9 @@ class NativeServer:
             connection.close()
 
     def send_away(self, error: SsGovernError) -> int:
-        """Close connections that expect pushes or have requests in flight; return their number."""
+        """Close the connections that expect pushes or have requests in flight, and tell them
+        `error`. Return how many were closed.
+        """
         followers = self._map_followers
         affected = [
             each
@@ -365,7 +367,8 @@ class NativeServer:
         self._strangers[connection] = self.now_ms() + limits.HELLO_TIMEOUT_MS
 
     def count_idle_read(self, connection: NativeConnection) -> None:
-        # Never park a connection without a session: it may yet be handed over to the peer acceptor.
+        # Never park a connection that has no session yet. It may turn out to come from another
+        # node, and is then handed over to the code that accepts links.
         if connection.session is None:
             return
         connection.idle_reads += 1

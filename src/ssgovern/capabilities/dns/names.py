@@ -24,19 +24,20 @@ class ServiceName(NamedTuple):
     The resolver treats the first label as a zone or tag only if no service has the whole name.
     """
     is_also_parent: bool = False
-    """Whether this name may have subdomains. If so, it must never get NXDOMAIN."""
+    """Whether longer names may exist below this one. If so, the answer must never be NXDOMAIN,
+    which would deny that they exist.
+    """
 
 
 class OtherName(NamedTuple):
-    """A name that is in one of the two domains that this port serves, but is not a
-    service's name.
-    """
+    """A name under `ssg.` or `consul.` that is not the name of a service."""
 
     domain: str
     exists: bool
     """True if the name exists, even if only as the parent of other names.
 
-    Resolvers may query a name label by label, and stop at the first NXDOMAIN.
+    A parent must not get NXDOMAIN ("no such name"), because resolvers may query a name label by
+    label and give up at the first NXDOMAIN.
     """
     address: IPv4Address | IPv6Address | None = None
 

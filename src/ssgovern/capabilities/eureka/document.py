@@ -46,7 +46,9 @@ _TEXTS = (
     *("appGroupName", "homePageUrl", "statusPageUrl", "healthCheckUrl", "secureHealthCheckUrl"),
     *("vipAddress", "secureVipAddress", "asgName"),
 )
-"""Optional fields that are returned as they were registered."""
+"""The optional fields of an InstanceInfo that are stored at registration and given back to clients
+unchanged.
+"""
 
 
 class EurekaRegistration(NamedTuple):
@@ -191,8 +193,8 @@ def info_of(service: str, instance: model_pb2.Instance, extras: Extras | None) -
             "renewalIntervalInSecs": extras.renewal_s,
             "durationInSecs": extras.duration_s,
             "registrationTimestamp": since_ms,
-            # Use a fixed time here. Renewals are not logged, so only one node knows the time of the
-            # last renewal.
+            # Report the registration time as the time of the last renewal. Renewals are not written
+            # to the log, so only one node knows the real time.
             "lastRenewalTimestamp": since_ms,
             "evictionTimestamp": 0,
             "serviceUpTimestamp": since_ms if instance.status == model_pb2.STATUS_UP else 0,

@@ -116,10 +116,10 @@ class ItemCopier:
             self._progress.item("add" if ours is None else "change", old.group, old.name, detail)
 
     async def _newest(self, old: OldItem) -> ConfigVersion | None:
-        """Return the newest version of an item that ss-govern does not list, or None if it has
-        none.
+        """Look up an item that is missing from ss-govern's listing in its version history.
 
-        If the item was deleted, the result is the version that records the deletion.
+        Return the newest version, or None if there is no history. If the item was deleted, the
+        newest version is the one that records the deletion.
         """
         try:
             return next(iter(await self._ours.history(old.name, group=old.group)), None)

@@ -192,8 +192,9 @@ def no_instance(key: ServiceKey, address: tuple[str, int]) -> NotFoundError:
 def requested_change(fields: Fields, instance: model_pb2.Instance) -> native_pb2.InstanceChange:
     """Return the change that an update asks for.
 
-    Clients send the whole instance to change one field. Unchanged fields are left out, because they
-    would become operator overrides and hide the values of later registrations.
+    Nacos clients send the whole instance even to change one field. The result leaves out the fields
+    that did not change. Every field in it becomes an operator override, which would take precedence
+    over the value that the instance registers later.
     """
     change = native_pb2.InstanceChange()
     if fields.has("enabled") or fields.has("enable"):

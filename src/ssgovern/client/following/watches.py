@@ -338,7 +338,8 @@ class Watches:
             self._rebalancing = asyncio.get_running_loop().call_later(pause_s, self.rebalance)
 
     def _place(self, watches: Iterable[Watch], only: Collection[NodeId] | None = None) -> None:
-        """Find nodes for the shards that have no good feed, or whose node is not in `only`.
+        """Choose a node for each shard of these watches that has no usable feed. If `only` is
+        given, also move the shards that are fed by a node outside of it.
 
         Old feeds serve until the new ones are current.
         """
@@ -509,7 +510,8 @@ class Watches:
         ]
 
     def known_of(self, feed: Feed) -> tuple[list[native_pb2.KnownService], list[ServiceKey]]:
-        """Return the resume positions that fit in one request, and the services that did not fit.
+        """Return the positions from which a feed's services resume, as many as fit into one
+        subscription request. The second list has the services that did not fit.
 
         For a pattern, the first list also includes the services that have no position. Naming them
         makes the node send their instance lists, even if those lists have become empty.

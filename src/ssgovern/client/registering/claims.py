@@ -161,7 +161,8 @@ class ShardClaims:
                     except ConnectionLostError:
                         raise
                     except SsGovernError:
-                        # The node cannot answer a claim now: register all of them instead.
+                        # The node cannot tell us now which instances it lacks, so register the
+                        # whole batch again.
                         await self._register(channel, claimed, until_s)
             else:
                 await self._register(channel, held, until_s)
@@ -207,8 +208,9 @@ class ShardClaims:
             settled = [await self._claim(channel, [shard]) for shard in shards]
             return all(settled)
         for shard, cause in due.items():
-            # If the marker has changed, the shard became due again during this claim, because its
-            # primary changed or a registration failed. The shard then stays due.
+            # `_due` gets a new marker object each time a shard needs a claim. If the marker has
+            # changed during this claim, the primary changed or a registration failed meanwhile, and
+            # the shard needs another claim.
             if self._due.get(shard) is cause:
                 self._due.pop(shard, None)
                 self._conflicts.pop(shard, None)
@@ -276,8 +278,9 @@ class ShardClaims:
             if wanted:
                 again.update(dict.fromkeys(await self._register_batch(channel, wanted)))
             for each in map(_held, wanted):
-                # The caller updated the instance meanwhile, and our request may have overwritten
-                # that update: register the new value.
+                # If the application changed the instance while our request was in flight, the
+                # request may have overwritten that change. Register the instance again with its new
+                # value.
                 if self._holdings.held(*each) not in (None, sent[each]):
                     again[each] = None
         return list(again)

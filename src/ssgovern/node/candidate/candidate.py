@@ -160,8 +160,9 @@ class Candidate:
         return NOBODY if self.raft.disk_full else self.leader
 
     def refused(self, node: NodeId) -> None:
-        """Note that `node` refused a connection. If it is the Raft leader, its process is gone, so
-        there is no need to wait for the election timeout.
+        """Tell Raft that `node` refused a connection, which means that its process is gone.
+
+        If that node was the leader, an election can start without waiting for the timeout.
         """
         self.raft.leader_gone(node)
 

@@ -103,8 +103,8 @@ class ClusterMembership:
         self._identity_lock = asyncio.Lock()
         self._joined = asyncio.Event()
         self._joining = False
-        # True from the moment this node begins to open Raft, which must never be opened twice on
-        # one disk.
+        # Whether this node has begun to open its Raft log. The flag is set before opening finishes,
+        # because the same log must never be opened twice.
         self._voting = False
         self._voted_out = False
         self.has_left = False
@@ -339,8 +339,8 @@ class ClusterMembership:
 
     def _check_voted_out(self) -> None:
         mine = self.metadata.state.nodes.get(self.identity.node_id)
-        # The local metadata is known to be up to date only if it contains this node's current
-        # session.
+        # Trust the local metadata only if it already shows this node's current session with the
+        # controller. Otherwise it may be out of date.
         is_current = mine is not None and 0 < self.member.session == mine.session
         if self._voted_out or not self._data_loss.votes:
             return
@@ -403,9 +403,9 @@ class ClusterMembership:
                 "empty data directory"
             )
         if address and hello.node_id not in self.metadata.state.nodes:
-            # The local metadata does not list the caller, so dial it at the address that it gave.
-            # The caller may have joined and become leader while this node was down. It can
-            # replicate the newer metadata to this node only if this node has a link on which to
+            # The node that has connected is not in the local metadata, so dial it back at the
+            # address that it gave. It may have joined and become leader while this node was down.
+            # To receive the newer metadata from it, this node needs a link of its own on which to
             # reply.
             self._callers[hello.node_id] = address
             while len(self._callers) > limits.PEER_CANDIDATES_MAX:

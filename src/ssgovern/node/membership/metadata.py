@@ -47,8 +47,9 @@ class Metadata:
         self.index = 0
         """Index of the last replayed entry."""
         self.remembered_directories: Mapping[NodeId, bytes] = {}
-        """The ids of the other candidates' data directories, as saved by an earlier run of this
-        node. They are used until `state` contains these ids.
+        """The id of each other candidate's data directory, as this node saved it before its
+        restart. These ids are used to check peers until the metadata (`state`) lists those nodes
+        again.
         """
         self.controller_id = NOBODY
         """The id of the last known controller, elected in `term`, or 0 if none is known."""
@@ -180,7 +181,8 @@ class Metadata:
         return True
 
     def take(self, body: bytes) -> bool:
-        """Apply the result of another node's `message()`. Return False if it leaves a gap.
+        """Apply the metadata that another node has sent (see `message`). Return False if entries
+        are missing between the local metadata and the ones received.
 
         Raises InvalidArgumentError or UnsupportedVersionError if it cannot be read.
         """

@@ -110,7 +110,9 @@ class _TailTrustingRecovery(WalRecovery):
 
 
 class _ProvenEndTrustingRecovery(WalRecovery):
-    """Keeps appending to the old segment if all of its content is proven to be durable."""
+    """Reuses the old segment if all its records are known to be durable. Correct recovery continues
+    in a new file even then.
+    """
 
     async def _settle_end(self) -> None:
         state = self._state
@@ -143,7 +145,7 @@ class _SilentWal(Wal):
 
 
 class _HalfTakingBackWal(Wal):
-    """Truncates a batch that did not fit, but does not sync the truncation."""
+    """Removes a partly written batch when the disk is full, but does not sync that truncation."""
 
     async def _take_back(self, segment: WalSegment, cause: OSError) -> None:
         await self._disk.truncate(segment.name, segment.file_bytes)
@@ -217,7 +219,9 @@ class _LogBelowIgnoringReplay(ShardReplay):
 
 
 class _ForgetfulReplay(ShardReplay):
-    """Omits the cut record after a crash in the middle of a snapshot install."""
+    """Fails to finish installing a snapshot after a crash: it omits the cut record that discards
+    the shard's old log.
+    """
 
     def missing_cut(self) -> LogEntry | None:
         return None

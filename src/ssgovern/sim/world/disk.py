@@ -386,7 +386,9 @@ def _keep_prefix(file: _File, rng: Rng) -> None:
 
 
 def _keep_sectors(file: _File, rng: Rng) -> None:
-    """Persist random sectors of the pending writes, and sometimes the size without the data."""
+    """Simulate a power cut in which a random subset of the unsynced sectors reaches the disk.
+    Sometimes a file's new size survives although its data does not.
+    """
     for write in file.pending:
         if write.written is None:
             if rng.random() < 0.5:

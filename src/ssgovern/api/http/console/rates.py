@@ -32,7 +32,9 @@ class Point(NamedTuple):
 
 
 class _Sum:
-    """The running total for one instant, over the nodes that have reported."""
+    """One unfinished point of the chart: the sum of the values that nodes have reported so far for
+    that time.
+    """
 
     __slots__ = ("changes_per_s", "pushes")
 

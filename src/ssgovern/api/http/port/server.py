@@ -51,8 +51,8 @@ log = logging.getLogger("ssgovern.http")
 _SWEEP_S = 0.25
 _HEALTH = b"/healthz/"
 _OK = 200
-"""The HTTP status with which a request for an event stream is rejected. It is 200 rather than an
-error status, so that browsers retry (see `sse.not_now`).
+"""The status that is sent when a request for an event stream has to be rejected. An error status
+would make browsers give up, whereas after 200 they retry (see `sse.not_now`).
 """
 _NO_ROOM = "this node has reached its connection limit: try again, or ask another node"
 _FORWARDED = b"x-forwarded-for"

@@ -10,8 +10,8 @@ from typing import NamedTuple
 _SHOWN_CHARS = 200
 _SHOWN_BEFORE = 60
 ITEM_BYTES = 1 << 10
-"""Each searched item counts as this many bytes on top of its content, towards the limit on the
-bytes that are searched for one page of results.
+"""The fixed cost of searching one item, in bytes. A page of results may search only a limited
+number of bytes, and each item counts as its content plus this cost.
 """
 
 

@@ -34,7 +34,9 @@ class ConfigMember:
     before: int
     deleted: bool
     prepared_at: LogPosition = field(repr=False)
-    """Position of the prepare entry in the log of the item's shard."""
+    """A release first prepares each item's version, and then publishes them all. This is the
+    position of the preparing entry in the log of the item's shard.
+    """
 
 
 @dataclass(frozen=True, slots=True)

@@ -22,7 +22,8 @@ from ssgovern.capabilities.rules.language.matching import REGEX_INPUT_CHARS_MAX
 _sre = import_module("re._parser")
 
 _WAYS_MAX = 2 * REGEX_INPUT_CHARS_MAX
-"""The most ways in which a text may match an expression.
+"""An expression is rejected if one text could match it in more ways than this, because backtracking
+may have to try them all.
 
 This allows two overlapping repetitions, as in `.*word.*`, but not three.
 """
@@ -199,8 +200,9 @@ def _most_ways(automaton: _Automaton, *, ignores_case: bool) -> int:
 
     Partial matches count too, and texts have at most `REGEX_INPUT_CHARS_MAX` characters.
 
-    The search tracks how many ways lead to each place in the expression. If two texts reach the
-    same set of places, it treats them as one, with the higher of their counts for each place.
+    The function explores all possible texts one character at a time, and counts the ways that lead
+    to each place in the expression. Texts that reach the same set of places are merged, keeping the
+    higher count for each place.
     """
     kinds = _kinds_of_characters(automaton.places, ignores_case=ignores_case)
     start = len(automaton.places)

@@ -64,8 +64,8 @@ class _WsgiRequest(LazyFacts):
 
 
 class _WsgiBody:
-    """Wraps a streamed response body, for which the application's code runs each time the server
-    asks for the next chunk.
+    """Wraps a streamed response body. The application's code runs whenever the server asks for a
+    chunk, so the wrapper sets the request context for that time.
     """
 
     def __init__(self, request: _WsgiRequest, body: Iterable[bytes]) -> None:

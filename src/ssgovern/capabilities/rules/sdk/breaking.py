@@ -157,7 +157,7 @@ class Circuit:
         self._probes.pop(permit, None)
 
     def close(self, now_s: float, reason: str) -> None:
-        """Admit all calls again, and count from zero."""
+        """Close the circuit: admit all calls again, and reset the counts of calls and failures."""
         self._issued += 1
         self.permit = self._issued
         self._closed_at_s = now_s

@@ -141,7 +141,7 @@ class ServiceFollower:
             subject.is_external = False
 
     def _limiter_for(self, rule: LimitRule) -> Limiter:
-        """Return the counters of a limit that all instances share."""
+        """Return the limiter for a shared limit, which all processes enforce together."""
         if self._shared is None:
             side = "caller" if isinstance(self.subject, CallTarget) else "callee"
             self._shared = SharedLimits(self._registry, self.key, side)

@@ -55,7 +55,9 @@ class Governor:
         """
         self.counts = CallCounts()
         self.places: dict[str, ServedPlace] = {}
-        """The registration of each served service, which identifies the instance in reports."""
+        """For each service that this process serves, where it is registered. Telemetry reports use
+        this to identify the instance.
+        """
         self._registry = registry
         self._options: Mapping[str, Any] = {}
         self._identities: dict[str, CallerIdentity] = {}
@@ -295,8 +297,8 @@ class Governor:
         # and generate the same trace ids.
         self._surroundings.rng.seed()
         self._surroundings.loop_lag_s = LoopLag().read
-        # Keep a reference to the parent's tasks. If they were garbage-collected, their clean-up
-        # code would run in this child.
+        # Keep the parent's connection object alive, because it references the parent's tasks. If
+        # those tasks were garbage-collected, their clean-up code would run in this child.
         _inherited.append(self._link)
         self._start_afresh()
         self._link.note_fork()

@@ -157,8 +157,8 @@ class SharedLimits:
         self._questions = 0
         self._primary_silence, self._stand_in_silence = _Silence(), _Silence()
         self._last_asked = NOBODY
-        """The primary that was most recently asked to decide a call. While a primary is silent, no
-        calls are sent to it, so this keeps its value.
+        """The primary that was last asked to decide a call. It is remembered so that the stand-in,
+        which is asked while that primary is silent, is always a different node.
         """
         self._is_probing = False
         self._patient_until_s = 0.0

@@ -41,11 +41,11 @@ def _messages(ledger: AlarmLedger) -> Iterator[tuple[AlarmEvent, AlarmMessage]]:
 
 
 def apply_silences(ledger: AlarmLedger, silences: Sequence[AlarmSilence], now_ms: int) -> None:
-    """Hold back the messages that a silence covers. When the silence ends, a message is released if
-    its alarm is still open.
+    """Hold back the messages to which a silence applies. When the silence ends, such a message is
+    sent after all, provided that its alarm has not cleared.
 
-    If a receiver never got an episode's `firing` message because of a silence, it does not get the
-    message that ends the episode either.
+    If a silence kept a receiver from learning that an alarm fired, the receiver is not told that
+    the alarm has cleared either.
     """
     open_episodes = {each.episode for each in ledger.alarms}
     held: set[tuple[int, str]] = set()

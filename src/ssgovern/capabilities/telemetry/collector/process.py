@@ -217,7 +217,7 @@ class Collector:
         return await self._listen(name, 0, start)
 
     async def _join(self, own_id: str, port: int) -> None:
-        """Wait for a node, be admitted and register."""
+        """Register this collector with the cluster, retrying until a node answers."""
         while True:
             try:
                 return await self._try_to_join(own_id, port)

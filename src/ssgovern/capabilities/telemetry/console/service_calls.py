@@ -114,7 +114,8 @@ async def _series(visit: PageVisit, service: str) -> tuple[TimeWindow, CallSerie
 
 
 def _worst_version(versions: Sequence[NamedCalls]) -> str:
-    """Return a version whose calls are failing or slow, but only if another version is fine.
+    """Return the version that seems to be at fault: its calls are failing or slow, while those of
+    another version are fine.
 
     Otherwise return "".
     """

@@ -179,7 +179,9 @@ def _by_pair(found: CallGraph) -> dict[Pair, CallEdge]:
 
 
 async def _subscribed(visit: PageVisit, known: Collection[str]) -> tuple[set[Pair], bool]:
-    """Return the subscriptions among known services, and whether all nodes answered."""
+    """Return the pairs of `known` services in which one subscribes to the other, and whether all
+    nodes answered.
+    """
     namespace, queries = visit.address.namespace, visit.call.queries
 
     async def ask() -> dict[NodeId, pb.ServiceClientsResponse | SsGovernError]:

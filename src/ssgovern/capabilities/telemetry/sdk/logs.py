@@ -45,8 +45,8 @@ class LogTap:
         self._inside = threading.local()
         self._is_wrapping = False
         self._root_levels: tuple[int, int] | None = None
-        """The root logger's original level and its lowered level; None if the tap has not lowered
-        it.
+        """The root logger's level before and after `configure` lowered it; None if it was not
+        lowered.
         """
 
     def configure(self, level: int, share: float) -> None:

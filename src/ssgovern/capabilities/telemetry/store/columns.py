@@ -115,7 +115,7 @@ class ColumnBatch:
     def __init__(self, types: tuple[type, ...], columns: Sequence[Column]) -> None:
         [self._length] = set(map(len, columns))
         self._held: list[object] = []
-        """The buffers and dictionaries that the arrays point to."""
+        """Keeps alive the buffers and dictionaries to which the Arrow arrays have raw pointers."""
         self._fields = _pointers([
             _field(position, kind, is_indexed=isinstance(column, IndexedColumn))
             for position, (kind, column) in enumerate(zip(types, columns, strict=True))
