@@ -1,8 +1,8 @@
 """Converts callers' arguments to their types, or raises an error that names the argument.
 
 Pure. Callers may have no type checker and often read values from the environment or YAML, so a
-number may be given as a string. The reverse is rejected, because a version given as the number
-`2.10` would become the string `2.1`. Ranges and formats are checked where a value is used.
+string is accepted where a number is expected. A number is not accepted where a string is expected,
+because the version `2.10` would become "2.1". Ranges and formats are checked where a value is used.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ def text(name: str, value: object) -> str:
 
 
 def whole(name: str, value: object) -> int:
-    """Return an integer, which may be given as a string."""
+    """Convert an argument to an integer. A string that spells an integer is accepted too."""
     if type(value) is int:
         return value
     try:
@@ -52,7 +52,7 @@ def unsigned(name: str, value: object, bits: int = 64) -> int:
 
 
 def number(name: str, value: object) -> float:
-    """Return a number, which may be written as text."""
+    """Convert an argument to a float. A string that spells a number is accepted too."""
     if type(value) is float:
         return value
     try:
@@ -64,7 +64,7 @@ def number(name: str, value: object) -> float:
 
 
 def seconds(name: str, value: object) -> float:
-    """Return a time in seconds, which may be written as text."""
+    """Convert an argument to a number of seconds. A string that spells one is accepted too."""
     found = number(name, value)
     if math.isnan(found) or found < 0.0:
         raise _refusal(name, value, "it has to be a number of seconds, 0 or more")

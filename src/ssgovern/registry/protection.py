@@ -46,10 +46,10 @@ from ssgovern.registry.sessions import ServerSession, SessionCounts, count_shard
 _CONNECTED_SHARE = 1 / 8
 """Share of instance-owning clients that must be connected for the node to count as reachable."""
 _RECONNECTS_IN_GRACE_MAX = 1_000
-"""More disconnected clients than this always count as a mass disconnect.
+"""If more clients than this are disconnected, it always counts as a mass disconnect.
 
-So many clients cannot all reconnect within `close_grace_ms`, even if they are a small share of all
-clients.
+They may be a small share of all clients, but they are too many to reconnect within
+`close_grace_ms`.
 """
 
 
@@ -92,8 +92,8 @@ class Protection:
     def on_closed(self, session: ServerSession, counts: SessionCounts, now_ms: float) -> None:
         """Detect a mass disconnect. Call for each closed connection, after updating `counts`.
 
-        It would be too late to check only when sessions are due to expire. Most clients may have
-        reconnected by then, but the remaining ones need protection too.
+        Checking only when sessions are due to expire would miss it: most clients may have
+        reconnected by then, although the remaining ones still need protection.
         """
         policy = self._policy
         if policy.share >= 1.0:
@@ -216,8 +216,9 @@ class Protection:
             return 0, 0
         going = self._ended_per_shard.copy()
         leases_going = self._leases_ended_per_shard.copy()
-        # Group sessions by shard mask to save time. Sessions whose expiry is delayed are counted
-        # again on every tick, and all copies of one program have the same mask.
+        # Count sessions with the same shard mask together, which is faster, because all copies of
+        # one program have the same mask. Speed matters here: sessions whose expiry is delayed are
+        # counted again on every tick.
         for shards, sessions in Counter([session.shards for session in due]).items():
             count_shards(going, shards, sessions)
         for shards, sessions in Counter([s.shards for s in due if s.is_lease]).items():

@@ -32,10 +32,10 @@ from ssgovern.errors import SsGovernError
 from ssgovern.model import SHARDS, SessionId, ShardId
 
 _HELD_PER_TICK = 20_000
-"""One tick is skipped per this many held sessions, which are those whose expiry is delayed.
+"""Sets how many ticks are skipped while many sessions are held, that is, their expiry is delayed.
 
-Each tick rescans all held sessions. To limit the CPU time spent on that, ticks are skipped after a
-tick that expires nothing.
+Each tick rescans all held sessions, which costs CPU time. So after a tick that expires nothing, one
+tick is skipped for every `_HELD_PER_TICK` held sessions.
 """
 
 
@@ -100,7 +100,7 @@ class ServerSession:
         self.protected_at_ms = 0.0
         """When the session last qualified for protection against mass expiry."""
         self.ended = False
-        """Whether the session has ended, although a shard's log rejected the entry that says so.
+        """Whether the session has ended, but a shard's log refused the entry that records its end.
 
         Such a session must not be resumed.
         """
@@ -233,7 +233,7 @@ class SessionTable:
         self._next_slot: int | None = None
         self._held: dict[ServerSession, None] = {}
         self._roused: dict[ServerSession, None] = {}
-        """Sessions that are no longer quiet, but whose clients have not been told yet."""
+        """Sessions that have lost their longer heartbeat interval, but were not told so yet."""
         self._ticks_to_skip = 0
         """Ticks left to skip before sessions are scanned again; see `_HELD_PER_TICK`."""
         self._last_tick_ms: float | None = None
@@ -318,10 +318,10 @@ class SessionTable:
         return quiet_ms
 
     def rouse(self, session: ServerSession, now_ms: float) -> None:
-        """Ask a quiet client for a heartbeat.
+        """Ask for a heartbeat from a quiet client, that is, one that sends them less often.
 
-        The session's deadline is brought forward, as if the client were not quiet and had sent its
-        last heartbeat one normal interval ago.
+        The session also loses its extra time: it now expires as if a normal client had sent its
+        last heartbeat one interval ago.
         """
         silent_ms = self.age_ms(session.last_heard_ms, now_ms)
         quiet_ms = max(0, math.ceil(silent_ms - self._timing.heartbeat_interval_ms))
@@ -347,7 +347,7 @@ class SessionTable:
                 self._roused[session] = None
 
     def unclaim(self, session: ServerSession, shards: int) -> None:
-        """Stop being responsible for expiring the session in these shards."""
+        """Note that this node no longer has to expire the session in the shards of this mask."""
         gone = shards & session.shards
         self.counts.remove(session, gone)
         session.shards ^= gone
@@ -441,7 +441,7 @@ class SessionTable:
         self.counts.add(session, session.shards)
 
     def end(self, session: ServerSession) -> None:
-        """Remove a session whose end is being proposed, so that its later requests fail."""
+        """Remove a session, so that its later requests fail. Call it when proposing its end."""
         del self._sessions[session.id]
         self.counts.remove(session, session.shards)
         session.connection = None
@@ -510,7 +510,8 @@ class SessionTable:
                 if deadline <= running_ms:
                     due.append(session)
                     continue
-                # This repeats `_schedule` for speed: every live session comes here once per TTL.
+                # The code of `_schedule` is inlined here for speed, because it runs for every live
+                # session once per TTL.
                 session.wheel_slot = later = int(deadline // tick_ms) + 1
                 if later in wheel:
                     wheel[later][session] = None

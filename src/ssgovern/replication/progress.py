@@ -47,8 +47,10 @@ class ReplicaProgress:
     def __init__(self, node: NodeId, node_epoch: int, tail: int, now_ms: int, since: int) -> None:
         self.node = node
         self.since = since
-        """The lowest row version accepted in a response. Older responses may describe a copy of the
-        shard that the replica has since deleted.
+        """The lowest version of the shard's row in the shard map that a response may carry.
+
+        A response with an older version may describe a copy of the shard that the replica has since
+        deleted.
         """
         self.goal = tail
         """The revision that the replica must reach: the primary's last one at time `goal_ms`.
@@ -125,9 +127,9 @@ class ReplicaProgress:
             self.in_flight.popleft()
 
     def is_stale(self, prev_revision: int) -> bool:
-        """Whether a mismatch reported at `prev_revision` is outdated and can be ignored.
+        """Whether the replica's report that its log differs at `prev_revision` can be ignored.
 
-        It is outdated if it answers an earlier append that no longer matters.
+        That is the case if the report is the response to an earlier append that no longer matters.
         """
         if self.mode is ReplicaMode.STREAM:
             return prev_revision <= self.matched
@@ -153,10 +155,11 @@ class ReplicaProgress:
             self.probe(self.next_revision)
 
     def lag_ms(self, tail: int, now_ms: int) -> int:
-        """Return the replica's lag: how long it has been trying to reach the revision `goal`.
+        """Return the replica's lag: how long it has been trying to catch up with the log.
 
-        If it has reached `goal`, return 0 and make the current `tail` the new goal. Kafka measures
-        lag in the same way (KIP-16).
+        The replica's `goal` is the revision at which the log ended when the measurement began. Once
+        the replica has reached it, return 0 and make the current end, `tail`, the new goal. Kafka
+        measures lag in the same way (KIP-16).
         """
         if self.confirmed and self.matched >= self.goal:
             lag_ms = 0

@@ -166,7 +166,7 @@ def salvage(
 
     Set `clustered` for a node of a cluster, where replication may have overwritten entries. A
     missing log counts as damage if `has_log` is set or there are snapshots. Like recovery, this
-    function holds all entries that are newer than the snapshots in memory.
+    function needs enough memory for all entries that are newer than the snapshots.
 
     Raises ConfigError for files of a newer release or another node.
     """

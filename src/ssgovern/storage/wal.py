@@ -184,9 +184,9 @@ class Wal:
         await self._run_exclusive(self._mark)
 
     def holding(self, snapshotted: Mapping[int, LogPosition]) -> set[int]:
-        """Return the shards that keep closed segments from being released.
+        """Return the shards whose entries prevent closed segments from being deleted.
 
-        Empty if the oldest segment can be released.
+        The result is empty if the oldest segment can be deleted already.
         """
         closed = self._state.segments[:-1]
         if not closed or _covers(snapshotted, closed[0]):
@@ -214,8 +214,9 @@ class Wal:
         freed_bytes = 0
         segments = self._state.segments
         if self._deferred:
-            # Release nothing yet. The deferred entries may include the cut record of an installed
-            # snapshot, which must be durable first.
+            # Release nothing while entries are still unwritten because the disk was full. One of
+            # them may be the record that restarts a shard's log at an installed snapshot, and that
+            # record must be durable first.
             return 0
         # Decide where to stop before the first await, because `snapshotted` does not cover the
         # entries that are appended while this method runs.
@@ -316,7 +317,7 @@ class Wal:
 
         This helps because a sync is faster if the file's length has not changed.
         """
-        # Space beyond the segment size would be wasted.
+        # Do not preallocate beyond the segment's maximum size, because that would be wasted.
         size = max(size, min(size + limits.WAL_RESERVE_BYTES, self._segment_bytes))
         self._reserved = (segment.name, size)
         await self._disk.reserve(segment.name, size)

@@ -389,8 +389,8 @@ class PeerLinks:
                 if channel.messages_received != received:
                     silent = unanswered = 0
                 else:
-                    # A draining write buffer is a sign of life, because the buffer drains only if
-                    # the peer's TCP stack acknowledges data.
+                    # If the write buffer is emptying, the peer is still alive, because data leaves
+                    # the buffer only when the peer's TCP stack acknowledges it.
                     given = waiting + link.sent_bytes - sent_bytes
                     is_draining = waiting > 0 and channel.outbound_bytes < given
                     unanswered += 1

@@ -3,8 +3,8 @@
 Pure. Followers receive the present version and, during a trial, also the trial version. Publishing
 a version without an audience ends the trial.
 
-Invariants: versions are numbered from 1 without gaps; a deletion is a version too; the present
-version is never trimmed for its age; secret content is stored encrypted and is never pushed.
+Invariants: versions are numbered from 1 without gaps, and a deletion counts as a version. The
+present version is kept however old it is. Secret content is stored encrypted and is never pushed.
 """
 
 from __future__ import annotations
@@ -43,8 +43,8 @@ _UNENCRYPTED: Mapping[int, str] = MappingProxyType({})
 class Location(NamedTuple):
     """The keys under which an item and its schema are looked up.
 
-    A location has no shard field: locations are cached, and a cached shard would go stale when the
-    simulator changes how keys map to shards.
+    The shard is deliberately not included. These tuples are cached, and a cached shard would become
+    wrong when the simulator changes how keys map to shards.
     """
 
     topic: ServiceKey
@@ -144,7 +144,7 @@ class Item(Topic[PushedVersion]):
     def newest(self) -> int:
         """The number of the newest version, or 0 if the item is deleted.
 
-        A publish that gives `if_version` succeeds only if it equals this number.
+        A conditional publish succeeds only if its `if_version` equals this number.
         """
         return self.last if PRESENT in self.documents or TRIAL in self.documents else 0
 
@@ -222,9 +222,10 @@ class Item(Topic[PushedVersion]):
             pack_superseded(versions)
 
     def forget_superseded(self, document_id: str) -> None:
-        """Drop the content from a document's last history entry. Call before adding a change.
+        """Drop the content from a document's last history entry. Call before adding a newer one.
 
-        That content is no longer needed: a lagging follower receives only the newest change.
+        That content is no longer needed, because a follower that is behind receives only the newest
+        change of each document.
         """
         history = self.history
         index = len(history)

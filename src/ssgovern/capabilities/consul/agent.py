@@ -1,7 +1,9 @@
-"""The routes of the caller's virtual agent, and the writes to the catalog.
+"""Consul's agent API, and the writes to its catalog.
+
+The node imitates a Consul agent for each caller, which is called the caller's virtual agent.
 
 Invariant: the agent's routes register and deregister only the services of the caller's own agent,
-so several hosts can use the same ID.
+so several hosts can use the same service ID.
 """
 
 from __future__ import annotations

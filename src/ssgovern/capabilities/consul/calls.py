@@ -188,9 +188,10 @@ class EqualQueries:
     async def wait(
         self, kind: object, query: BlockingQuery, change: Callable[[], Awaitable[object]]
     ) -> None:
-        """Wait with `query.wait`, as one of the group of queries named `kind`.
+        """Wait for a change, together with the other queries that have the same `kind`.
 
-        All queries of a group must accept the same response, because one may answer for all.
+        One query's response may be sent to all of them, so queries may share a `kind` only if they
+        accept the same response.
         """
         equals = self._waiting.setdefault(kind, {})
         equals[query] = None
@@ -241,5 +242,8 @@ class SpanningIndex:
         return now if now > self.since else self._clock.tick()
 
     def of(self, body: bytes, mark: int) -> int:
-        """Return the Consul index of a new response, made of its clock number and its checksum."""
+        """Return the Consul index of a new response.
+
+        The index combines `mark`, a reading of the change clock, with a checksum of `body`.
+        """
         return mark * _DIGESTS + zlib.crc32(body) % _DIGESTS

@@ -159,8 +159,8 @@ class ItemCopies:
     async def note_write(self, key: ServiceKey, revision: int) -> None:
         """Make the next reads of an item wait for a revision. Does nothing for revision 0."""
         if revision:
-            # At the subscription limit, no copy of the item is made. That is harmless here, because
-            # without a copy no read can be stale.
+            # `_open` raises OverloadedError if too many items are subscribed already. The error can
+            # be ignored: the item then has no local copy, so no read can return a stale one.
             with suppress(OverloadedError):
                 copy = await self._open(key)
                 until_s = self._loop.time() + limits.FOREIGN_OWN_WRITE_MS / 1000.0

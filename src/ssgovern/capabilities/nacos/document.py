@@ -1,7 +1,8 @@
 """Converts between Nacos's instances and ours. Pure.
 
-Invariants: no JSON null is written, because the Python client rejects it; a malformed foreign
-document never causes an error, because any client can write that field.
+Invariants: no JSON null is written, because Nacos's Python client rejects it. The Nacos-only fields
+of an instance (its foreign document) never cause an error if they are malformed, because any client
+can write them.
 """
 
 from __future__ import annotations
@@ -27,7 +28,10 @@ _WEIGHT_FACTOR = 100.0
 """Converts a Nacos weight to ours: the default weight is 1 in Nacos and 100 here."""
 _NACOS_WEIGHT_MAX = 10_000.0
 _NO_PORT = 1
-"""The port that is stored in place of 0, which our model rejects but Dubbo's consumers use."""
+"""The port that is stored for an instance that registers with port 0.
+
+Dubbo's consumers register that way, but our model does not allow port 0.
+"""
 
 
 class NacosExtras(NamedTuple):

@@ -40,14 +40,17 @@ _UNIT_MS = {"ns": 1e-6, "us": 1e-3, "µs": 1e-3, "ms": 1.0, "s": 1e3, "m": 6e4, 
 _PART = r"([0-9]+(?:\.[0-9]+)?) ?(ns|us|µs|ms|s|m|h)"
 _HOUR_MS, _DAY_MS = 3_600_000, 86_400_000
 _MICROSECONDS_MIN = 10**13
-"""A time below this value is read as milliseconds instead of microseconds.
+"""A timestamp below this value is read as milliseconds instead of microseconds.
 
-No real time is ambiguous: as milliseconds the value is in the year 2286, and as microseconds it is
-in 1970.
+Real timestamps are far from this threshold: it means the year 2286 in milliseconds, and the year
+1970 in microseconds.
 """
 _TRACES_MAX = 100
 _SPANS_MAX = 10_000
-"""The most spans that one search reads. Further traces are returned with only the matching span."""
+"""The most spans that one search reads.
+
+Once this limit is reached, each remaining trace is returned with only the span that matched.
+"""
 
 Duration = Annotated[
     str, Field(max_length=40, pattern=f"^(?:{_PART})*$", description="such as 1.5s or 100ms")

@@ -2,9 +2,9 @@
 
 That collector asks the others and merges their answers, so the node only copies bytes.
 
-Invariant: while access control is on, a collector is used only if its registration holds a proof
-that a node has admitted it. The right to register is therefore not enough to receive tokens or
-queries.
+Invariant: while access control is on, a collector is used only if its registration proves that a
+node has admitted it. So a program cannot obtain tokens or queries merely by registering itself as a
+collector.
 """
 
 from __future__ import annotations
@@ -129,8 +129,8 @@ class TelemetryService:
 
     def _sign(self, text: str) -> list[str]:
         assert self.access.nodes is not None, "`open_access` gives them to every node"
-        # Without access control, any client can obtain a signature. Such signatures use a different
-        # purpose string, so that they become invalid when access control is turned on.
+        # Without access control, any client can obtain a signature. So the signed text differs in
+        # that mode, which makes those signatures invalid once access control is turned on.
         purpose = "telemetry" if self.access.enforced else "open telemetry"
         return self.access.nodes.sign(f"ss-govern {purpose} {text}".encode())
 

@@ -27,7 +27,10 @@ def clients_here(
     namespace: str,
     reach: Reach | None,
 ) -> pb.ServiceClientsResponse:
-    """Return this node's clients with the services in `reach` that they follow and register."""
+    """List this node's clients and, for each, the services that it follows or has registered.
+
+    Only services within `reach` are included.
+    """
 
     def is_wanted(key: ServiceKey) -> bool:
         is_service = key.namespace == namespace and not split_group(key.group)[0]

@@ -91,7 +91,7 @@ class Readiness:
     async def _connect(
         self, host: str, port: int, context: ssl.SSLContext | None = None
     ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter] | str:
-        # The program may listen on only one of these addresses.
+        # Try each address in turn, because the program might not listen on all of them.
         hosts = (host,) if host else (*_LOCAL, *((self.host,) if self.host else ()))
         fault = ""
         for each in hosts:

@@ -121,7 +121,7 @@ class Nodes:
 
     @property
     def refusal(self) -> str:
-        """The message of the latest token rejection; empty if there was none."""
+        """The message with which a node last rejected this client's token; empty if none did."""
         return next(reversed(self._refusals.values()), "")
 
     @property
@@ -261,8 +261,8 @@ class Nodes:
     def on_acknowledged(self, key: ServiceKey, position: LogPosition) -> None:
         """Record a committed write.
 
-        If the shard has since moved to a newer epoch, schedule a claim, to check that the current
-        primary has our instances.
+        If the shard has since moved to a newer epoch, schedule a check (a claim) that its new
+        primary still has this client's instances.
         """
         self._watches.on_acknowledged(key, position)
         if not self.map.is_single:
@@ -293,7 +293,7 @@ class Nodes:
     def only_follows(self, link: NodeLink) -> bool:
         """Return whether the connection serves only subscriptions.
 
-        That is so if neither this client's instances nor its shard map depend on it.
+        That is the case if the client needs it neither for its own instances nor for its shard map.
         """
         return link is not self.home and link.ready is not None and not self._claims.holds_at(link)
 
@@ -445,9 +445,9 @@ class Nodes:
             # register it again.
             removed = decode(native_pb2.DeregisterRequest, body)
             key = key_from_wire(removed.service)
-            # Drop the instance only in the next loop iteration. The response to its registration
-            # may have just arrived, and the registering task must first add the instance to the
-            # holdings.
+            # Wait one loop iteration before forgetting the instance. The response to its
+            # registration may have just arrived, and the registering task must record the instance
+            # before it can be dropped.
             drop = self._holdings_of().drop
             asyncio.get_running_loop().call_soon(drop, key, removed.instance_id)
             _logger.info("%s of %s was deregistered by another client", removed.instance_id, key)

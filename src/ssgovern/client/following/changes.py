@@ -84,7 +84,7 @@ class ChangeQueue:
         return self._recent.popleft() if self._recent else None
 
     def clear(self) -> None:
-        """Drop all changes, when the reader starts from the current list."""
+        """Drop all changes. Call it when the reader starts afresh from the current list."""
         self._merged.clear()
         self._recent.clear()
 

@@ -63,7 +63,7 @@ The subscriber may still withdraw its rejection with its next heartbeat.
 
 
 def queried_nodes(session: ClientSession) -> list[NodeId]:
-    """Return the nodes whose subscribers count: all live ones, or the only one."""
+    """Return the nodes to ask about their subscribers: the single node, or all live nodes."""
     if session.map.is_single:
         return [session.primary_of_shard(ShardId(0))]
     return known_live_nodes(session)

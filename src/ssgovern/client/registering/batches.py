@@ -1,7 +1,8 @@
 """Registers many instances in batches, each sent to the primary of its shards.
 
-The instances are already validated. Invariants: each gets one outcome, in the caller's order; a
-rejected instance does not affect the others; acknowledged instances are added to the holdings.
+The caller has already validated the instances. Invariants: each instance gets one outcome, in the
+caller's order. A rejected instance does not affect the others. An acknowledged instance is added to
+the holdings, the client's record of what it has registered.
 """
 
 from __future__ import annotations

@@ -26,7 +26,7 @@ from ssgovern.runtime.tasks import cancelled
 DRAIN_S = 5.0
 """How long a drain waits for subscribers; below the 10 s that Docker allows for stopping."""
 GRACE_S = 1.0
-"""How long a drain still waits, once all subscribers know of it, for calls in flight to end."""
+"""The time that calls in flight get to finish, after all subscribers have learned of a drain."""
 _PAUSE_S = 2.0
 _AWAY_S = 2.0
 """How long shutdown waits for a connection; enough for a node to restart."""
@@ -116,7 +116,8 @@ class Presence:
         traceback: TracebackType | None,
     ) -> None:
         try:
-            # A shared client stays open, so it would keep an instance whose reply is in flight.
+            # If the client is shared, wait for a registration that is still in flight. That client
+            # stays open, so the instance would otherwise remain registered.
             await self._stop_keeping(wait_s=0.0 if self._owns_registry else _AWAY_S)
         finally:
             if self._owns_registry:

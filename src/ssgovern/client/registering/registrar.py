@@ -133,10 +133,11 @@ class Registrar:
         *,
         origin: str = "",
     ) -> native_pb2.RegisterResult:
-        """Register an instance. One with the same id is replaced, and returned as `before`.
+        """Register an instance, replacing any instance that has the same id.
 
-        Only a persistent instance may have no lease. Raises RevisionConflictError if the condition
-        does not hold. `origin` is the client's address, which the instance's checks may probe.
+        The result's `before` holds the replaced instance. `lease` may be None only for a persistent
+        instance. Raises RevisionConflictError if the condition does not hold. `origin` is the
+        client's address, which the instance's checks may probe.
         """
         if self._admit_checks is not None and instance.checks:
             await self._admit_checks(instance, origin)
@@ -214,7 +215,8 @@ class Registrar:
         """Set the result of a TTL check and restart its timer; return the instance.
 
         Raises NotFoundError for an unknown instance or check, and InvalidArgumentError for a check
-        of another kind. Output-only changes are rate-limited, so some are not stored.
+        of another kind. Reports that change only the check's output are rate-limited, so some of
+        them are not stored.
         """
         request = report_request(key, instance_id, check_id, state, output)
         return await self._call(key, MessageType.CAPABILITY, request, model_pb2.Instance)
@@ -273,9 +275,10 @@ class Registrar:
         *,
         deregister: bool,
     ) -> tuple[Delivery, bool]:
-        """Drain an instance; return the result of `wait` and whether the instance was removed.
+        """Drain an instance; return the delivery report, and whether the instance was removed.
 
-        `wait` waits for subscribers to apply a position, as `Registry.await_applied` does.
+        The report comes from `wait`, which waits until subscribers have applied a log position, as
+        `Registry.await_applied` does.
         """
 
         async def remove(revision: int) -> native_pb2.DeregisterResponse:

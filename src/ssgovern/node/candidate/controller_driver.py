@@ -180,8 +180,8 @@ class ControllerDriver:
     def _note_running(self) -> float:
         """Extend deadlines by the length of any event loop stall, and return the current time.
 
-        This is called before every timeout check. After a stall, such a check may run before
-        `_watch_stalls` has noticed the stall.
+        Call this before every timeout check, because after a stall the check may run before the
+        `_watch_stalls` task has noticed the stall.
         """
         now_ms = self._now_ms()
         late_ms = now_ms - self._last_run_ms - limits.CONTROLLER_PASS_MS

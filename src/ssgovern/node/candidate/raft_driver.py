@@ -164,10 +164,10 @@ class RaftDriver:
     def confirmed_at(self) -> float:
         """Return the latest `loop.time()` at which this node is known to have been the leader.
 
-        A majority acknowledged this leader after the returned time, so no successor had been
-        elected by then. Only the local clock is used. Returns 0.0 if this node is not the leader.
-
-        Another leader may have been elected since; use `confirm_read` for certainty.
+        After that time, a majority still acknowledged this node as leader, so no successor can have
+        been elected before it. The result relies only on the local clock, and is 0.0 if this node
+        is not the leader. Another leader may have been elected since; use `confirm_read` for
+        certainty.
         """
         leader = self._raft.leader
         if leader is None or not self.is_leader:

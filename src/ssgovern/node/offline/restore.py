@@ -3,10 +3,10 @@
 The original cluster may have kept running after the backup. The revisions, epochs and cached lists
 that clients got from it must not be mistaken for current ones:
 - The directory gets a **new cluster id**, so clients drop their positions and fetch whole lists.
-- Every shard starts a **new epoch**. It is the higher of two epochs (the backup's highest, and the
-  first epoch of a log that is created now), plus `limits.EPOCH_JUMP` (more epochs than a cluster
-  ever uses). No epoch is reused, even by two nodes restored from one backup. The start of the epoch
-  counts as an entry, so each shard advances one revision.
+- Every shard starts a **new epoch**. Take the backup's highest epoch or, if it is higher, the epoch
+  with which a log created now would start. Then add `limits.EPOCH_JUMP`, which is more epochs than
+  a cluster ever uses. So no epoch is reused, even by two nodes restored from one backup. The start
+  of the epoch counts as an entry, so each shard advances one revision.
 
 `restored.json` records the change. Sessions and their instances are restored, and expire as usual
 unless their clients reconnect. Users, tokens and roles go into the single node's access file, and
@@ -135,7 +135,8 @@ def _state_of(saved: ShardSaved, chunks: Iterator[bytes]) -> ShardState:
 
 
 async def _begin(root: Disk, wal: Disk, snapshots: Disk, backup_id: bytes) -> None:
-    # Ignore the marker's temporary file. If only that exists, the restore never started.
+    # The file that marks an unfinished restore is first written under a temporary name. Ignore that
+    # temporary file: if nothing else exists, the restore never started.
     names = [name for name in root.names() if name != markers.RESTORING + TEMPORARY_SUFFIX]
     is_ours = markers.RESTORING in names and identities.FILE not in names
     if not is_ours and (names or wal.names() or snapshots.names()):

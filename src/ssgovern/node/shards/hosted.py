@@ -61,7 +61,7 @@ class HostedShard:
         self.backlog: deque[Message] = deque(maxlen=limits.REPLICATION_BACKLOG_MAX)
         """Messages received during a role change. If the queue overflows, the peer resends them."""
         self.writes = 0
-        """How many of the replica's lists of effects are queued behind a disk write."""
+        """How many batches of the replica's effects are waiting for a disk write to finish."""
         self.last_sent: tuple[ReplicaLog | None, NodeId, Message | Held] | None = None
         """The replica's last message to a primary, as (sending core, target node, message)."""
         self.installing = False
@@ -119,7 +119,7 @@ class HostedShard:
         )
 
     def remember(self, message: Message) -> None:
-        """Buffer a message for the next role, dropping the oldest ones if the backlog is full."""
+        """Keep a message until the role change is over; if too many wait, drop the oldest."""
         backlog = self.backlog
         backlog.append(message)
         size_bytes = sum(map(size_of, backlog))

@@ -222,7 +222,8 @@ async def _recover_wal(
     has_snapshots: bool,
 ) -> Wal:
     if any(state.position != ORIGIN for state in states) and not find_segments(wal_disk):
-        # The first segment is durable before any snapshot is taken, so the log has been lost.
+        # A snapshot is taken only after the log's first segment is on disk. So if there are
+        # snapshots but no segments, the log has been lost.
         raise CorruptionError("there are snapshots and no log", segment="wal", offset=0, shard=None)
     if not has_snapshots and any(file.header.sequence > 1 for file in find_segments(wal_disk)[:1]):
         # The snapshot list, even an empty one, is written before any segment is released. This log

@@ -58,7 +58,10 @@ class Snapshots(Protocol):
         """Write a shard's snapshot, durable on return. Raises DiskFullError."""
 
     async def settle(self, shard: ShardId, position: LogPosition) -> None:
-        """Remove the shard's other snapshots, once its log has been restarted at `position`."""
+        """Remove all of the shard's snapshots except the one at `position`.
+
+        Call this only after the shard's log has been restarted at that position.
+        """
 
 
 class _Work(NamedTuple):
@@ -76,10 +79,10 @@ class _Work(NamedTuple):
 
 
 _AcceptedRun = tuple[HostedShard, ReplicaLog, int, Held | None, Sequence[LogItem]]
-"""A run of entries that a replica has accepted and that waits for the disk.
+"""Consecutive entries (a run) that a replica has accepted but not yet written to disk.
 
-The fields are the shard, its replica core, the core's `persist_mark` at that time, the
-acknowledgement to send (if any), and the entries to apply.
+The fields are the shard, its replica core, the number of the disk write to wait for (the core's
+`persist_mark`), the acknowledgement to send (if any), and the entries to apply.
 """
 
 
@@ -239,8 +242,8 @@ class ReplicaDriver:
                     limits.SHARD_INSTALL_RETRY_MS / 1000.0, self._queue, work
                 )
             elif mark <= replica.persisted:
-                # These effects were queued only to preserve order. The writes that they depend on
-                # are already on disk.
+                # The failed write does not concern these effects: the writes that they depend on
+                # are already on disk. They were queued only to keep their order.
                 self._perform(group, hosted, effects)
             else:
                 replica.on_append_failed()

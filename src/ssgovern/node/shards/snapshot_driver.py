@@ -71,7 +71,7 @@ class SnapshotDriver:
         self._left_bytes = 0
         """The bytes of log that the last snapshot pass could not release, e.g. the last segment."""
         self._pass_lock = asyncio.Lock()
-        """Held for a whole pass over the shards."""
+        """Held during a whole snapshot pass, which goes through all shards in turn."""
         self._lock = asyncio.Lock()
         """Held while one snapshot is written or segments are released.
 
@@ -186,7 +186,7 @@ class SnapshotDriver:
         if not state.services and not state.parts and not empty_too:
             return False
         captured = capture(state)
-        # A snapshot must not be ahead of the durable log.
+        # Sync the log first, so that the snapshot holds no entry that the log could still lose.
         await self._log.sync()
         self._sizes[state.shard] = await write_snapshot(
             self._disk, self._identity, state.shard, captured.position, encode_chunks(captured)
@@ -200,8 +200,8 @@ class SnapshotDriver:
     async def keep(self, shard: ShardId, position: LogPosition, chunks: Iterable[bytes]) -> None:
         """Durably store a snapshot received from another node.
 
-        No segment is released for this snapshot until the log has recorded its installation. Raises
-        DiskFullError (nothing changed), StorageFailedError.
+        The log segments that the snapshot covers are kept until the log has recorded that the
+        snapshot is installed. Raises DiskFullError (nothing changed), StorageFailedError.
         """
         async with self._lock:
             self._sizes[shard] = await write_snapshot(

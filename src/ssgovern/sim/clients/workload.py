@@ -39,7 +39,7 @@ NODE_ADDRESS = "node:7420"
 _WAITING_SHARE = 0.3
 """The share of deregistrations that wait for all subscribers."""
 _READ_BACK_SHARE = 0.3
-"""The probability of subscribing to the service that was last written."""
+"""The probability that a client checks its last write by subscribing to that service."""
 
 # Errors that injected faults can cause. Any other error is a bug.
 EXCUSES = frozenset(
@@ -236,9 +236,9 @@ class Life:
     def _check_first(
         self, key: ServiceKey, floor: tuple[int, int], subscription: Subscription
     ) -> None:
-        """Check that a subscription's first list has this client's acknowledged writes.
+        """Check that a new subscription already shows this client's acknowledged writes.
 
-        This is the guarantee R2. A list that is marked stale is exempt.
+        This is the guarantee R2. A list of instances that is marked stale is not checked.
         """
         if subscription.is_current:
             check_read(self.checker, self.plan.name, key, floor, subscription.instances)
@@ -253,8 +253,9 @@ class Life:
     ) -> T | SsGovernError:
         """Await a request; return its result or an expected error. Other errors fail the run.
 
-        After an error, `may_be_foreign()` returns whether another client may have changed the
-        instance. If so, not-owner, not-found and conflict errors are expected too.
+        `may_be_foreign` is called after an error, and says whether another client may have changed
+        the instance. If so, the errors "not owner", "not found" and "conflict" also count as
+        expected.
         """
         stage = self.stage
         stage.operations += 1

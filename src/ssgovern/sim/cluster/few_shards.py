@@ -1,8 +1,8 @@
-"""Reduces the number of shards, to make a seed cheaper.
+"""Reduces the number of shards, so that a simulation runs faster.
 
-Modules import the constant `SHARDS` by name, so it is patched in each of them, along with derived
-constants, for the duration of one world. A shard behaves the same however many there are. With
-fewer shards, several services also share one shard.
+Modules import the constant `SHARDS` by name, so it has to be patched in each of them, as do the
+constants derived from it. The patch lasts for one simulation. A shard behaves the same however many
+there are. As a side effect, several services share one shard.
 
 Invariant: the constants are restored when the `with` block ends, even in modules that were first
 imported inside the block.

@@ -4,8 +4,9 @@ Production code has no switches for them: a mutant patches production classes fo
 one world. Bugs of a single core are found by that core's random walk. The bugs here must be found
 in a whole cluster, where nodes, clients and leases interact.
 
-Each bug names a plot (`ssgovern.sim.cluster.plots`) that triggers it, unless every random seed
-triggers it anyway. Of the bugs with a plot, random seeds find some quickly and others hardly ever.
+Each bug names a scripted sequence of faults that triggers it (see `ssgovern.sim.cluster.plots`). A
+bug that every random seed triggers needs no such plot. Random seeds find some of the other bugs
+quickly, and some hardly ever.
 
 These bugs are left out, because another mechanism masks them in a full cluster:
 - A primary *writes* past its lease (replicas reject its epoch), or expires sessions past it.
@@ -138,7 +139,7 @@ def majority_acknowledges(taps: Taps) -> None:
 def minimum_ignored(taps: Taps) -> None:
     """A primary commits with fewer than `min_in_sync` copies.
 
-    The controller assumes that this cannot happen.
+    That breaks an assumption on which the controller relies.
     """
 
     def make(original: Method) -> object:
@@ -305,7 +306,7 @@ def client_ignores_changes(taps: Taps) -> None:
 
 
 def client_never_asks(taps: Taps) -> None:
-    """A client never asks for a reply to its heartbeats at a node where it has instances."""
+    """A client sends only one-way heartbeats to nodes that hold its instances."""
 
     def make(next_beat: Method) -> object:
         def one_way(self: HeartbeatSchedule, now_s: float, **state: float) -> object:

@@ -84,10 +84,10 @@ class Replacement:
         return None if lost.leaving else Step("leave", lost.id)
 
     def _orphan(self, state: ClusterState) -> Step | None:
-        """Return an unclean promotion for a shard whose only eligible node is the lost one.
+        """Return a command that forces a new primary on a shard that only the lost node may lead.
 
-        A shard is skipped while any of its other holders is down, because the logs of all holders
-        must be compared.
+        The command is an unclean promotion. A shard is skipped while any other node that holds it
+        is down, because the logs of all those nodes must be compared first.
         """
         for shard, row in enumerate(state.rows):
             if row.primary == NOBODY and row.eligible == (self._lost,):

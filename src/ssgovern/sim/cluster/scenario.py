@@ -77,7 +77,7 @@ _FIRST_FAULTS = tuple(fault for fault in FAULTS if fault not in (*LATER_FAULTS, 
 
 LASTING_FAULTS = ("dead_node", "isolated_node", "one_way_cut", "no_link", "slow_disk", "full_disk")
 MUTE_FOR_EVER = "mute_node"
-"""Liveness mode injects either this fault or one of `LASTING_FAULTS`, permanently."""
+"""A permanent fault that liveness mode may inject instead of one of `LASTING_FAULTS`."""
 
 _SERVICES = ("orders", "orders-eu", "payments", "billing", "carts", "users")
 SDK_KINDS = ("provider", "watcher", "mixed", "operator")
@@ -275,7 +275,7 @@ def scripted_cluster(
     services: int = 1,
     others: int = 0,
 ) -> ClusterScenario:
-    """Return a small, fixed scenario without random faults, for a plot."""
+    """Return a small, fixed scenario without random faults, for a plot to script its own."""
     topology = Topology("cast", 3, others, (copies,))
     storage = StorageConfig.model_construct(
         segment_bytes=1 << 20, wal_bytes_before_snapshot=4 << 20

@@ -34,8 +34,8 @@ class _EligibleThoughWritesWentOn(Rules):
     ) -> PlacementRow:
         now = tuple(in_sync)
         changed = rows.with_in_sync(row, now, min_in_sync)
-        # Plant the bug only when the in-sync set is empty. In other cases, the controller's
-        # validation of the row would catch it, and the randomized test's checks would never see it.
+        # Plant the bug only when the in-sync set is empty. Otherwise the controller itself would
+        # reject the faulty row, so the bug would never reach the checks that are meant to find it.
         return changed if now else replace(changed, eligible=row.holders)
 
 

@@ -1,8 +1,8 @@
 """A reference model of the registry, built from every committed log entry.
 
-Deliberately simple, and shares only the protobuf messages with `ssgovern.registry`, so a bug goes
-unnoticed only if both have it. It survives node crashes and keeps the state of every service at
-every revision.
+The model is deliberately simple, and shares only the protobuf messages with `ssgovern.registry`. So
+a bug in the registry goes unnoticed only if the model has the same bug. The model survives node
+crashes and keeps the state of every service at every revision.
 
 Invariants: `entries[i]` has revision `i + 1`; a service's `versions` are in revision order.
 """
@@ -355,7 +355,11 @@ class Ledger:
         return self.shard(key).revision
 
     def states_at(self, key: ServiceKey, revision: int) -> Iterator[Mapping[str, Instance]]:
-        """Yield a service's state at a revision, in the current log and each log before a loss."""
+        """Yield each state that a service has had at a revision.
+
+        There can be several: if a shard loses entries, their revisions are used again. The state in
+        the current log comes first.
+        """
         shard = shard_of(*key)
         for branch in (self.shards[shard], *reversed(self.branches[shard])):
             if revision <= branch.revision:
@@ -408,9 +412,11 @@ def _effective_owner(owners: list[Owned]) -> Owned:
 
 
 def _acting_owner(history: ServiceHistory, name: str, session_id: bytes) -> bytes | None:
-    """Return the owner as which a session may change an instance, or None if it may not.
+    """Return the id of the owner on whose behalf a session may change an instance.
 
-    That is the session itself if it is an owner, or else the owner with the empty session id.
+    A session that owns the instance acts for itself. Any other session acts for the owner whose
+    session id is empty. If there is no such owner, the change is not allowed and the result is
+    None.
     """
     owners = [each.session_id for each in history.owners[name]]
     return next((each for each in (session_id, b"") if each in owners), None)

@@ -1,8 +1,9 @@
 """Models shards that cannot commit, and the rewrites that free their old WAL segments.
 
-The entries after such a shard's snapshot are written again at the end of the log. This follows the
-same rules as in a real node: the snapshot task requests the rewrite, and the writer performs it
-between two writes, when other changes may already be queued.
+A snapshot covers only committed entries, so a shard that cannot commit would keep old segments from
+ever being deleted. To free them, the shard's entries after its snapshot are written again at the
+end of the log. As in a real node, the snapshot task requests this rewrite, and the writer performs
+it between two writes, when other changes may already be queued.
 """
 
 from __future__ import annotations
@@ -42,10 +43,10 @@ class Repeating:
         self._snapshotted: dict[int, LogPosition] = {}
         self._requested = False
         self._covered: dict[int, LogPosition] = {}
-        """The shards whose entries were last written again at the end of the WAL.
+        """The shards that the latest rewrite covered.
 
-        The new copies begin in the segment numbered `_before`, so these shards need no older
-        segment.
+        That rewrite copied their entries to the end of the WAL, starting in segment number
+        `_before`, so these shards need no older segment.
         """
         self._before = 0
 

@@ -19,8 +19,9 @@ from ssgovern.sim.world.system import Address, os_error
 from ssgovern.sim.world.tcp import Endpoint, Listener
 from ssgovern.transport.keepalive import LAST_RECEIVED, TCP_INFO, TCP_KEEPIDLE, TCP_KEEPINTVL
 
-# Socket options that may be set freely, because their values are only stored. The stored keepalive
-# times are used later, when `SO_KEEPALIVE` is set.
+# The socket options that every simulated socket accepts. Setting one mostly just stores its value.
+# Setting `SO_KEEPALIVE` on a connection also starts keepalive, with the times that were stored
+# earlier.
 _HARMLESS_OPTIONS: Final = frozenset(
     {
         (socket.IPPROTO_TCP, socket.TCP_NODELAY),

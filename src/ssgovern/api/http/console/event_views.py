@@ -224,7 +224,10 @@ def item_of(
 
 
 def _which(event: Event) -> str:
-    """Return an element id suffix that distinguishes decisions in the same log entry."""
+    """Return a suffix that makes the HTML id of a controller decision unique.
+
+    It is needed because one log entry can hold several decisions.
+    """
     fact = event.fact
     return (
         event.reason[:60] if fact.kind == "other" else f"{fact.kind}{fact.nodes}{fact.shards[:9]}"

@@ -13,7 +13,10 @@ class AudienceIdentity(NamedTuple):
     """The attributes of a program that audiences select on."""
 
     key: str
-    """Identifies the program across restarts. It is hashed to select a percentage of programs."""
+    """Identifies the program across restarts.
+
+    If an audience is a percentage of all programs, a hash of this key decides who belongs to it.
+    """
     names: tuple[str, ...]
     zone: str
     labels: Mapping[str, str]

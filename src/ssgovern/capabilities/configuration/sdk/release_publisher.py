@@ -1,8 +1,10 @@
 """Drives the two-phase commit that publishes several items atomically.
 
-The publisher prepares every item, writes the decision to the shard of the release's name, and then
-settles every item. If it dies, nodes finish or abandon the release (see `settling`). Invariant: a
-release is published only after all its items are prepared in the same attempt.
+The publisher first prepares every item. It then writes the decision to the shard that the release's
+name hashes to, and finally applies that decision to ("settles") every item. If the publisher dies,
+nodes finish or abandon the release (see `settling`).
+
+Invariant: a release is published only after all its items are prepared in the same attempt.
 """
 
 from __future__ import annotations
@@ -123,8 +125,8 @@ class ReleasePublisher:
             else:
                 members.append(found)
         if failed:
-            # Report a conflict with another release only if there is no other error. `publish`
-            # retries after such a conflict, which is pointless if another item has failed for good.
+            # Prefer any other error to a conflict with another release. Such a conflict makes
+            # `publish` retry, which is pointless if another item has failed for good.
             raise min(failed, key=lambda error: "release" in error.fields)
         return members
 

@@ -1,4 +1,4 @@
-"""An authenticated HTTP request, and the response formats of the three API versions."""
+"""An authenticated Nacos HTTP request, and the response formats of Nacos API versions 1 to 3."""
 
 from __future__ import annotations
 

@@ -182,7 +182,7 @@ def _compile(key: ServiceKey, content: bytes, siblings: Sequence[bytes]) -> byte
 
 def _is_long(content: bytes, siblings: Sequence[bytes]) -> bool:
     texts = [content, *siblings]
-    # Treat a text with these characters as slow to check, however short it is: `~` starts a regular
+    # Even a short text can be slow to check if it has one of these characters. `~` starts a regular
     # expression, a backslash escape can hide a `~`, and `&` allows YAML aliases, which expand.
     is_tricky = any(mark in content for mark in (b"~", b"&", b"\\"))
     return is_tricky or sum(map(len, texts)) > limits.CONFIG_INLINE_BYTES_MAX

@@ -1,8 +1,8 @@
 """Changes the data of a YAML text by small edits, so that its layout and comments stay. Pure.
 
 Invariant: a result is returned only if it parses to the wanted data and has every comment of the
-original. A text that cannot be edited this way, such as a value shared through an anchor, is
-refused.
+original. If small edits cannot achieve that, for example because a YAML anchor shares the value,
+the change is refused.
 """
 
 from __future__ import annotations
@@ -34,8 +34,8 @@ def rewritten(text: str, wanted: dict[str, Any]) -> str:
     if not text:
         return "\n".join(_block(wanted, is_document=True)) + "\n"
     newline, edited = "\r\n" if "\r\n" in text else "\n", text
-    # A misplaced edit may produce invalid YAML. The error at the end of this function covers that
-    # case.
+    # A misplaced edit may produce invalid YAML. Ignore the parser's error, because this function
+    # then raises its own error below.
     with suppress(InvalidArgumentError):
         for _ in range(_EDITS_MAX):
             edit = next(_edits(edited, read_yaml(edited)[0], wanted), None)
@@ -58,9 +58,9 @@ def flow(value: Any) -> str:
         return "[" + ", ".join(map(flow, value)) + "]"
     if not isinstance(value, str):
         return json.dumps(value)
-    # Leave a string unquoted only if it would be read back as the same string. Test it by the rules
-    # for a `json` field, which are the strictest: they read the most spellings as numbers or
-    # booleans.
+    # Leave a string unquoted only if it would be read back as the same string. Read it back as a
+    # `json` field, because that kind of field is the most likely to take it for a number or a
+    # boolean.
     plain = SourceNode(_NOWHERE, _NOWHERE, value, is_plain=True)
     if _PLAIN.fullmatch(value) and plain.data(is_json=True) == value:
         return value
@@ -71,7 +71,7 @@ def flow(value: Any) -> str:
 def _block(fields: dict[str, Any], *, is_document: bool = False) -> Iterator[str]:
     """Yield the YAML lines of a mapping.
 
-    A mapping inside a list is written on one line, unless it is a rule.
+    In a list of mappings, each item is written on one line. Only rules take several lines.
     """
     for name, value in fields.items():
         if _is_mappings(value):

@@ -79,8 +79,8 @@ async def _plan(
         for name, (_, checked) in local.items()
         if name not in stored or stored[name].text.strip() != checked.text.strip()
     ]
-    # Lanes and the rules for `*` apply to all groups, so they are pruned only when files are
-    # applied to the default group.
+    # Prune only this group's own documents. Lanes and the rules for `*` are shared by all groups
+    # and stored in the default group, so only applying to that group prunes them.
     gone = [name for name in stored if prune and name not in local and store.is_own(name)]
     kept = [each.document for name, each in stored.items() if name not in (*local, *gone)]
     check_together(local.values(), list(filter(None, kept)))

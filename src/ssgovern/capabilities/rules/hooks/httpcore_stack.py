@@ -1,5 +1,9 @@
 """A blocking pool of httpcore's HTTP/1.1 connections to one instance.
 
+httpcore's own pool is too slow: because it serves any origin, it scans all its connections and
+requests twice per request. That takes longer than applying all the rules to a call. This pool just
+keeps its idle connections on a stack.
+
 httpcore's own pool serves any origin, and so scans all its connections and requests twice for each
 request, which costs more than all the rules of a call. Here the idle connections are a stack.
 Invariant: at most `policy.max` connections are open, and each has at most one request.

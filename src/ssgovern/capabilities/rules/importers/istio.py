@@ -80,8 +80,8 @@ def carry_over(values: list[Any], conversion: Conversion) -> None:
 
 def _service(host: str) -> str:
     labels = host.split(".")
-    # Istio adds the cluster's domain only to names without a dot, so `example.com` does not mean
-    # the service `example`.
+    # Accept only `NAME` and `NAME.NAMESPACE.svc...`. Istio takes any other name with a dot
+    # literally, so `example.com` does not mean the service `example`.
     if "*" in host or not host or (len(labels) > 1 and labels[2:3] != ["svc"]):
         raise NotCarriedError(f"the host {host} is no service of the cluster")
     return labels[0]

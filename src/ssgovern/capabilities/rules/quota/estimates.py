@@ -49,7 +49,10 @@ class Estimate:
     taken: int = 0
     """The calls that this client has admitted since its last request to the primary."""
     node: int = 0
-    """The node that answered last, or 0 if the client has decided a call alone since then."""
+    """The node that last reported the counter's state.
+
+    It is reset to 0 when the client admits or rejects a call without asking a node.
+    """
     full_until_s: float = 0.0
     """Until this time, the counter is probably still used up by other clients' calls."""
 

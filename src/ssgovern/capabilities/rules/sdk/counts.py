@@ -1,9 +1,10 @@
-"""Counts of calls between services, as histograms of durations, and the sink for spans.
+"""Counts the calls between services in histograms of their durations, and passes on spans.
 
-Cell `b` of a histogram counts the calls that took from 2^(b/16) to 2^((b+1)/16) seconds, which are
-the cells of an OTLP exponential histogram of scale 4. Invariants: every call is counted exactly
-once, sampled or not; the number of series is bounded, and calls beyond the bound are counted
-under `OTHER`.
+Cell `b` of a histogram counts the calls that took from 2^(b/16) to 2^((b+1)/16) seconds. An OTLP
+exponential histogram of scale 4 has the same cells.
+
+Invariants: every call is counted exactly once, sampled or not. The number of series is bounded;
+calls that would need a further series are counted under `OTHER`.
 """
 
 from __future__ import annotations
@@ -20,12 +21,12 @@ CALLER_SIDE = 1
 """A call as its caller saw it, with all its attempts."""
 CALLEE_SIDE = 2
 RETRIED_SIDE = 3
-"""An attempt that failed and was retried. The last attempt of a call is counted as the call."""
+"""An attempt that failed and was retried. A call's last attempt counts under `CALLER_SIDE`."""
 
 NO_ANSWER = 0
 REFUSED = 6
 SWITCHED = 7
-"""The status classes other than 1 to 5, which stand for 1xx to 5xx.
+"""Extra status classes. The ordinary classes, 1 to 5, stand for the HTTP statuses 1xx to 5xx.
 
 `NO_ANSWER` means an error or a cancellation. `SWITCHED` means that a switch answered the call.
 `REFUSED` means that a rule other than a switch refused or answered it.
@@ -50,7 +51,7 @@ known_template = _templates.get
 """Returns the cached result of `template_of` for a path, or None."""
 
 SeriesKey = tuple[str, str, str, str, int, str, str, int]
-"""The first eight fields of `CallSeries`."""
+"""Identifies a series of calls. It consists of all fields of `CallSeries` except `cells`."""
 
 
 class CallSeries(NamedTuple):

@@ -1,9 +1,10 @@
 """Limits of one process: rates, bulkheads and adaptive concurrency.
 
-Pure: time is passed in, and the owner holds a lock. A call that must wait gets a `Ticket`.
-Invariants: in any period, a rate admits at most `burst` calls plus the rate times the period's
-length; a bulkhead hands out no place beyond its limit and serves waiting calls in order; new
-settings keep the counts.
+Pure: the caller passes the time in and does the locking. A call that must wait gets a `Ticket`.
+
+Invariants: over any period, a rate limit admits at most `burst + rate * period` calls. A bulkhead
+never admits a call beyond its limit, and serves waiting calls in order. Changing a limit's settings
+does not reset its counts.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ The window must also have lasted `ADAPTIVE_WINDOW_S`.
 ADAPTIVE_DECREASE = 0.9
 ADAPTIVE_INCREASE = 0.02
 _ROUNDING_CALLS = 1e-3
-"""Keeps floating-point error from rejecting the last call of a burst."""
+"""A tolerance, in calls, so that rounding errors do not reject the last call of a burst."""
 
 
 class Ticket:

@@ -58,8 +58,8 @@ class RulePairing:
         self._is_overdue = False
         self._is_holding = False
         """True while the disk cache must not store this service's instance list."""
-        # Keep the list out of the disk cache at first, because the first instance list arrives
-        # before its rules are requested.
+        # The first instance list arrives before the service's rules have been requested. Keep it
+        # out of the disk cache for now, so that it is not stored without them.
         self._set_holding(is_holding=True)
         view.users += (self._usage,)
         feed.on_received = self.step

@@ -1,8 +1,8 @@
 """Selects the instances that may receive a call: lane first, then route, then health.
 
-Pure. Invariants: an instance that is drained, disabled or has weight 0 is never selected. As long
-as the service has an instance that is none of these, some instance is selected, unless the lane or
-the route says `fail`.
+Pure. Invariants: an instance that is drained, disabled or has weight 0 is never selected. If the
+service has any other instance, the selection is never empty, unless the lane or the route is set to
+`fail`.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ class LaneMap:
         self.members: dict[str, list[Upstream]] = {}
         """The instances of each lane.
 
-        A lane without a rule consists of the instances whose `lane` label is the lane's name.
+        If no rule defines a lane, its members are the instances whose `lane` label has its name.
         """
         for upstream in self._callable:
             if name := upstream.labels.get("lane"):

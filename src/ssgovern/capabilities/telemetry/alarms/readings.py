@@ -31,7 +31,7 @@ OF_RULES: Mapping[str, Sequence[str]] = {
     "open-breakers": ("process.breakers.open", "process.instances.ejected"),
 }
 ADDS_UP = ("cpu", "load")
-"""The metrics of a load that is spread over the instances, so adding instances lowers them."""
+"""The metrics that measure work shared among instances, and so fall when instances are added."""
 
 Subject = tuple[str, str]
 """What a reading is about: a service or `*`, and an instance or machine ("" for none)."""

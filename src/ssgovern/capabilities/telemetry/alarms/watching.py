@@ -27,7 +27,7 @@ from ssgovern.capabilities.telemetry.alarms.readings import AlarmReading, Interv
 from ssgovern.capabilities.telemetry.alarms.wording import amount_text
 
 _LOAD_WANTED, _OF_THRESHOLD = 0.6, 0.8
-"""The load per instance that the advice to add instances aims at.
+"""An alarm may advise adding instances. These set the load per instance that it aims for.
 
 The target is `_LOAD_WANTED`, or `_OF_THRESHOLD` times the alarm's threshold if that is lower.
 """

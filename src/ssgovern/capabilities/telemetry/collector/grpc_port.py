@@ -34,7 +34,7 @@ _SERVICES: dict[Signal, str] = {
 }
 _CODES = {each.value[0]: each for each in grpc.StatusCode}
 _OPTIONS = (
-    # By default, gRPC would share a port that another collector already listens on.
+    # Fail if the port is taken. By default, gRPC would share it with another collector.
     ("grpc.so_reuseport", 0),
     ("grpc.max_receive_message_length", limits.TELEMETRY_BODY_BYTES_MAX),
     # Use a fixed flow-control window, which limits how much gRPC buffers for calls that have not

@@ -1,4 +1,4 @@
-"""The responses of OTLP, for both of its transports."""
+"""The collector's responses to OTLP requests, over both HTTP and gRPC."""
 
 from __future__ import annotations
 
@@ -40,5 +40,8 @@ def statuses_of(error: SsGovernError) -> tuple[int, int]:
 
 
 def token_in(authorization: str) -> str:
-    """Return the token in an Authorization header. Some exporters leave `%20` undecoded."""
+    """Return the token in an Authorization header.
+
+    Some exporters send `%20` instead of the space before the token, so that is accepted too.
+    """
     return authorization.replace("%20", " ").strip().rpartition(" ")[2]

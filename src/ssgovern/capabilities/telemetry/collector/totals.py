@@ -1,7 +1,7 @@
 """Running totals of calls and losses since the collector started, for Prometheus to scrape.
 
-They are kept apart from the store, whose sums fall when retention deletes rows. The writer's thread
-adds, and any thread reads.
+The totals cannot be computed from the store, because its sums fall when old rows are deleted. Only
+the writer's thread adds to the totals; any thread may read them.
 """
 
 from __future__ import annotations
@@ -90,9 +90,9 @@ class RunningTotals:
 
     def _begin(self, key: _SeriesName) -> _Series:
         if (count := len(self._series)) >= (most := limits.TELEMETRY_TOTALS_MAX):
-            # There are too many series, so count this one under its namespace's `(other)` series.
-            # Senders can also invent any number of namespaces, so at twice the limit the namespace
-            # becomes `(other)` too.
+            # There are too many series, so count these calls under the service name `(other)` in
+            # their namespace. Senders can also invent any number of namespaces, so once there are
+            # twice as many series as the limit, replace the namespace by `(other)` too.
             key = key[0] if count < 2 * most else OTHER, OTHER, "", "", "", key[-1]
         return self._series.setdefault(key, _Series())
 

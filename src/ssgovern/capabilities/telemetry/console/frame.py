@@ -1,7 +1,8 @@
-"""The frame of all telemetry pages: tabs, the range of time, queries, and the cache of views.
+"""The code that all telemetry pages share: tabs, the time range, queries and the cache of views.
 
-Invariants: rights are checked for every view, even a cached one; a page whose query fails shows the
-reason and none of its earlier data; every collector that is missing from an answer is named.
+Invariants: rights are checked for every view, even a cached one. If a query fails, the page shows
+the reason instead of its earlier data. If a collector's data is missing, the page names that
+collector.
 """
 
 from __future__ import annotations
@@ -60,7 +61,7 @@ class PageVisit:
         self.shown: TimeWindow | None = None
         """The time range that `window` returned last."""
         self.covered: TimeWindow | None = None
-        """The time range that the first answer really covers.
+        """The time range that the answer to the page's first query really covers.
 
         It equals `shown`, or is wider if only coarse data is kept for that time.
         """

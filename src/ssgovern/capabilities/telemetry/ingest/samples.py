@@ -83,7 +83,7 @@ def read_metrics(body: bytes, namespace: str, batch: TelemetryBatch) -> None:
 
 
 def _values(kind: str, points: Any, point: Any) -> Iterator[tuple[str, float, bool]]:
-    """Yield the values of one data point, each as (name suffix, value, is a running total)."""
+    """Yield each value of one data point as `(name_suffix, value, is_running_total)`."""
     if kind in ("gauge", "sum"):
         which = point.WhichOneof("value")
         values = {"": getattr(point, which)} if which else {}

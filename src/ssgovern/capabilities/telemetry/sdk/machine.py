@@ -1,7 +1,7 @@
 """Samples of the machine, and of the container that this process runs in.
 
-Linux is read from `/proc` and `/sys`; other systems need psutil. A file that is missing or has an
-unknown form loses only its own samples.
+On Linux they are read from `/proc` and `/sys`; other systems need psutil. If a file is missing or
+has an unknown format, only the samples from that file are left out.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ class MachineClaim:
         self._held: tuple[str, socket.socket] | None = None
 
     def acquire(self, scope: str) -> bool:
-        """Try to become the one process that reports `scope`; return True if this process is."""
+        """Try to become the only process that reports `scope`; return whether that succeeded."""
         if sys.platform != "linux" or (self._held is not None and self._held[0] == scope):
             return True
         self.release()
@@ -194,7 +194,8 @@ class MachineSampler:
             yield from self._growth("system.disk.io", disks.read_bytes, direction="read")
             yield from self._growth("system.disk.io", disks.write_bytes, direction="write")
 
-    # --- the container (its cgroup is mounted as the root; outside one, the root has no limits)
+    # --- the container ---------------------------------------------------------------------
+    # In a container, /sys/fs/cgroup describes that container. Outside one, it sets no limits.
 
     def _container_cpu(self) -> Iterator[Measurement]:
         if (self._root / "sys/fs/cgroup/cpu.max").exists():

@@ -1,4 +1,7 @@
-"""The items that one service of a process has yet to report. Pure.
+"""Buffers the telemetry of one service in this process until it is reported. Pure.
+
+Invariants: every item is acknowledged, still buffered, or counted as lost. A report that may have
+arrived is resent only to the same collector, which recognises the duplicate. Memory is bounded.
 
 Invariants: every item is acknowledged, still here, or counted as lost; a report that may have
 arrived is resent only to the same collector, which recognises the duplicate; memory is bounded.
@@ -66,8 +69,9 @@ class ReportOutbox:
         self._readings: deque[tuple[int, Measurement]] = deque()
         self._losses = Counter[str]()
         self._in_doubt: dict[str, tuple[pb.TelemetryReport, float]] = {}
-        """The unacknowledged report of each collector, with the time it was first sent; oldest
-        first.
+        """For each collector, the report that it has not acknowledged and when that was first sent.
+
+        The oldest report comes first.
         """
 
     def __repr__(self) -> str:
@@ -133,7 +137,11 @@ class ReportOutbox:
             self.lose("samples", 1)
 
     def lose(self, what: str, count: int) -> None:
-        """Count dropped `calls`, `spans`, `logs` or `samples`, or merged `intervals`."""
+        """Add `count` to the losses of the kind `what`.
+
+        The kinds `calls`, `spans`, `logs` and `samples` count dropped items. The kind `intervals`
+        counts intervals that were merged.
+        """
         if count:
             self._losses[what] += count
 

@@ -165,7 +165,8 @@ class BlockingServerInterceptor(_RpcGate, grpc.ServerInterceptor):
 async def _enter(admission: Admission, context: Any) -> None:
     """Wait for admission, and abort the RPC if it is refused.
 
-    `CURRENT` needs no reset afterwards, because each RPC has its own task.
+    The context variable `CURRENT` need not be reset when the RPC ends, because each RPC runs in its
+    own task.
     """
     if admission.ticket is not None:
         await wait(admission)
