@@ -32,9 +32,10 @@ class Rules:
         return silence_ms >= settings.fence_after_ms
 
     def must_fence_gone(self, silence_ms: float) -> bool:
-        """Whether a node whose process has exited has been silent for long enough to fence it.
+        """Whether it is time to fence a node whose process is believed to have exited.
 
-        The wait is longer than the node's lease, in case the process is in fact still running.
+        The node must have been silent for longer than its lease, in case the process is in fact
+        still running.
         """
         return silence_ms >= limits.NODE_GONE_AFTER_MS
 
@@ -74,7 +75,10 @@ class Rules:
 
 
 class Draft:
-    """A decision under construction, with a copy of the state that reflects its records."""
+    """A decision that the controller is still putting together.
+
+    `state` is a copy of the cluster's state, to which the decision's records so far are applied.
+    """
 
     def __init__(self, state: ClusterState) -> None:
         self.state = state.copy()
@@ -96,7 +100,7 @@ class Draft:
             self.add(Record(reason, RowsChanged(), rows_changed))
 
     def decision(self) -> Decision:
-        """Return the records with their clauses joined into one sentence."""
+        """Return the finished decision: its records, and one sentence that summarizes them."""
         if not self.clauses:
             return Decision()
         sentence = "; ".join(self.clauses)

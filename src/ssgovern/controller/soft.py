@@ -1,7 +1,8 @@
 """The controller's soft state: heartbeats, log positions and timers.
 
-It is not logged and is lost on failover, so every default is safe: a node gets a full heartbeat
-timeout, an unreported position counts as the lowest, and timers restart.
+This state is not logged, so a new controller starts without it. The defaults are chosen to be safe
+in that case: every node gets a full heartbeat timeout, an unreported position counts as the lowest,
+and timers restart.
 """
 
 from __future__ import annotations
@@ -51,7 +52,11 @@ class SoftState:
     def record_heartbeat(
         self, node: NodeId, now_ms: float, positions: Mapping[ShardId, LogPosition] | None = None
     ) -> None:
-        """Record a heartbeat and the log tails that changed since the previous one."""
+        """Record a node's heartbeat.
+
+        `positions` holds the last log position of each shard whose log has changed since the node's
+        previous heartbeat.
+        """
         self._heartbeat_ms[node] = now_ms
         self._gone.pop(node, None)
         if positions:

@@ -21,8 +21,9 @@ def decide_shard_map(
     The map version is the number of epochs granted since `first_epoch`. It grows with every start
     of the node, because each start logs its new epochs.
 
-    The version must stay small in case this node later founds a cluster. That cluster counts map
-    versions from 1, and clients reject a map whose version is lower than the one they have.
+    The map version must stay small, because this node may later found a cluster. The cluster's map
+    versions begin at 1, and a client rejects every map whose version is lower than the one it
+    already has.
     """
     shards = tuple(
         ShardAssignment(

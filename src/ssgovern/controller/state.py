@@ -15,11 +15,13 @@ from ssgovern.controller.rows import PlacementRow, row_fault
 from ssgovern.model import NodeId, ShardId
 
 FORMAT_VERSION = 1
-"""The format of a new cluster, supported by every release."""
+"""The format version with which a new cluster starts. Every release supports this version."""
 FORMAT_VERSION_MAX = 3
-"""The newest format that this release supports. Format 2 adds `Record.rules` to shard entries. It
-also stops nodes from authenticating with the legacy handshake (`ClusterSettings.accepts_older`).
-Format 3 adds health checks."""
+"""The newest format version that this release supports.
+
+Format 2 adds the field `Record.rules` to shard entries, and stops nodes from authenticating with
+the legacy handshake (see `ClusterSettings.accepts_older`). Format 3 adds health checks.
+"""
 
 
 @dataclass(frozen=True, slots=True)

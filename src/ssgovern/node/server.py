@@ -56,9 +56,9 @@ async def _run_node(
     lifeline: int | None,
 ) -> bool:
     def ready(what: NodeReady) -> None:
-        # Collect only the young generations: a full collection would stall the loop for a second
-        # per million instances. Long-lived objects form no cycles, so reference counting is enough
-        # to free them.
+        # Let the garbage collector scan only its young generations. A full collection would stall
+        # the event loop for a second per million instances. It is also not needed: the long-lived
+        # objects form no cycles, so reference counting frees them.
         gc.freeze()
         gc.set_threshold(20_000, 50, 1_000_000)
         gc.enable()
@@ -123,7 +123,10 @@ async def open_http(node: Node, config: ServerConfig, runtime: Runtime) -> OpenP
 def serve_protocols(
     node: Node, config: ServerConfig, runtime: Runtime
 ) -> AbstractAsyncContextManager[None]:
-    """Serve the protocols of other registries. Only a node that does so loads their code."""
+    """Serve the protocols of other registries.
+
+    The import is deferred, so that a node that serves none of them does not load their code.
+    """
     from ssgovern.node import protocols
 
     return protocols.serving(node, config, runtime)

@@ -17,7 +17,10 @@ from ssgovern.model import Pattern, Reach, ServiceKey
 
 
 class Directory:
-    """A sorted list of service keys. An insertion or removal only shifts a block of memory."""
+    """A sorted list of service keys.
+
+    A plain list is fast enough, because inserting or removing a key only shifts a block of memory.
+    """
 
     def __init__(self) -> None:
         self._keys: list[ServiceKey] = []

@@ -73,7 +73,10 @@ class CheckedInstance(StoredInstance):
 
 
 def with_definitions(entry: StoredInstance, definitions: bytes) -> StoredInstance:
-    """Return a copy of `entry` with check definitions attached; `entry` if there are none."""
+    """Return a copy of `entry` that holds the definitions of its health checks.
+
+    If `definitions` is empty, return `entry` itself.
+    """
     if not definitions:
         return entry
     checked = CheckedInstance(

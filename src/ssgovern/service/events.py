@@ -2,8 +2,10 @@
 
 The difference between an instance's old and new state is computed only when an event is read.
 Replicas report events too, so a primary's last events survive its failure. A client that queries
-several nodes removes duplicates by log position. Invariants: events come oldest first; a client
-that continues after `last` misses nothing unless `lost` is set.
+several nodes removes duplicates by log position.
+
+Invariants: events come oldest first; a client that continues from a response's cursor (`last`)
+misses no event, unless the next response has the flag `lost` set.
 """
 
 from __future__ import annotations

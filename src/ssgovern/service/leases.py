@@ -1,4 +1,4 @@
-"""Leases, which keep the instances of a client without a connection alive through renewal requests.
+"""Leases: sessions that a client keeps alive with renewal requests instead of a connection.
 
 A lease is a session, identified by the hash of its secret, that owns instances in one shard. This
 module registers under a lease, renews it and verifies its secret. Expiry, protection and failover

@@ -133,8 +133,9 @@ class Channel(FrameConnection):
     async def request(self, type_: int, body: bytes, deadline: float) -> bytes:
         """Send a request, subject to flow control, and return the response body.
 
-        `deadline` is in `loop.time()`. Raises the node's error, ConnectionLostError, or
-        DeadlineExceededError, after which the request may or may not have taken effect.
+        `deadline` is a time on the clock of `loop.time()`. Raises the error that the node answered
+        with, ConnectionLostError, or DeadlineExceededError. After DeadlineExceededError, the
+        request may or may not have taken effect.
         """
         try:
             async with asyncio.timeout_at(deadline):

@@ -4,9 +4,10 @@ The log records operators' changes once they are committed, with the previous va
 records rejected requests, and every backup of the users, tokens and roles. Clients' changes to
 their own instances are not recorded.
 
-A forwarded request is recorded under the forwarding node's name, and the forwarding node records
-the original caller in its own log. A forwarded request without a principal is not recorded here,
-because anonymous callers could otherwise flood the audit log.
+When one node forwards a request to another, the receiving node records it under the forwarding
+node's name. The forwarding node records the original caller in its own log. The receiving node does
+not record a forwarded request that has no principal, because anonymous callers could otherwise
+flood the audit log.
 """
 
 from __future__ import annotations

@@ -491,9 +491,11 @@ class NativeConnection(FrameConnection):
     ) -> Reach | None:
         """Return the services that the client may see in a multi-service query; None means all.
 
-        `requested` holds patterns from the request that narrow the result further. `like` is a
-        group name that selects the right to check: if the group belongs to a capability other than
-        the registry, the client needs that capability's read right. See `Access.reach_like`.
+        `requested` holds patterns from the request that narrow the result further.
+
+        `like` is the name of a group, and decides which right is checked. For a group of the
+        registry, it is the right to read services. For a group of another capability, it is that
+        capability's read right. See `Access.reach_like`.
         """
         return self.host.access.reach_like(
             self.principal, like, checks.reach(requested), under=under
@@ -511,9 +513,10 @@ class NativeConnection(FrameConnection):
 
     @property
     def asker(self) -> str:
-        """The key for per-client quotas: the user or token, or else the address.
+        """The name under which this connection's requests count against per-client quotas.
 
-        A node acts for many clients, so each of its sessions has its own quota.
+        It is the client's user or token, or its address if it has neither. If the client is a node,
+        each of its sessions has a quota of its own, because a node acts for many clients.
         """
         principal = self.principal
         if principal is None or self.session is None:

@@ -78,9 +78,9 @@ class TimedCheck:
         """
         self.failures = self.passes = 0
         self.output_ms = float("-inf")
-        """The state of the token bucket that limits log entries which change only the output.
+        """The time at which this check's token bucket will be full again.
 
-        The value is the time at which the bucket will be full again.
+        The bucket limits how often a result is logged when only the check's output has changed.
         """
         self.is_dropped = False
 
@@ -108,9 +108,10 @@ class Timetable:
         self._heap: list[tuple[float, int, TimedCheck]] = []
         self._order = count()
         self._ready: dict[str, deque[TimedCheck]] = {}
-        """The due probes, by the address that registered their check (the origin).
+        """The probes that are due, in one queue for each origin.
 
-        Origins take turns, so that slow targets of one origin cannot delay the other origins.
+        A check's *origin* is the client address that registered it. The origins take turns, so that
+        one origin's slow targets cannot delay the probes of the others.
         """
         self._running: Counter[str] = Counter()
 

@@ -144,9 +144,10 @@ class Items(Part):
             self.note(item, revision, document_id, pushed.encoded)
             documents[document_id] = pushed
         if pushed is None or (document_id == PRESENT and len(documents) > 1):
-            # Publishing a version to everyone ends any trial and any prepared release, so remove
-            # their documents. If the new version is a deletion, also remove the present version's
-            # document.
+            # Subscribers get a separate document for an item's present version, its trial and its
+            # prepared release. Publishing a version to everyone ends the trial and the prepared
+            # release, so remove those two documents. A deletion also removes the document of the
+            # present version.
             for ended in [each for each in documents if each != PRESENT or pushed is None]:
                 item.forget_superseded(ended)
                 self.note(item, revision, ended, None)
@@ -289,7 +290,8 @@ class Items(Part):
     def mark_prepared(self, key: ServiceKey, revision: int, marker: bytes | None) -> None:
         """Set or clear the marker that an item is prepared for a release.
 
-        `revision` is 0 while loading a snapshot; followers are then not notified.
+        Subscribers are notified of the change, unless `revision` is 0, which it is while a snapshot
+        is being loaded.
         """
         item = self.get_or_create(key)
         if revision:

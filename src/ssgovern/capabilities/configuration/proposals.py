@@ -35,7 +35,7 @@ FrozenProposals = tuple[tuple[ServiceKey, tuple[StoredProposal, ...]], ...]
 
 
 def proposal_of(published: pb.ConfigPublished) -> StoredProposal:
-    """Return the stored form of an entry whose proposal number is set."""
+    """Convert a log entry into a stored proposal. The entry must have its proposal number set."""
     return StoredProposal(published.version.proposal, encode(published), published.version.key_id)
 
 

@@ -509,7 +509,7 @@ class ConfigService:
         return found is not None and found.published.person == person_of(author)
 
     def decide(self, request: pb.DecideConfigRequest, author: str, waiter: Waiter) -> None:
-        """Propose a log entry that approves or refuses a proposal."""
+        """Submit to the log a decision to approve or refuse a pending proposal."""
         key = topic_of(CONFIG, checks.service_key(request.item))
         check_text("comment", request.comment.replace("\n", " "), limits.CONFIG_COMMENT_BYTES_MAX)
         shard = shard_of(*key)

@@ -105,10 +105,10 @@ class ConsulExtras:
     tagged_addresses: dict[str, dict[str, object]] = field(default_factory=dict)
     checks: dict[str, CheckNotes] = field(default_factory=dict)
     private_checks: list[str] = field(default_factory=list)
-    """Ids of the checks that have headers or a body.
+    """The ids of the checks that send HTTP headers or a body.
 
-    Reads return neither headers nor bodies, so these checks cannot be copied into a new
-    registration.
+    Reading an instance never returns those headers or that body. These checks would therefore be
+    incomplete if they were copied from a read into a new registration.
     """
 
     def encode(self) -> bytes:

@@ -122,7 +122,7 @@ def decide_write(state: KeyState, write: KeyWrite, now_ms: int) -> KeyChange | b
 
 
 def decide_session_end(state: KeyState, now_ms: int) -> KeyChange:
-    """Return the version that frees a key whose holder has ended."""
+    """Return the change that frees a locked key after the session that held it has ended."""
     delay_ms = state.number(_DELAY)
     until_ms = now_ms + delay_ms if delay_ms else 0
     comment = "the session that held it has ended"

@@ -78,8 +78,9 @@ class KeyStore:
         topics = Pattern(*topic_of(_CONFIG, ServiceKey(self._namespace, self._group, "")))
         self.copy = KeyCopy(self._gateway, context.catalogue.clock, topics)
         self._writing: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
-        """One lock per key, to serialize this node's writes. Concurrent writes would keep
-        conflicting.
+        """One lock for each key, so that this node makes only one write to a key at a time.
+
+        Concurrent writes to one key would keep failing each other's version check.
         """
 
     def item_of(self, key: str) -> ServiceKey:

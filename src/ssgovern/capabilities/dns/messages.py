@@ -42,7 +42,11 @@ class Rcode(IntEnum):
 
 
 class DnsQuery(NamedTuple):
-    """A query. If `fault` is not NOERROR, it is the response code, and `name` may be empty."""
+    """A parsed DNS query.
+
+    If the query cannot be served, `fault` holds the error code to answer with, and `name` may be
+    empty. Otherwise `fault` is NOERROR.
+    """
 
     id: int
     flags: int

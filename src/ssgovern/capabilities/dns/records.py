@@ -52,7 +52,10 @@ class RecordSet:
 
 
 def selectors_of(instance: model_pb2.Instance, domain: str) -> list[str]:
-    """Return the labels that select an instance: its zone, or for Consul its tags."""
+    """Return the DNS labels with which a query can select this instance.
+
+    In the Consul domain, these are the instance's tags. In other domains, its zone is the label.
+    """
     found = instance.metadata.get("tags", "").split(",") if domain == CONSUL else [instance.zone]
     return [each.lower() for each in found if each]
 

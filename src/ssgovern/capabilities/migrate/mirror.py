@@ -152,9 +152,9 @@ class Mirror:
             return {each.key for each in target if each.origin != self.origin}
         occupied = set()
         for each in target:
-            # If the target has an unhealthy registration at the address of a healthy original, copy
-            # the original anyway. The registration was left behind by an instance that moved to the
-            # source, and Consul never removes it.
+            # Copy a healthy original even if the target has an unhealthy registration at the same
+            # address. Such a registration is a leftover: its instance has since moved to the source
+            # registry, and Consul never removes the old entry.
             living = originals.get(each.key) or self.copies.get(each.key)
             is_leftover = not each.instance.healthy and living and living.instance.healthy
             if not each.origin and not is_leftover:

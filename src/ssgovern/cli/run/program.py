@@ -1,8 +1,10 @@
 """Supervises the program that `run` starts, and forwards signals to it.
 
-Independent of the registry. Termination signals are held back until `Program.end` is called; others
-are forwarded immediately. Invariants: the program inherits the standard streams; every child is
-reaped, including orphans inherited as PID 1 of a container.
+This module knows nothing about the registry. A termination signal is held back until `Program.end`
+is called. Other signals are forwarded immediately.
+
+Invariants: the program inherits the standard streams; every child process is reaped, including the
+orphans that this process inherits when it is PID 1 of a container.
 """
 
 from __future__ import annotations

@@ -209,10 +209,11 @@ class ClientSession:
     async def ask(
         self, node: NodeId, type_: int, request: Message, answer: type[M], deadline: float
     ) -> M:
-        """Send a request to one node, once.
+        """Send a request to one particular node, without retrying.
 
-        Raises the node's error; ConnectionLostError if the connection breaks or the map changes
-        while connecting; UnavailableError if there is no connection by the deadline.
+        If the node answers with an error, raise that error. Raise ConnectionLostError if the
+        connection breaks, or if the shard map changes while the client is connecting. Raise
+        UnavailableError if there is no connection by the deadline.
         """
         body = encode(request)
         if self._in_flight.locked():

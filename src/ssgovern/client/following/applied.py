@@ -31,7 +31,7 @@ class Applied:
     def __init__(self) -> None:
         self.is_wanted = False
         self._pending: dict[ServiceView, float] = {}
-        """Views that the node updated since their last report, with the time of the update."""
+        """The views that have a position to report, each with the time it was updated."""
 
     def __repr__(self) -> str:
         return f"<Applied wanted={self.is_wanted} pending={len(self._pending)}>"

@@ -91,8 +91,8 @@ def merged(
         reverse=True,
     )
     page = [(node, entry) for _, node, entry in in_time][:limit]
-    # Set a cursor even for a node with no entry on this page, so that later pages exclude the
-    # entries it writes from now on.
+    # Give a cursor also to a node that has no entry on this page. Without one, later pages would
+    # include the entries that this node writes in the meantime.
     places = {
         **{node: entries[0].number + 1 if entries else 1 for node, entries in by_node.items()},
         **places,

@@ -35,7 +35,10 @@ class Damaged:
     The node must fetch them from other nodes before it may become their primary.
     """
     votes: bool = False
-    """Whether the Raft state was lost. If so, the node must be removed and re-added to vote."""
+    """Whether the node lost its Raft state.
+
+    If it did, it can vote again only after it has been removed and added back.
+    """
 
     def __bool__(self) -> bool:
         return bool(self.shards) or self.votes

@@ -20,7 +20,11 @@ from ssgovern.sim.world.world import World
 
 
 class StandIns:
-    """Replaces a dead node with a listener that never responds, or its disks with empty ones."""
+    """Simulates two things that can happen to a dead node.
+
+    A listener that never responds can take over its address, or its disks can be replaced with
+    empty ones.
+    """
 
     def __init__(self, world: World, nodes: Sequence[Process], port: int) -> None:
         self._world = world

@@ -3,9 +3,10 @@
 The seed chooses the order of events. This is far cheaper than whole nodes, so it reaches rare
 interleavings.
 
-Messages are lost, duplicated, reordered and blocked in one direction; events continue during syncs;
-crashes lose all or a suffix of the unsynced writes; membership changes; logs are compacted ahead of
-slow followers. Some walks end by healing everything and requiring convergence.
+A walk includes these faults and changes. Messages are lost, duplicated, reordered and blocked in
+one direction. Events continue while a node syncs its disk. A crash loses all unsynced writes, or
+the last few. The membership changes. Logs are compacted before slow followers have caught up. Some
+walks end by healing every fault and checking that the nodes converge.
 
 Invariants: C1 one leader per term; C2 nodes apply the same entry at the same index, in order, and
 snapshots match; C3 terms and commit indexes never decrease; logs that share an entry share its

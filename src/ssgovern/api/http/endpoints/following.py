@@ -60,7 +60,10 @@ from ssgovern.wire.pb import model_pb2, native_pb2, raw_pb2
 _PAUSE_S = limits.HTTP_CHANGES_PAUSE_MS / 1000.0
 _REFRESH_S = limits.HTTP_STREAM_BEAT_MS / 1000.0
 _NODES_AT_ONCE = 4
-"""How many nodes to query concurrently. Small, because one node's changes may fill a response."""
+"""How many nodes are asked for their changes at the same time.
+
+The number is small because the changes from one node may already fill the whole response.
+"""
 
 
 class _Source(Protocol):

@@ -310,7 +310,7 @@ async def _reached(context: ApiContext, key: ServiceKey, known: LogPosition) -> 
 
 
 async def _there(context: ApiContext, key: ServiceKey, known: LogPosition) -> AsyncGenerator[bytes]:
-    """Yield the events of a service on other nodes."""
+    """Yield the stream events of a service whose shard is held only by other nodes."""
     registry = await context.backend.gateway.registry(key.namespace)
     async with registry.subscribe(key.service, group=key.group) as subscription:
         position = subscription.position

@@ -86,8 +86,13 @@ class ProxySettings:
 def is_of_browser(headers: Mapping[str, str]) -> bool:
     """Return whether a request comes from a browser rather than a program.
 
-    Origin or Sec-Fetch-Site identifies a browser, but both are missing from a same-origin read over
-    plain HTTP (except to localhost). Accept-Language, which browsers always send, covers that case.
+    A request with the header Origin or Sec-Fetch-Site comes from a browser. But a browser sends
+    neither in a same-origin read over plain HTTP (except to localhost). So Accept-Language, which
+    browsers always send, also marks a browser.
+
+    The exception is Node.js, which sends Accept-Language together with Sec-Fetch-Mode. A web page
+    cannot use this exception to pass as a program: it cannot set Sec-Fetch-Mode, and browsers send
+    that header only together with Sec-Fetch-Site.
 
     Node.js also sends Accept-Language, but adds Sec-Fetch-Mode. A web page cannot imitate that: it
     cannot set Sec-Fetch-Mode, and browsers send that header only together with Sec-Fetch-Site.

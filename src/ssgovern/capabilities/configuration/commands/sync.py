@@ -90,8 +90,8 @@ def changes(
     ]
     gone = sorted(present.keys() - wanted.keys()) if prune else []
     if not any(map(claim_on, wanted)):
-        # Prune traffic rules only if at least one desired item is a traffic rule. Rules are usually
-        # kept in a separate folder and applied with a separate command.
+        # None of the desired items is a traffic rule, so do not delete the existing rules. Rules
+        # are usually kept in a separate folder and applied with a separate command.
         gone = [name for name in gone if claim_on(name) is None]
     for name in sorted((*changed, *gone), key=lambda each: not each.endswith(SCHEMA)):
         force = name.removesuffix(SCHEMA) in changed and name.endswith(SCHEMA)
@@ -187,7 +187,7 @@ class ItemSync:
             show_difference(old, new, change.name, str(number), self._source)
 
     async def _check(self, group: str, change: PlannedChange, content: bytes) -> None:
-        """Report a change that a node would reject."""
+        """Ask a node to validate a change, and print the reason if the node would reject it."""
         assert change.wanted is not None, "a change with content is not a deletion"
         try:
             await self._configuration.check(

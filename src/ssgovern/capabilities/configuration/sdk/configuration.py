@@ -304,7 +304,7 @@ class Configuration(Approving, ReleaseCalls):
         on_progress: Callable[[int], object] | None = None,
         timeout: float | None = None,
     ) -> int:
-        """Re-encrypt the secret versions of all namespaces with the nodes' first key.
+        """Re-encrypt the secret versions of all namespaces with the first key in the nodes' list.
 
         Returns the number of re-encrypted versions; `on_progress` receives the running count.
         Idempotent. Requires the right `admin`.
@@ -363,9 +363,9 @@ class Configuration(Approving, ReleaseCalls):
         )
 
     async def _find(self, key: ServiceKey, timeout: float | None) -> ItemState | None:
-        """Ask the primary whether an item is deleted, or unreadable for this client.
+        """Ask the primary whether an item is deleted, or whether this client may not read it.
 
-        Returns an `ItemState` without a version in those two cases, and None otherwise.
+        If either is the case, return an `ItemState` without a version. Otherwise return None.
         """
         request = pb.ReadConfigRequest(item=key_to_wire(key), before=1)
         try:

@@ -116,6 +116,9 @@ class ReleaseCalls:
         author: str = "",
         timeout: float | None = None,
     ) -> ConfigRelease:
-        """Like `release`, for prebuilt versions. `author` is ignored unless a node sends it."""
+        """Like `release`, but takes versions that are already built instead of their contents.
+
+        `author` is honoured only if the client is a node, which publishes on behalf of a user.
+        """
         key = self._client.key(name, group)
         return await ReleasePublisher(self._client, key, wanted, author).publish(timeout)

@@ -11,7 +11,11 @@ from ssgovern.sim.plans import ClientPlan
 
 
 def _plans(seed: int) -> tuple[ClientPlan, ...]:
-    """Plan the publishers. A separate RNG leaves the simulation's other random draws unchanged."""
+    """Plan the simulated clients that publish configuration.
+
+    They get a random generator of their own, so that the simulation's other random choices stay the
+    same.
+    """
     rng = random.Random(f"{seed}/publishers of a cluster")
     return tuple(
         ClientPlan(

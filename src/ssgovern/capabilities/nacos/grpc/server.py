@@ -1,8 +1,10 @@
 """The gRPC port: accepts connections, drives their HTTP/2 state, and closes the dead ones.
 
-Invariants: a session ends together with its TCP connection, because some clients would not notice
-that the session of an open connection had ended; the stream of pushes never ends with the status
-OK, because the Python client would then not reconnect.
+Invariant: a session never ends without its TCP connection being closed. Some clients would not
+notice the end of their session while the connection stays open.
+
+Invariant: the stream of pushes never ends with the gRPC status OK. After that status, Nacos's
+Python client would not reconnect.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Finds rules that can never decide a request. Pure.
 
-Every answer errs towards accepting: `covers` and `is_impossible` are true only where that is
-certain, so no rule that could match is ever rejected.
+When in doubt, a rule is accepted. `covers` and `is_impossible` return True only if they are
+certain, so a rule that could match a request is never rejected.
 """
 
 from __future__ import annotations

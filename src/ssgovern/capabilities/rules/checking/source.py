@@ -135,7 +135,7 @@ def _spot(mark: Any, first_line: int) -> Spot:
 
 
 class _EventReader:
-    """Builds nodes from the events of one text."""
+    """Builds a tree of `SourceNode`s from the events that the YAML parser emits for a text."""
 
     def __init__(self, text: str, first_line: int, size_max: int) -> None:
         # Use PyYAML's pure-Python parser: its offsets count characters, and the code that edits a

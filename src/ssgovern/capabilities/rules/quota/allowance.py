@@ -20,7 +20,7 @@ from ssgovern.capabilities.rules.language.model import LimitRule
 from ssgovern.capabilities.rules.quota.shares import COLD_S, DEMAND_MAX, WHOLE, GrantedShare, Usage
 
 BURST_S = 0.2
-"""The default burst, as the number of seconds' worth of calls at the limit's rate.
+"""The default burst of a limit is the number of calls that its rate allows in this time.
 
 The burst absorbs random variation in the calls between two reports.
 """
@@ -130,9 +130,10 @@ class Allowance:
         self._peak = 0.0
         """The client's highest recent share. It sizes the token bucket, so batches of calls fit."""
         self._extra = 0.0
-        """Additional room in the token bucket.
+        """How many tokens the bucket may hold beyond its usual capacity.
 
-        The primary sometimes grants calls beyond the share, and this room holds the recent grants.
+        The primary sometimes grants a client extra calls on top of its share. The capacity is
+        raised by the recent grants, so that their tokens fit into the bucket.
         """
         self._due = 0.0
         self._advance_until_s = 0.0

@@ -38,9 +38,10 @@ because the shares are only estimates.
 _NEARLY_FULL_S = 0.1
 """A counter is nearly used up if its room is less than this many seconds' worth of calls."""
 _CEILING_S = 1.002
-"""The length of the window in which `Bucket.ceiling` is counted.
+"""The length of the time window in which at most `Bucket.ceiling` calls are admitted.
 
-It is slightly more than a second, because some answers take longer to reach their client.
+The ceiling is meant per second. The window is slightly longer, because some answers take longer
+than others to reach their client.
 """
 _ROUNDING = 1e-9
 
@@ -263,8 +264,9 @@ class CounterTable:
     ) -> bool:
         """Return whether a call stays within the per-second cap, and record the call if it does.
 
-        The cap is `bucket.ceiling`. Even under overload, calls sometimes pause by chance, and the
-        counter drains. Without the cap, that room would admit too many calls in the next second.
+        The cap is `bucket.ceiling`. It is needed because even under overload, calls sometimes pause
+        by chance, and the counter regains room during the pause. Without the cap, the next second
+        would admit that room on top of the usual rate, and so exceed the limit.
         """
         if not bucket.ceiling:
             return True

@@ -54,7 +54,7 @@ def one_view(tallies: Sequence[CallTally], order: Sequence[CallView]) -> list[Ca
 
 
 def figures_of(tallies: Iterable[CallTally], seconds: float, *, cells: bool) -> dict[str, Any]:
-    """Return the fields of `CallFigures` for the sum of histograms."""
+    """Add up some latency histograms, and return the result as the fields of `CallFigures`."""
     merged: dict[int, int] = {}
     errors = 0
     for tally in tallies:

@@ -113,9 +113,9 @@ def cut_span(encoded: bytes, check: CheckCount) -> bytes:
 
 
 def emitter_of(resource: Resource, namespace: str, check: CheckCount) -> tuple[Emitter, str]:
-    """Return the process that a resource describes, and its lane.
+    """Return the process that sent some telemetry, and its lane, from an OTLP resource.
 
-    `namespace` applies unless the resource names one.
+    The process belongs to `namespace`, unless the resource's attributes name another namespace.
     """
     check(len(resource.attributes))
     texts = texts_of(resource.attributes, check)

@@ -136,7 +136,7 @@ class TelemetryBatch:
     logs: list[LogRow] = field(default_factory=list)
     calls: dict[CallKey, CallHistogram] = field(default_factory=dict)
     samples: list[tuple[SampleName, int, float, bool]] = field(default_factory=list)
-    """Name, time in milliseconds, value, and whether the value is a running total."""
+    """The samples, as (name, time in milliseconds, value, whether the value is a running total)."""
     losses: Counter[LossName] = field(default_factory=Counter)
     denied: str = ""
     """A service whose telemetry was refused because the sender lacks the right; else empty."""

@@ -36,7 +36,10 @@ from ssgovern.wire.codec import decode
 from ssgovern.wire.pb.otlp_views_pb2 import EncodedSpansView
 
 _ALL_JOINED_MAX, _UNJOINED_BITS = 100, 0b111
-"""In a request of more than 100 spans, only a sample is used to learn addresses.
+"""If a request has more than 100 spans, only a sample of them is used to learn addresses.
+
+Learning an address means finding out which service is behind it, by matching a call's client span
+with its server span.
 
 The sample is the first span of each kind of call, and one in eight of the other spans. The choice
 depends on the id of the call's client span, so the same calls are sampled from the caller's spans

@@ -1,4 +1,7 @@
-"""Names the service under which collectors register, and finds them from any namespace."""
+"""Finds the collectors, whichever namespace the client is in.
+
+Collectors register as instances of one service, whose name is defined here.
+"""
 
 from __future__ import annotations
 
