@@ -27,8 +27,9 @@ class LoopThread:
 
     def __init__(self) -> None:
         self._loop = asyncio.new_event_loop()
-        # Use a dedicated executor for DNS lookups. Shutting down the loop's default executor needs
-        # a new thread, and Python may refuse to start one at interpreter exit.
+        # Create the executor for DNS lookups here, so that this class can shut it down directly.
+        # asyncio's way of shutting down its executor starts a new thread, and Python may refuse to
+        # start one at interpreter exit.
         self._names = concurrent.futures.ThreadPoolExecutor(thread_name_prefix="ssgovern names")
         self._loop.set_default_executor(self._names)
         self._process = os.getpid()

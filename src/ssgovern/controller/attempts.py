@@ -55,12 +55,15 @@ class MoveAttempts:
         """The number of consecutive failed copies to each node."""
         self._copies_paused: dict[NodeId, float] = {}
         self._resigned: dict[ShardId, NodeId] = {}
-        """The primaries that resigned on their own since the last `end_pauses` call, by shard."""
+        """For each shard whose primary has resigned of its own accord, the node that resigned.
+
+        The next `end_pauses` call starts a backoff for each entry, and clears the dict.
+        """
 
     # --- copies ----------------------------------------------------------------------------
 
     def copying_ms(self, shard: ShardId, incoming: NodeId, now_ms: float) -> float:
-        """Return how long a copy has been running. The first call starts the timer."""
+        """Return how long the shard has been copying to node `incoming`, since the first call."""
         known = self._copying_since.get(shard)
         if known is None or known[0] != incoming:
             known = self._copying_since[shard] = incoming, now_ms
@@ -100,7 +103,7 @@ class MoveAttempts:
         self._handovers_paused[shard] = now_ms + HANDOVER_PAUSE_MS
 
     def may_hand_over(self, shard: ShardId) -> bool:
-        """Whether a shard may be handed over, which is the case unless it is in backoff."""
+        """Whether a shard may be handed over now, that is, its hand-overs are not paused."""
         return shard not in self._handovers_paused
 
     # --- time ------------------------------------------------------------------------------

@@ -84,9 +84,10 @@ class NodeStopping:
 def decide_registration(
     state: ClusterState, soft: SoftState, rules: Rules, request: NodeRegistration, now_ms: float
 ) -> Decision:
-    """Fence a node's old session and grant a new one. A retry produces no records.
+    """Register a node: fence its old session, and grant it a new one.
 
-    Raises InvalidArgumentError or UnsupportedVersionError if the node is rejected.
+    Repeating a registration that already succeeded changes nothing. Raises InvalidArgumentError or
+    UnsupportedVersionError if the node is rejected.
     """
     _check_cluster(state, request)
     _check_identity(state, soft, request, now_ms)

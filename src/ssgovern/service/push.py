@@ -260,8 +260,8 @@ class PushService:
                     and (suspended := self._suspended.get(shard_of(*key))) is not None
                 ):
                     # The shard is suspended, and this subscriber may have no copy of the topic.
-                    # Record ORIGIN, so that `resume` sends a snapshot to all subscribers of the
-                    # topic.
+                    # Record the topic's position as ORIGIN, which means "has nothing". `resume`
+                    # then sends a full snapshot to all its subscribers.
                     suspended.known[key] = ORIGIN
                     continue
                 frames = self._encode_catch_up(key, known)
@@ -355,10 +355,10 @@ class PushService:
 
 
 class SnapshotCache:
-    """Caches encoded snapshots, so that many reconnecting subscribers cost one encoding.
+    """Caches encoded snapshots, so that each is encoded only once when many subscribers reconnect.
 
-    Bounded by bytes; the oldest is evicted first. An entry is valid for one epoch only, because a
-    subscriber that has seen a newer epoch discards snapshots of an older one.
+    The cache is limited in bytes, and evicts its oldest entry first. An entry is valid for one
+    epoch only, because a subscriber that has seen a newer epoch discards snapshots of an older one.
     """
 
     def __init__(self) -> None:

@@ -96,8 +96,8 @@ class Followers(Protocol):
 class _Ending:
     """Tracks a proposal to end a session, and passes its outcome on to a waiter.
 
-    The object stores itself in the dict `all_`, and removes itself when the outcome arrives.
-    `on_done` is called last, with a flag that says whether the proposal was applied.
+    While the proposal is pending, this object is listed in the dict `all_`; it adds and removes
+    itself. After the waiter has the outcome, `on_done` is told whether the proposal was applied.
     """
 
     __slots__ = ("_all", "_key", "_on_done", "_waiter")
@@ -143,10 +143,11 @@ class RegistryService:
         self._ending: dict[tuple[SessionId, ShardId], _Ending] = {}
         """Session ends that are proposed but not yet applied, so the instances still exist."""
         self._ending_instances: dict[ShardId, int] = {}
-        """For each shard, the number of instances that proposed session ends will remove or change.
+        """For each shard, how many instances are about to be removed or changed as sessions end.
 
-        A session is counted only if it has more than `limits.SMALL_END_INSTANCES_MAX` instances in
-        the shard. See also `limits.ENDING_INSTANCES_MAX`.
+        This covers the ends that are proposed but not yet applied, and only those of sessions with
+        more than `limits.SMALL_END_INSTANCES_MAX` instances in the shard. See also
+        `limits.ENDING_INSTANCES_MAX`.
         """
         self.placement = placement
         self.followers: Followers | None = None
@@ -477,9 +478,8 @@ class RegistryService:
         has reconnected meanwhile, a new end record is queued instead, to remove the client's old
         instances.
 
-        The new record cannot remove instances that the client registered after reconnecting. There
-        are none in this shard, because the log also rejected every write that was proposed after
-        the first end record.
+        That new record does no harm to instances registered after the reconnect, because this shard
+        has none: the log also rejected every write that was proposed after the first end record.
         """
         session = self.sessions.find(session_id)
         if session is not None and not session.ended:
@@ -596,9 +596,9 @@ class RegistryService:
         self._proposer.propose(shard, record, ending)
 
     def _end_first(self, session_id: SessionId, shard: ShardId) -> None:
-        """Propose a session's queued end, so that it precedes the session's next write.
+        """If the end of this session is still queued for the shard, propose it now.
 
-        The shard must be writable.
+        The end must reach the log before the session's next write. The shard must be writable.
         """
         reason = self._pending_ends.take_one(session_id, shard)
         if reason is not None:

@@ -1,8 +1,9 @@
 """Patches methods of production classes for the duration of one world.
 
-The interfaces of the cores are more stable than the way a node wires them together. Observers and
-planted bugs therefore patch the classes instead of a node's objects, and get the current simulated
-process from the running loop. A real process runs one world at a time.
+Observers and planted bugs patch classes instead of one node's objects, because the classes'
+interfaces change less often than the way a node wires its objects together. A patch thus applies to
+all simulated processes, and finds the current one through the running event loop. Only one world
+may run at a time in a real process.
 
 Invariants: all patches are undone when the `with` block ends; a patch also takes effect if the hot
 path is compiled.

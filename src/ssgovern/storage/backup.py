@@ -76,8 +76,9 @@ _LEFTOVER: Final = re.compile(r".+\.([0-9a-f]{32})" + re.escape(TEMPORARY_SUFFIX
 async def remove_leftovers(disk: Disk, is_being_written: Callable[[str], bool]) -> None:
     """Remove the temporary files of all interrupted backups, on a best-effort basis.
 
-    `is_being_written` returns whether a running backup is still writing the named file. Its answer
-    must be accurate for every file that already has a header.
+    `is_being_written` returns whether a running backup is still writing the named file; such a file
+    is kept. A file without a backup header is always kept, so the callback need not recognize a
+    backup that has not written its header yet.
     """
     for name in disk.names():
         match = _LEFTOVER.fullmatch(name)

@@ -1,9 +1,11 @@
 """Fair sharing of a bounded resource, so that no client can exhaust it. Pure.
 
-A client may hold at most `limits.SHARE_TIMES_LEFT` times as many slots as are still free. One
-client can thus take eight ninths of the total, and two clients nearly half each. This leaves slots
-for newcomers, needs no configuration and limits no client while there is enough capacity. Memory is
-proportional to the slots in use.
+The resource is counted in slots. A client gets another slot only while it holds fewer than 8 slots
+(`limits.SHARE_TIMES_LEFT`) for each slot that is still free. One client alone can thus take eight
+ninths of the total, and two clients nearly half each.
+
+This rule leaves slots for newcomers, needs no configuration, and limits no client while there is
+enough capacity. Memory is proportional to the slots in use.
 """
 
 from __future__ import annotations
@@ -36,11 +38,14 @@ class Shares(Generic[K]):
         return self._of[client]
 
     def may_acquire(self, client: K, spare: int = 0) -> bool:
-        """Whether a client may acquire another slot if the capacity is raised by `spare` slots."""
+        """Whether a client may acquire another slot. `spare` adds extra slots to the capacity."""
         return self._of[client] < limits.SHARE_TIMES_LEFT * (self.room + spare - self._taken)
 
     def is_fair(self, client: K, room: int) -> bool:
-        """Whether a client's latest slot would still be granted if the capacity were `room`."""
+        """Whether a client that has just acquired a slot is still within its fair share.
+
+        This applies the test of `may_acquire` after the fact, and to a total of `room` slots.
+        """
         return self._of[client] - 1 < limits.SHARE_TIMES_LEFT * (room - self._taken + 1)
 
     def check(self, client: K, what: str) -> None:

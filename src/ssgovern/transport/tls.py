@@ -252,7 +252,10 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
     # --- records ---------------------------------------------------------------------------
 
     def _deliver(self) -> None:
-        """Deliver all decrypted data in one call, so that none is left if reading pauses."""
+        """Decrypt all received data, and pass it to the application in a single call.
+
+        That way, nothing is left behind if the application pauses reading during the call.
+        """
         if self._is_paused or self._stage is not _Stage.OPEN:
             return
         pieces: list[bytes] = []

@@ -27,7 +27,7 @@ class WorkerQueue:
         self._runtime = runtime
         self._shares: Shares[str] = Shares(limits.WORKER_QUEUE_MAX)
         self._waiting: dict[str, deque[Callable[[], None]]] = {}
-        """Pending calls per client, in round-robin order."""
+        """The waiting calls of each client. The clients take turns, in the order of this dict."""
         self._is_busy = False
 
     def __repr__(self) -> str:

@@ -32,7 +32,10 @@ OnChange = Callable[[ServiceKey, list[model_pb2.Instance], list[model_pb2.Instan
 
 
 class ServiceCopy(ServiceView):
-    """The live list of one service. Instances stay encoded, with their foreign documents."""
+    """This node's up-to-date list of one service's instances.
+
+    The instances are kept encoded, including the fields that only a foreign protocol knows.
+    """
 
     __slots__ = ("_pushed_revision", "rendered", "revision")
 
@@ -58,7 +61,7 @@ class ServiceCopy(ServiceView):
         return None if found is None else _decoded([found])[0]
 
     def read(self, encoded: Iterable[bytes], service_revision: int) -> Iterable[Instance]:
-        """Record the service's revision, and wrap the encoded instances with their ids."""
+        """Note the service's revision from a push, and pair each encoded instance with its id."""
         self._pushed_revision = service_revision
         # Decode each instance as a `Document`. That is faster, and both messages have their id in
         # the same field.
@@ -95,7 +98,7 @@ class ChangeClock:
         self._last = 0
 
     def now(self) -> int:
-        """Return the number to put in a response. It is at least that of every change so far."""
+        """Return the clock's current number, for a response. No change so far has a higher one."""
         self._last = max(self._last, self._wall_ms())
         return self._last
 

@@ -36,9 +36,9 @@ class Lifetime(NamedTuple):
     """
 
     unhealthy_after_ms: int = 0
-    """If 0, the instance stays healthy until it is removed."""
+    """How long after its last renewal the instance is marked unhealthy; 0 means never."""
     remove_after_ms: int = 0
-    """If 0, silence never causes the instance to be removed."""
+    """How long after its last renewal the instance is removed; 0 means never."""
 
 
 class LeaseName(NamedTuple):
@@ -47,7 +47,7 @@ class LeaseName(NamedTuple):
     key: ServiceKey
     id: str
     holder: str = ""
-    """Identifies the owner, such as a connection, if an instance can have several owners."""
+    """Tells the leases apart if one instance has several owners, such as several connections."""
 
 
 class Keeper:
@@ -176,9 +176,9 @@ class Keeper:
             if name.holder:
                 return False
             raise
-        # Make later reads wait for the removal only if `name` has no holder. If it has one, another
-        # holder may still own the instance. The instance list then does not change, and reads would
-        # wait in vain.
+        # Normally, later reads wait until they see the removal. But if `name` has a holder, only
+        # that one owner was removed, and others may remain. The instance list then does not change,
+        # so reads would wait in vain.
         if response.removed and not name.holder:
             self._catalogue.note_write(name.key, response.revision)
         if response.removed and self.document_of(response.before) is None:

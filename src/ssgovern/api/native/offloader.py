@@ -1,6 +1,7 @@
 """Runs work that a handler cannot finish inline: in a worker process, or on other nodes.
 
-A node that holds all shards queries no other node, and needs neither gateway nor tasks.
+Other nodes are queried through the gateway, in background tasks. A node that holds all shards
+itself needs neither of those.
 """
 
 from __future__ import annotations

@@ -69,7 +69,8 @@ class NameLookups:
             with suppress(TimeoutError):
                 async with asyncio.timeout(_LOOKUP_QUEUED_S_MAX):
                     await asyncio.shield(answer)
-            # `cancel` succeeds only if the lookup is still queued, so all threads are busy.
+            # `cancel` succeeds only if the lookup has still not started. That means that all
+            # threads are busy.
             if lookup.cancel():
                 raise OSError(errno.ENOBUFS, "all threads for name lookups are busy")
             found = await answer

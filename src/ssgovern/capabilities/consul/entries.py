@@ -205,7 +205,7 @@ class ConsulEntry:
 
     @cached_property
     def of_agent(self) -> Json:
-        """The service as the agent lists it."""
+        """This instance in the form in which Consul's `agent` endpoints return a service."""
         instance, extras = self.instance, self.extras
         address = "" if extras.lacks_address else instance.host
         port = 0 if extras.lacks_port else instance.port

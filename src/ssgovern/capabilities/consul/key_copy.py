@@ -1,7 +1,8 @@
-"""This node's copy of the items that are Consul's keys, and the queries that wait for them.
+"""This node's copy of Consul's key-value store, and the queries that wait for a key to change.
 
-The copy may lag. It is used only to wake queries, to find held locks, to serve `stale` reads, and
-as a cache of values. It starts when first needed and stays until the port closes.
+Each key is stored as a configuration item. The copy may lag behind those items. It is used only to
+wake queries, to find held locks, to serve `stale` reads, and as a cache of values. It starts when
+first needed and stays until the port closes.
 """
 
 from __future__ import annotations
@@ -117,7 +118,7 @@ class KeyCopy:
                 self._wake((key[:length], True))
 
     def on_ended(self) -> None:
-        """Wake all waiting queries, so that they reopen the ended subscription."""
+        """Handle the end of the subscription: wake all waiting queries, which then reopen it."""
         for name in self._waiters:
             self._wake(name)
 

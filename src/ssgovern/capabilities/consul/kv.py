@@ -106,8 +106,8 @@ class KeyRoutes:
             listing = await self._read(wanted)
             [found] = listing.keys
             if wanted.is_stale and found.state.modify_index < query.index:
-                # The copy lags behind the client, or the index is from another cluster. Read from
-                # the primary instead.
+                # The client has already seen a higher index than this node's copy has. Either the
+                # copy lags, or that index came from another cluster. Read from the primary instead.
                 wanted = wanted._replace(is_stale=False)
                 continue
             if query.is_over or found.state.modify_index != query.index:
@@ -248,7 +248,7 @@ class KeyRoutes:
         if not all(self._allows(call, _WRITE, each) for each in keys):
             raise rejected(403, f"Permission denied: not all keys under {key!r} may be deleted")
         for each in keys:
-            # Each deletion extends the request's deadline, because there may be very many.
+            # There may be very many keys, so extend the request's deadline for each deletion.
             async with call.request.waiting(0, lambda: None):
                 await self._store.write(call.caller, each, KeyWrite(None))
         return TRUE

@@ -1,8 +1,10 @@
 """One namespace as Eureka clients see it: applications, their hash, and recent changes. Pure.
 
-Invariant: the hash in a delta is always correct, because every response is rendered from one state.
-A client that applies the delta to any list fetched within `DELTA_WINDOW_MS` will compute the same
-hash.
+Clients fetch the full list once, and then only a delta of the recent changes. They check the result
+against a hash that comes with the delta.
+
+Invariant: a client that applies the delta to any list fetched within `DELTA_WINDOW_MS` computes
+that same hash. This holds because every response is rendered from one state.
 """
 
 from __future__ import annotations
@@ -164,7 +166,7 @@ class Applications:
         return [listed for each in self._apps.values() for listed in each.values()]
 
     def recent(self, now_ms: int) -> list[ListedInstance]:
-        """Return the instances that were changed or removed within the delta's window."""
+        """Return the instances changed or removed recently enough to be in Eureka's delta list."""
         self._forget(now_ms)
         return [listed for _, listed in self._recent.values()]
 

@@ -46,9 +46,10 @@ _GZIP_BYTES_MIN = 2048
 _GZIP_LEVEL = 1
 """The lists are so repetitive that the fastest level is enough."""
 _FULL_VERSION, _VIP_VERSION = 1, -1
-"""The values of `versions__delta` that Eureka sends for a full list and for a VIP query.
+"""The fixed values of the response field `versions__delta`, as Eureka sends them.
 
-They are constants: only the version of a delta changes.
+The first is for the full list, and the second for a query by virtual address (VIP). Only in a delta
+response does the field vary.
 """
 
 
@@ -138,9 +139,9 @@ class EurekaRoutes:
             return Response(204)
         await self._keeper.register(call.caller, key, instance, Lifetime(0, wanted.lease_ms))
         if wanted.is_overridden and old is None:
-            # The client reports OUT_OF_SERVICE, but the override that set this status was lost when
-            # its earlier registration expired. Set the override again if the client has the right
-            # `write`.
+            # The client says that an operator had set it to OUT_OF_SERVICE. That override was lost
+            # when the client's earlier registration expired. Restore it, provided that the client
+            # has the right `write`.
             change = native_pb2.InstanceChange(out_of_service=True)
             if self._context.access.allows(call.caller.principal, "write", key):
                 await self._keeper.update(call.caller, key, instance.id, change)

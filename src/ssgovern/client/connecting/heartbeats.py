@@ -22,7 +22,10 @@ from enum import Enum
 from ssgovern.wire.pb import native_pb2
 
 SILENT_BEATS_MAX = 2
-"""The connection is dropped once the node has sent nothing during this many requests in a row."""
+"""How many heartbeat requests in a row may time out before the connection is dropped.
+
+Any message from the node resets the count.
+"""
 _BEATS_PER_REQUEST_MAX = 5
 _INTERVAL_MS_MIN = 10
 _ACKNOWLEDGEMENT_S = 0.5
@@ -62,8 +65,10 @@ class HeartbeatSchedule:
         fitting = hello.session_ttl_ms // interval_ms - SILENT_BEATS_MAX - 1
         most = _BEATS_PER_REQUEST_MAX if hello.one_way_heartbeats else 1
         self._beats_per_request = max(1, min(fitting, most))
-        # A node waits for a quiet subscriber for at most the time to live minus one interval. The
-        # keepalive probe, its acknowledgement and one request must fit into that time.
+        # Choose the keepalive time so that a quiet client notices a broken network before the node
+        # stops waiting for it. The node waits at most the time to live minus one interval. That
+        # period must cover the idle time before a keepalive probe, the probe's acknowledgement, and
+        # one more interval for a heartbeat request.
         room_s = hello.session_ttl_ms / 1000.0 - 2 * self.interval_s - _ACKNOWLEDGEMENT_S
         self.keepalive_s = max(0, min(math.ceil(2 * self.interval_s), math.floor(room_s)))
         """The idle time after which TCP sends a keepalive probe.
@@ -135,5 +140,9 @@ class HeartbeatSchedule:
         self.probe()
 
     def probe(self) -> None:
-        """Make the next beat a request, even if a pending response permits staying quiet."""
+        """Make the next heartbeat a request, which the node must answer.
+
+        This holds even if a response that arrives in the meantime allows the connection to be
+        quiet.
+        """
         self._quiet_until_s = -math.inf

@@ -1,8 +1,10 @@
 """Drains an instance: take it out of traffic, wait for its subscribers, then remove it.
 
-Defines the sequence; `Registry` and `Registrar` supply the requests, sent as a session or as a
-lease. Invariants: an instance is removed only after every live subscriber has applied the change;
-an instance that was registered under the same id in the meantime is not removed.
+This module defines only the order of the steps. The requests themselves come from `Registry`, which
+acts as a session, or from `Registrar`, which acts as a lease.
+
+Invariants: an instance is removed only after every live subscriber has applied the change; an
+instance that was registered under the same id in the meantime is not removed.
 """
 
 from __future__ import annotations
@@ -45,8 +47,9 @@ async def drain_instance(
 ) -> tuple[Delivery, native_pb2.DeregisterResponse | None]:
     """Drain an instance; return the result of the wait, and any deregister response."""
     if as_owner:
-        # An owner sets the status instead of `out_of_service`. That flag would survive a new
-        # registration, and so would keep the restarted process out of traffic too.
+        # An owner changes the status rather than setting the `out_of_service` flag. The flag would
+        # survive a new registration, and so would keep the instance out of traffic even after its
+        # process has restarted.
         change = native_pb2.InstanceChange(status=model_pb2.STATUS_STOPPING)
     else:
         change = native_pb2.InstanceChange(out_of_service=True)

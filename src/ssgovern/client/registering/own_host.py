@@ -141,8 +141,9 @@ class OwnHost:
     def _leave_tried(self, key: ServiceKey, name: str, id_: str) -> None:
         """Clean up after a move of the instance `name` that was sent but never acknowledged.
 
-        The move may have registered an instance under a new id, so schedule the removal of that id.
-        Skip the removal if the id is still in use, which means that it equals `name` or `id_`.
+        That move may have registered a second instance under a new id, so schedule its removal.
+        Nothing is removed if the new id is still needed: `name` is the instance's present id, and
+        `id_` is the id that it is about to get.
         """
         tried = self._tried.pop((key, name), name)
         if tried not in (name, id_):

@@ -112,9 +112,9 @@ class SlowNodeMonitor:
         log.warning("this node is slow: handing its roles to other nodes until it recovers")
         await hand_over_controller(candidate)
         if not self._member.takes_part:
-            # Shutdown may have begun during the await. Calling `stand_back` would then be unsafe:
-            # this node would keep its lease, but the controller would promote other nodes without
-            # waiting for that lease to expire.
+            # Shutdown began during the await above, and it is no longer safe to call `stand_back`.
+            # The controller would promote other nodes at once, while this node kept its lease and
+            # could still act as primary.
             return
         try:
             await self._member.stand_back("it is slow")

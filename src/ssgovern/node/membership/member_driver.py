@@ -337,8 +337,8 @@ class MemberDriver:
             return
         self._note_index(answer.index, patience=True)
         if answer.lease_ms == 0:
-            # The node that responded cannot confirm that it still leads, so there may be a new
-            # controller.
+            # The controller granted no lease, because it cannot confirm that it is still the Raft
+            # leader. Another node may have taken over, so stop preferring this one.
             self._last_good = _Target(NOBODY, "")
         elif (until_ms := self._lease_end(sent_ms, answer.lease_ms)) > self.lease_until_ms:
             self.lease_until_ms = until_ms
@@ -362,10 +362,10 @@ class MemberDriver:
             self._behind.set()
 
     def _note_index(self, index: int, *, patience: bool) -> None:
-        """Record the controller's commit index, and start a fetch if the metadata is behind.
+        """Record the controller's commit index, and start a fetch if the local metadata is behind.
 
-        With `patience`, compare the metadata with the previously reported index instead of `index`,
-        because the newest entries may still be on their way to this node.
+        The newest entries may still be on their way to this node. With `patience`, a fetch
+        therefore starts only if the metadata is also behind the index that was reported earlier.
         """
         missed = max(self._known_index, 0 if patience else index)
         self._known_index = max(self._known_index, index)
@@ -379,8 +379,9 @@ class MemberDriver:
             await self._behind.wait()
             self._behind.clear()
             if self._leader():
-                # The local Raft knows a leader, which will send the missing entries. A node that
-                # has stopped being a candidate knows no Raft leader, so it fetches them below.
+                # This node is a candidate and knows the Raft leader, which will send it the missing
+                # entries. Other nodes, including former candidates, know no Raft leader and fetch
+                # the entries below.
                 continue
             after = self._metadata.index
             body = encode(peer_pb2.MetadataFetchRequest(after=after))
@@ -441,8 +442,8 @@ class MemberDriver:
                 if isinstance(found, UnavailableError):
                     found = error
                 if self._loop.time() >= deadline:
-                    # The deadline has passed. Stop here, because otherwise the remaining targets
-                    # would time out immediately and be deprioritized too.
+                    # The deadline has passed, so try no more targets. They would all time out at
+                    # once, and would lose their priority through no fault of their own.
                     self._deprioritize(target)
                     raise found from None
             except DeadlineExceededError:

@@ -35,7 +35,10 @@ Part = Callable[[], Families]
 
 
 class Metrics:
-    """Collects a node's metrics from its parts. An exception in any part fails the whole scrape."""
+    """Collects a node's metrics from several sources (`parts`).
+
+    If any source raises an exception, the whole scrape fails.
+    """
 
     def __init__(self, *parts: Part) -> None:
         self._parts = parts

@@ -83,9 +83,8 @@ async def repair(
 ) -> Repaired:
     """Repair the log and the snapshots of a data directory, and a candidate's metadata.
 
-    Raises ConfigError if a single node lost data and `accept_loss` is false. May also raise
-    DiskFullError, after which nothing has changed, or StorageFailedError, after which the repair
-    must be run again.
+    Raises ConfigError if a single node lost data and `accept_loss` is false. After a DiskFullError,
+    nothing has changed. After a StorageFailedError, the repair must be run again.
     """
     root = open_disk(data_dir)
     identity = identities.read(root)

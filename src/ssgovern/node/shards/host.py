@@ -112,7 +112,7 @@ class ShardHost:
         self._incoming = SnapshotReceiver()
 
         self._unannounced: dict[ShardId, None] = {}
-        """Shards whose commit point replicas may not know yet."""
+        """The shards whose replicas may not have been told about the latest commit yet."""
         self._announcing = False
         self._lease_until_ms = 0.0
         self.lease_given_up = False
@@ -367,10 +367,11 @@ class ShardHost:
         )
 
     def _follow_settings(self) -> None:
-        # New settings must be applied before new rows of the shard map. When an in-sync set shrinks
-        # below the new `min_in_sync`, the controller assumes that the primary has stopped
-        # committing. It concludes that the removed node still has every committed entry. A primary
-        # that still used the old settings might keep committing, and make that false.
+        # New settings must be applied before new rows of the shard map. Suppose that a row removes
+        # a node from the in-sync set, which then has fewer members than the new `min_in_sync`. The
+        # controller assumes that the primary stops committing, and hence that the removed node
+        # keeps every committed entry. With the old settings, the primary might go on committing
+        # entries that this node lacks.
         settings = self._settings()
         if settings != self._in_force:
             self._in_force = settings
@@ -525,9 +526,9 @@ class ShardHost:
         self._drop_from_disk(hosted)
 
     def _drop_from_disk(self, hosted: HostedShard) -> None:
-        # Setting `switching` keeps the shard's snapshot and log segments from being deleted until
-        # the truncation record is durable. Without that record, recovery would mistake a partly
-        # deleted shard for a log with a gap.
+        # First write a log record that truncates the shard to nothing. Until that record is
+        # durable, `switching` protects the shard's snapshot and log segments from deletion.
+        # Otherwise, recovery would mistake a partly deleted shard for a log with a gap.
         hosted.switching = True
 
         def again() -> None:
@@ -653,7 +654,7 @@ class ShardHost:
     # --- queries ---------------------------------------------------------------------------
 
     def uncommitted(self) -> int:
-        """Return how many entries of this node's primaries await a local or remote write."""
+        """Return how many entries wait for a disk, here or on a replica, in the shards led here."""
         return sum(primary.awaited for primary in self.primaries.values())
 
     def is_backlogged(self) -> bool:

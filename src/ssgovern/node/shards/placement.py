@@ -1,7 +1,7 @@
 """Decides which shards this node may read and write now, from its roles, lease and shard map.
 
-Read-only. Invariant: the primary serves reads and writes only while its lease prevents another
-node's promotion, or if no other node can exist.
+This module changes no state. Invariant: a primary serves reads and writes only while it holds a
+lease, because no other node can be promoted during that time. A single node needs no lease.
 """
 
 from __future__ import annotations

@@ -112,7 +112,8 @@ class NodeTls:
             raise ConfigError(f"tls.{error.fields.get('field', 'cert')}: {error.message}") from None
         self.listener = TlsListener(
             lambda: self.material.listening,
-            # Peers must present a certificate even if it is optional for clients.
+            # If clients are asked for a certificate at all, even optionally, then other nodes must
+            # present one.
             peers_show_certificates=config.client_auth != "none",
         )
         self.reloads = 0

@@ -37,10 +37,11 @@ if TYPE_CHECKING:
 
 _OUTBOUND_BYTES_MAX = limits.OUTBOUND_HARD_BYTES + (1 << 20)
 _CLOCK_TOLERANCE_MS = 600.0
-"""The tolerance of the check that inherited sessions get a full TTL after a promotion.
+"""The allowed error when checking that a new primary gives existing sessions a full TTL.
 
-The checker counts the TTL from the moment the first entry of the new epoch is applied. The node
-starts counting about one tick later, when it takes over the sessions.
+The checker and the node start counting at slightly different times. The checker starts when the
+first entry of the new epoch is applied. The node starts about one tick later, when it takes over
+the sessions.
 """
 
 
@@ -66,7 +67,7 @@ class NodeWatch:
         self.recovered = False
         """Whether the running process has finished its recovery."""
         self.down_at = 0.0
-        """When the last fully recovered process ended."""
+        """When the node's process last ended. A process that ended during recovery is ignored."""
         self.wrong_disk = False
         """Whether an empty disk is mounted in place of the node's own."""
         self.starts = 0
@@ -196,9 +197,9 @@ class ClusterChecker(Claims):
             watch.promoted[shard] = watch.judge.running_ms(), revision
 
     def _on_session_ended(self, shard: ShardId, change: log_pb2.SessionEnded) -> None:
-        # Count the end as unexpected only if it removes an instance whose registration was
-        # acknowledged. A client does not claim its unacknowledged instances at a new primary, so
-        # those may expire.
+        # Record the session's end as unexpected only if it removes an instance that the client
+        # knows to be registered. If a registration was never acknowledged, the client does not
+        # claim it after a failover, so it is normal for that instance to expire.
         for key, history in self.ledger.shards[shard].services.items():
             for name, owned in history.now.items():
                 mine = owned.session_id == change.session_id and owned.instance.ephemeral
@@ -217,8 +218,9 @@ class ClusterChecker(Claims):
             )
         newest = self.ledger.shards[shard].position.epoch
         if epoch <= newest and watch.may_lead:
-            # Only a node that `may_lead` is checked. A node without a lease may act on stale
-            # metadata, which is harmless because it can neither serve nor commit.
+            # This is a violation only if the node has a lease (`may_lead`). A node without one may
+            # take the role because of stale metadata, which is harmless: it can neither serve nor
+            # commit.
             self.fail(f"P1: {incarnation} leads shard {shard} in epoch {epoch}, {newest} has begun")
         self.counts["primary began" if newest == 0 else "promotion"] += 1
 

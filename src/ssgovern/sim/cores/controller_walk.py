@@ -202,7 +202,7 @@ class ControllerWalk:
             )
 
     def check_standby(self) -> None:
-        """Check that a standby replaying the log has the controller's map at every version."""
+        """Check that a standby controller derives the same shard maps by replaying the log."""
         while self.standby_at < len(self.log):
             self.standby.replay(decode_record(self.log[self.standby_at]))
             self.standby_at += 1

@@ -189,7 +189,7 @@ class SimLoop(LoopNetwork):
         return when if when > self._busy_until else self._busy_until
 
     def _run(self) -> None:
-        """Run batches back to back until another event is due first."""
+        """Run this process's ready callbacks, batch after batch, until another event is due."""
         ready, world = self._ready, self._world
         while not self._dead:
             if self.process.paused:

@@ -1,9 +1,10 @@
 """The transport of a simulated connection: asyncio's own, over a simulated socket.
 
-Closing, flow control, half close and error reporting are therefore the real code. Where asyncio and
-uvloop differ, the stricter behaviour is simulated. They differ in two ways, both after
-`connection_lost`. First, uvloop rejects writes. Second, asyncio's `abort` fails if an earlier
-`close` had to flush buffered data.
+Closing, flow control, half close and error reporting are therefore the real code.
+
+Production may use asyncio or uvloop, so the simulation fails wherever either of them would. They
+differ in two cases, both after `connection_lost`. A write fails only in uvloop. `abort` fails only
+in asyncio, and only if an earlier `close` had to flush buffered data.
 """
 
 from __future__ import annotations

@@ -206,7 +206,10 @@ def target_of(request: ApiRequest) -> InstanceRef:
 
 @contextmanager
 def changing(gateway: Gateway, scope: Scope, target: InstanceRef) -> Iterator[Registrar]:
-    """Yield a registrar that records changes for the audit. Failed preconditions become 412."""
+    """Yield a `Registrar` whose changes are recorded for the audit.
+
+    If a precondition of the request fails inside the block, the response is HTTP 412.
+    """
     try:
         yield Registrar(
             gateway,

@@ -118,16 +118,17 @@ def _is_chinese(raw: bytes) -> bool:
         return False
     characters = [each.encode("gb18030") for each in set(raw.decode("gb18030")) if each > "\x7f"]
     common = [each for each in characters if _COMMON_CHINESE.fullmatch(each)]
-    # Korean text in EUC-KR also decodes as Chinese, but then uses only the first half of the common
-    # characters. Use that to tell the two apart.
+    # Korean text in EUC-KR also decodes without error as Chinese. It can be recognized because all
+    # its characters then fall into the first half of the range of common Chinese characters.
     is_korean = len(common) >= _HANGUL_CHARS_MIN and max(common)[0] <= _HANGUL_LEAD_MAX
     return len(common) >= _COMMON_SHARE_MIN * len(characters) and not is_korean
 
 
 def _is_western(raw: bytes) -> bool:
-    """Whether the bytes look like Western text: non-ASCII bytes stand alone or inside words.
+    """Whether the bytes look like Western European text in Windows-1252.
 
-    Damaged UTF-8 does not count.
+    In such text, non-ASCII bytes stand alone or inside words. Bytes that contain a valid UTF-8
+    sequence are rejected, because they are probably damaged UTF-8.
     """
     if not _is_text(raw, "cp1252") or _UTF8_SEQUENCE.search(raw):
         return False

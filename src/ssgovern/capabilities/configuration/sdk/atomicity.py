@@ -1,9 +1,12 @@
 """Makes releases atomic for a program: it uses all versions of a release or none. Pure.
 
-Each version of a release lists all items of that release (its members), and the log position at
-which each member was prepared. The program must wait for a member in two cases: the client's copy
-of the item is older than that position, or the copy is still marked as prepared for the release.
-Any other copy already reflects the release or a later change, even if it shows the item as deleted.
+A release publishes several items, called its members. Each of its versions lists all the members,
+each with the log position at which it was prepared for the release.
+
+Before the program may use such a version, the client's copy of every member must have caught up. A
+copy is behind if it is older than the listed position, or is still marked as prepared for the
+release. Any other copy already reflects the release or a later change, even if it shows the item as
+deleted.
 """
 
 from __future__ import annotations

@@ -175,7 +175,8 @@ def _expanded_length(node: Any, known: dict[int, int]) -> int:
     length = known.get(id(node))
     if length is not None:
         return length
-    # Store the limit as a placeholder, so that a YAML node that contains itself is rejected.
+    # While this YAML node is being measured, record it as having the maximum length. If the node
+    # contains itself, the total then exceeds the limit, and the document is rejected.
     known[id(node)] = CONFIG_WRITTEN_OUT_MAX
     length = 1
     if isinstance(node.value, str):

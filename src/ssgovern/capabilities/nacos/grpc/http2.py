@@ -39,8 +39,9 @@ _WINDOW_MAX = (1 << 31) - 1
 _OUR_WINDOW = 1 << 20
 _FIXED_SIZES = {_RESET: 4, _PING: 8, WINDOW: 4}
 
-# The first byte sets the size of our HPACK table to 0. We do not use the table, and size 0
-# satisfies any limit that the client sets.
+# The encoded headers that start a response. The first byte tells the client that our table for
+# header compression (HPACK) has size 0. We do not use that table, and size 0 satisfies any limit
+# that the client sets.
 _RESPONSE_HEADERS = b"\x20\x88" + literal(b"content-type", b"application/grpc")
 
 

@@ -56,7 +56,7 @@ class Payload(NamedTuple):
     headers: Mapping[str, str]
     """By lower-case name."""
     client_ip: str
-    """The address that the client claims."""
+    """The client's IP address, as reported by the client itself."""
     body: Fields
 
 

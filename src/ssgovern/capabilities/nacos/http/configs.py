@@ -96,7 +96,10 @@ async def _changed(call: NacosCall, key: ServiceKey, revision: int) -> Response:
 
 
 def read_listened(names: NacosNames, text: str) -> dict[Spelled, str]:
-    """Return the MD5 of each item in `Listening-Configs`. Raises InvalidArgumentError."""
+    """Parse a long poll's `Listening-Configs` field. Raises InvalidArgumentError.
+
+    Returns each item that the client listens to, with the MD5 of the content that it has.
+    """
     most = limits.NACOS_SUBSCRIPTIONS_MAX
     if text.count(_LINE) > most:
         raise LimitExceededError(f"listen to at most {most} items in one request", limit=most)

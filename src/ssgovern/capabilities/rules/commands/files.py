@@ -51,7 +51,10 @@ def read_text(file: str) -> str:
 
 
 def read_documents(paths: Sequence[str]) -> dict[DocumentName, LocalDocument]:
-    """Check all documents in files and folders. One error lists the faults of all."""
+    """Read and validate the rule documents in these files and folders.
+
+    If any are invalid, raise a single error that lists the faults of all of them.
+    """
     found: dict[DocumentName, LocalDocument] = {}
     faults: list[str] = []
     for file in dict.fromkeys(_files(paths)):

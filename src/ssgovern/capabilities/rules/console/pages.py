@@ -30,7 +30,8 @@ async def listing(site: Site, call: ConsoleCall) -> View:
     """Render the lanes and the rules for `*`, and one page of the list of all documents."""
     granted = () if call.who is None else (*call.who.everywhere, *call.who.somewhere)
     if site.access is not None and "config-read" not in granted:
-        # The right to read a service includes its rules.
+        # A user without `config-read` may still see the rules of the services that they may read,
+        # so the right `read` is enough.
         site.access.check_somewhere(call.who, "read")
     queries = RuleQueries(site, call, _key_in_query(call, EVERY_SERVICE))
     renderer, filters, view = call.renderer, table_query_of(call), View()

@@ -65,8 +65,8 @@ class TlsStream:
         if type(context) is ssl.SSLContext:
             self._session = context.wrap_bio(*arguments)
         else:
-            # Use a thread, because a context from the `truststore` package reads the system's
-            # certificates in `wrap_bio`.
+            # This may be a context from the `truststore` package, whose `wrap_bio` reads the
+            # system's certificates. That would block the loop, so use a thread.
             self._session = await asyncio.to_thread(context.wrap_bio, *arguments)
         while True:
             try:

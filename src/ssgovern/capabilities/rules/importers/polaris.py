@@ -72,7 +72,7 @@ def _rules_in(value: object, depth: int) -> Iterator[Plain]:
 
 
 def _patterns(condition: ForeignFields) -> str | list[str]:
-    """Convert a Polaris `MatchString` to our patterns. The result is empty if any value matches."""
+    """Convert a Polaris `MatchString` to our patterns; return none if it accepts every value."""
     comparison, value = condition.word("type", _COMPARISONS), condition.text("value")
     if condition.word("value_type", ("TEXT", "PARAMETER", "VARIABLE")) != "TEXT":
         raise NotCarriedError("it compares with a parameter or an environment variable")
@@ -137,7 +137,8 @@ def _caller(fields: ForeignFields) -> str:
 def _interface(condition: ForeignFields) -> Plain:
     patterns = _patterns(condition)
     if isinstance(patterns, str) and re.fullmatch(r"\w+", patterns):
-        # A bare name is the method of an RPC. It could never match a path.
+        # A single word without slashes could never match a path, so treat it as the name of an RPC
+        # method.
         return {"rpc": f"*/{patterns}"}
     first = as_list(patterns)[0].lstrip("!~^.*(?:")
     is_rpc = bool(re.match(r"\w+(\\?\.\w+)+/", first))
@@ -236,8 +237,8 @@ def _route(
         portion = {"to": _labels(each, labels), "weight": int(each.number("weight"))}
         priority = each.number("priority")
         if each.flag("isolate"):
-            # Fail instead of falling back to any instance. Otherwise calls would go to the isolated
-            # instances when the others are gone.
+            # An isolated destination must get no calls. By default, a route whose destinations are
+            # all gone falls back to any instance, including isolated ones. So make it fail instead.
             rule = rule | {"otherwise": "fail"}
         else:
             by_priority.setdefault(priority, []).append(portion)
@@ -355,8 +356,9 @@ def _failure(fields: ForeignFields, conversion: Conversion) -> Plain:
             continue
         statuses = _statuses(condition)
         if not statuses or {"2xx", "200"} & set(statuses):
-            # The rule's return codes cannot be meant as HTTP statuses, because they match no status
-            # or match success. "Not 0", for example, would make every answer a failure.
+            # The rule must refer to the application's own return codes. Read as HTTP statuses, they
+            # would match either nothing or a successful response. "Not 0", for example, would make
+            # every answer a failure.
             conversion.note("its return codes are no HTTP statuses: 5xx counts as a failure")
             statuses = ["5xx"]
         failure.setdefault("status", []).extend(statuses)

@@ -76,12 +76,15 @@ class DocumentName(NamedTuple):
 
 
 def item_prefix(service: str) -> str:
-    """Return the start of the names of all items with rules for a service, or for `*`."""
+    """Return the name prefix of the items that hold a service's rules. `service` may be `*`."""
     return f"@{NAMESPACE_WIDE if service == EVERY_SERVICE else service}{MARK}"
 
 
 def item_group(service: str, group: str) -> str:
-    """Return the group that stores the rules for a service in `group`, or for `*`."""
+    """Return the group in which a service's rules are stored.
+
+    That is the service's own group, except that the rules for `*` are in the default group.
+    """
     return DEFAULT_GROUP if service == EVERY_SERVICE else group
 
 
@@ -96,8 +99,8 @@ def check_service(service: str) -> None:
 def implied_rights(action: str, services: ServiceKey) -> Iterator[tuple[str, ServiceKey]]:
     """Yield the rights that come with the right `action` on some services.
 
-    The right to read or register a service includes the right to read its rules and the
-    namespace-wide rules, because its callers and instances must obey them.
+    A user who may read or register a service may also read that service's rules and the
+    namespace-wide rules. The service's callers and instances need the rules in order to obey them.
     """
     if action in ("read", "register"):
         yield "config-read", services._replace(service=f"@{services.service}{MARK}*")

@@ -8,12 +8,13 @@ from typing import Protocol
 
 
 class RequestFacts(Protocol):
-    """A view of one request.
+    """The properties of one request, as rules see them.
 
-    An empty attribute counts as absent, and an absent value fits only negated patterns.
+    An empty property counts as absent. A condition on an absent value holds only if its pattern is
+    negated.
 
-    Implementations may parse lazily instead of using plain attributes, because a `Match` reads only
-    the properties that its conditions name.
+    Implementations may parse each property on demand, because a `Match` reads only those that its
+    conditions name.
     """
 
     @property

@@ -66,9 +66,9 @@ without processing it. After `reset` and `timeout`, the request may have been pr
 RETRIES_MIN = 3
 """A retry budget allows at least this many retries per window, unless the budget is zero."""
 FAIR_ATTEMPT_S = 0.25
-"""The least time that an instance must get before a time-out counts against it.
+"""An attempt that had less time than this is not blamed on the instance if it times out.
 
-This applies only to time-outs that are caused by a deadline inherited from an incoming request.
+This applies only if the time-out was caused by a deadline inherited from an incoming request.
 """
 _TIMER_SLACK_S = 0.01
 """Libraries round time-outs, so one may fire this much before the deadline."""
@@ -152,7 +152,10 @@ class GovernedCall(Passage):
     )
 
     upstream: Upstream
-    """The instance of the present attempt. Set once there is neither a ticket nor a refusal."""
+    """The instance that the present attempt goes to.
+
+    It is not set while the call is waiting (`ticket`), or if the call was refused (`refusal`).
+    """
     timeout_s: float | None
     """The time that the present attempt may take."""
     mirror: Upstream | None
@@ -333,8 +336,9 @@ class GovernedCall(Passage):
         return True
 
     def _patience_s(self, now_s: float) -> float:
-        # Wait slightly longer than the call's time-out, so that a probe that times out is still
-        # counted as failed.
+        # This call is a breaker's probe; return how long the breaker waits for its outcome. That is
+        # slightly longer than the call's time-out, so that a probe that times out is still counted
+        # as failed.
         return PROBE_PATIENCE_S if self._deadline_s == inf else self._deadline_s - now_s + 1.0
 
     def _maybe_inject(self, route: RoutePlan, now_s: float) -> bool:
@@ -349,7 +353,8 @@ class GovernedCall(Passage):
         return self.ticket is not None or self.refusal is not None
 
     def _answer_with_fault(self, refusal: CallRefusal, now_s: float) -> None:
-        # An injected fault counts as the service's answer, so that it can test breakers and limits.
+        # Treat an injected fault like a real answer from the service, so that users can test their
+        # breakers and limits with it.
         self._settle_breakers(refusal.status, "", now_s)
         self.refusal = refusal
 
@@ -642,8 +647,8 @@ class GovernedCall(Passage):
         if not is_safe and error not in ("connect", "refused"):
             return None
         if error == "timeout" and self._plan.attempt_timeout_s == inf:
-            # No rule sets a time-out per attempt, so the time-out that ran out covers the whole
-            # call or is the application's own. Do not retry.
+            # Do not retry. Attempts have no time-out of their own here, so the time-out that
+            # expired was either that of the whole call, or one that the application set.
             return None
 
         if error == "connect" and now_s < self._deadline_s and self._has_untried(now_s):

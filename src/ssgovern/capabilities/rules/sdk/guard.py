@@ -113,8 +113,8 @@ class Admission(Passage):
         self.has_other_span = False
         """Whether the middleware found an OpenTelemetry span for this request.
 
-        If so, the request creates no span of its own. This must be remembered in a flag, because
-        the OpenTelemetry span has already ended when the request ends.
+        If so, no second span is recorded for the request. That decision is made when the request
+        ends. The OpenTelemetry span is gone by then, so this flag remembers it.
         """
         self._taken = []
         self.ticket = self.refusal = None
@@ -147,7 +147,10 @@ class Admission(Passage):
 
     @twin(ServiceGuard, **PASSAGE_NEEDS)
     def end(self, status: int, route: str = "") -> None:
-        """Count the request; status 0 means that it got no answer. Later calls do nothing."""
+        """End the request and count it. Status 0 means that it got no answer.
+
+        Calling this method again does nothing.
+        """
         surroundings, guard, facts = self._surroundings, self._guard, self._facts
         now_s = surroundings.clock()
         if not route:

@@ -84,8 +84,8 @@ class RegistryLink:
         """Schedule a function on the client's loop; do nothing if the loop is gone."""
         if self._opened is not None:
             with contextlib.suppress(RuntimeError):
-                # Use a fresh context. Otherwise every task would inherit the trace of the first
-                # request.
+                # Use empty context variables. Otherwise the background tasks that `function` starts
+                # would inherit the trace of whichever request happened to come first.
                 self._opened[1].call_soon_threadsafe(function, *arguments, context=Context())
 
     def spawn(self, work: Callable[[], Coroutine[Any, Any, None]], name: str) -> asyncio.Task[None]:

@@ -52,7 +52,10 @@ class LimitUsage:
     in_use: int | None = None
     waiting: int | None = None
     places: int | None = None
-    """How many calls may run at once. If the rule has one limit per key (`by`), the lowest one."""
+    """How many calls may run at once.
+
+    A rule with `by` has a separate limit for each key; this is then the lowest of those limits.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,7 +70,10 @@ class GovernorState:
 
 
 def loads_of(guards: Iterable[ServiceGuard]) -> dict[str, float]:
-    """Return the utilization of each service's fullest limit. The caller holds the lock."""
+    """Return each service's load, which is the highest utilization among its limits.
+
+    The caller must hold the lock.
+    """
     loads: dict[str, float] = {}
     for guard in guards:
         for limit in guard.limits:

@@ -1,7 +1,7 @@
 """Waits while a call or an incoming request is queued, in an event loop or in a thread.
 
-A ticket is its place in the queue. If the wait is cancelled, the hook's call to `end()` gives that
-place up.
+The request's place in the queue is called a ticket. If the wait is cancelled, the place is given up
+later, when the hook calls `end()`.
 """
 
 from __future__ import annotations
@@ -36,8 +36,8 @@ async def _settled(ticket: Ticket) -> None:
     settled = asyncio.Event()
 
     def wake() -> None:
-        # The waiter's loop may have been closed. Suppress that error: this function is run by an
-        # unrelated call that has just freed a place, and that call must not fail.
+        # `wake` runs inside another call, the one that has just freed a place under the limit. That
+        # call must not fail if the waiter's loop has been closed, so suppress the error.
         with contextlib.suppress(RuntimeError):
             loop.call_soon_threadsafe(settled.set)
 

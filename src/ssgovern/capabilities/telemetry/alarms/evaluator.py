@@ -116,8 +116,8 @@ class AlarmEvaluator:
         self._results: tuple[str, dict[str, SendResult]] = "", {}
         """The outcome of the last attempt to send messages, as a pair.
 
-        The first element is the `writer` id of the ledger write that recorded the intent to send.
-        The second maps each receiver to its result.
+        Each attempt is recorded in the ledger before it is made, and the first element is the
+        `writer` id of that ledger write. The second maps each receiver to its result.
         """
         self._known = ReceiverList({}, [])
         self._data_problems: Sequence[str] = ()
@@ -213,9 +213,10 @@ class AlarmEvaluator:
     # --- acting ----------------------------------------------------------------------------
 
     async def _claim(self, ledger: AlarmLedger, batches: Collection[str]) -> None:
-        # The write below records the intent to send these messages. It may raise an error and still
-        # take effect, in which case nothing is sent. So note the result "not sent" first: the next
-        # round then retries the messages instead of treating their outcome as unknown.
+        # The write below records the intent to send these messages. If it raises an error, nothing
+        # is sent, yet the intent may have been stored all the same. The next round would then not
+        # know whether the messages went out. So first note the result "not sent", which makes that
+        # round retry them.
         unsent = SendResult("retry", "the nodes did not confirm the attempt")
         if batches:
             self._results = self._next_writer(), dict.fromkeys(batches, unsent)
@@ -319,9 +320,10 @@ def _urgent_part(ledger: AlarmLedger) -> object:
 
 
 def _lasting_part(ledger: AlarmLedger) -> bytes:
-    """Return a summary of the ledger. The periodic write is skipped if this summary is unchanged.
+    """Return a summary of the ledger, which shows whether the ledger needs to be written again.
 
-    While all alarms are `ok`, the summary changes only if alarms or rules are added or removed.
+    The periodic write is skipped if the summary is unchanged. While all alarms are `ok`, it changes
+    only if alarms or rules are added or removed.
     """
     alarms = [
         (each.key, each.progress.phase, each.progress.streak_s, each.value)

@@ -105,7 +105,7 @@ async def _run(config: ServerConfig, instructions: dict[str, Any]) -> None:
 
 
 def _settings(config: ServerConfig, node_host: str) -> TelemetrySettings:
-    """Return the telemetry settings, with unset hosts and directory derived from the node's."""
+    """Return the telemetry settings. Missing hosts and a missing directory follow the node's."""
     settings: TelemetrySettings = config.section("telemetry")
     is_like_node = not settings.host and not is_any(node_host)
     filled = {

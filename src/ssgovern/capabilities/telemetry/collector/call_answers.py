@@ -131,8 +131,8 @@ def _hops(pairs: Collection[Pair], start: str, depth: int) -> dict[Pair, int]:
     for hop in range(depth):
         near = [pair for pair in pairs if pair not in hops and not reached.isdisjoint(pair)]
         hops |= dict.fromkeys(near, hop)
-        # Do not continue through the empty name. It stands for all unknown callers, which are not
-        # one service.
+        # Do not follow further edges from a caller with an empty name. That name stands for all
+        # unknown callers together, not for one service.
         reached.update(name for pair in near for name in pair if name)
     return hops
 
@@ -172,10 +172,11 @@ def _chosen_by_step(
     tallies: Sequence[CallTally],
     order: Sequence[CallView],
 ) -> list[CallTally]:
-    """Choose one `CallView` of each callee for the whole range, and return its tallies.
+    """Return the tallies to use for each callee, taken from one view for the whole time range.
 
-    Choosing a view for each step separately could count a call twice, because two views may put a
-    call near the end of a step into different steps.
+    The same call can be reported from several points of view (`CallView`), such as the caller's and
+    the callee's. Two views may place it in neighbouring steps of the range. If a view were chosen
+    for each step separately, that call could therefore be counted twice.
 
     If the chosen view has no data for a step, the callee may have been down. For such a step, the
     tallies with errors are taken from another view.

@@ -36,7 +36,10 @@ INCOMING_KEYS = (
     *("rpc.service", "rpc.method", "ssg.lane"),
 )
 OUTGOING_KEYS = (*INCOMING_KEYS, *_PEER, *_SYSTEM, *_HOST, *_PORT)
-"""The attributes that `call_of` reads. Their values vary little, so `call_of` caches its result."""
+"""The span attributes that `call_of` reads.
+
+Few distinct values occur in them, which is why `call_of` can cache its results.
+"""
 
 
 def has_key(*keys: str) -> Callable[[bytes], object]:
@@ -98,8 +101,8 @@ def _call_of(naming: bytes) -> SpanCall:
         "" if rpc else first(_METHOD),
         _status_class(first(_STATUS), first(_RPC_STATUS)),
         first(("ssg.lane",)),
-        # Ignore an `inbound|` cluster. Istio's sidecar uses it to pass a call to its own service,
-        # which is not a call between two services.
+        # Ignore an Envoy cluster whose name starts with `inbound|`. It means that Istio's sidecar
+        # passed the call to the service beside it, which is not a call between two services.
         "" if cluster.startswith("inbound|") else service_name(cluster),
     )
 

@@ -42,7 +42,7 @@ RESPONSES: dict[Signal, tuple[Any, str]] = {
     "logs": (ExportLogsServiceResponse, "rejected_log_records"),
     "metrics": (ExportMetricsServiceResponse, "rejected_data_points"),
 }
-"""The response of each signal, and its field for the number of rejected items."""
+"""For each signal, its response class and the name of the field that counts rejected items."""
 _ANY_HEADER = 32 + zlib.MAX_WBITS
 """Accepts gzip and zlib."""
 _MEMBERS_MAX = 64

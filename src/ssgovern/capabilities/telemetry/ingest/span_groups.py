@@ -36,8 +36,9 @@ SpanGroup = tuple[bytearray, list[str], list[bytes], CallHistogram, list[int]]
 The first three hold each span's `SPAN_NUMBERS`, name and encoding. The fourth is the histogram of
 the spans' durations.
 
-The fifth holds the ids with which the address book matches the two sides of a call. Each is the id
-of the caller's span: a server span contributes its parent's id, and any other span its own.
+The fifth holds span ids, which are used to match the caller's span of a call with the callee's.
+Both sides therefore give the id of the caller's span: a server span gives its parent's id, and any
+other span gives its own.
 """
 
 _ERROR = b"\x18\x02"
@@ -59,8 +60,9 @@ def group_spans(
     with invalid ids are left out. A span that begins before `earliest_us`, or at `latest_us` or
     later, is moved to end at `now_us`.
 
-    `unjoined` is a bit mask that thins out the span ids in the last field of a `SpanGroup`. A
-    group's first id is always kept, and a further id only if `id & unjoined` is 0.
+    The last field of a `SpanGroup` lists span ids, and `unjoined` reduces that list to a sample. It
+    is a bit mask: an id is listed only if `id & unjoined` is 0. The id of a group's first span is
+    always listed.
     """
     # Parse all spans as one message, which is faster than parsing them one by one.
     scope = EncodedSpansView.Scope(spans=encodings).SerializeToString()

@@ -59,7 +59,8 @@ class ProcessSampler:
             if loop.is_closed():
                 del self._loops[loop]
             elif not loop.is_running():
-                # The application has stopped this loop, so its pending probe does not indicate lag.
+                # The application has stopped this loop. The callback that was scheduled to measure
+                # its lag cannot run, but that is not lag, so forget the measurement.
                 self._loops[loop] = None
             elif sent_s is not None:
                 self._note_lag(now_s - sent_s)

@@ -255,8 +255,8 @@ class DuckRecords:
         where = Conditions()
         where.equal(name=query.name, peer=query.peer, lane=query.lane)
         if query.route:
-            # Match the route with and without its first word, because routes from `breakdown` begin
-            # with the HTTP method.
+            # The route may come from the `breakdown` query, which puts the HTTP method in front of
+            # it. So also match the route without its first word.
             where.add("route in (?, ?)", query.route, query.route.partition(" ")[2] or query.route)
         if query.failed:
             where.add("failed")

@@ -59,7 +59,7 @@ _LINE_BYTES_MAX = 250_000
 _READ_BYTES_MAX = 2 * limits.TELEMETRY_TRACE_SPANS_MAX * limits.TELEMETRY_RECORD_BYTES_MAX
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _LATEST_MS = 9 * 10**12
-"""The latest time in a query: VictoriaLogs stores times as nanoseconds in 63 bits."""
+"""The latest time that a query may name, because VictoriaLogs keeps nanoseconds in 63 bits."""
 
 _quoted: Callable[[str], str] = encode_basestring
 """Quote text for LogsQL, which reads Go strings.
@@ -152,9 +152,9 @@ class VictoriaRecords:
         spans = self._select(scope, filters, f"sort by (_time) limit {limit}", _span_of)
         if not spans:
             return spans
-        # Widen the time range to find the entries that describe the spans' emitters. Such an entry
-        # is stamped with its arrival time, which may be long after its spans or shortly before
-        # them.
+        # The emitter of each span (the process that sent it) is described in a separate entry. That
+        # entry's time is when it arrived, which may be shortly before the spans or long after them.
+        # So search a wider time range for it.
         early_s = _EMITTER_REPEAT_S + limits.TELEMETRY_FUTURE_S
         scope = scope._replace(
             since_ms=spans[0].row[0] // 1000 - (early_s + 1) * 1000,
