@@ -75,8 +75,10 @@ class Capability:
     (`api.foreign.derived.DerivedItems`).
     """
     configure: str = ""
-    """A function called before the node starts serving, with the service, the
-    `node.config.keys.ServerConfig`, the `runtime.Runtime` and the `service.access.Access`.
+    """A function that is called before the node starts serving.
+
+    It receives the capability's service object, the `node.config.keys.ServerConfig`, the
+    `runtime.Runtime` and the `service.access.Access`.
     """
     duty: str = ""
     """A coroutine function that every node runs in the background. It receives the service and an

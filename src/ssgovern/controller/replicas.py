@@ -1,8 +1,9 @@
 """Requests about one shard: in-sync set changes, hand-overs and promotions. Pure.
 
 A primary's request is a compare-and-set on the row's (epoch, version). If it is stale, it is
-rejected and the primary must refresh its metadata. An in-sync set names each node's session, so a
-request made before a node restarted cannot add that node back.
+rejected and the primary must refresh its metadata. A requested in-sync set names each node together
+with its session. A node that restarts gets a new session, so a request made before the restart
+cannot add that node back.
 """
 
 from __future__ import annotations
@@ -87,9 +88,10 @@ def decide_in_sync(state: ClusterState, rules: Rules, request: InSyncRequest) ->
             )
     draft = Draft(state)
     if nodes == row.in_sync:
-        # The requested set equals the current one. A primary sends such a request after one of its
-        # proposed sets was rejected. Raising the row version invalidates all its earlier proposals,
-        # so its commits no longer have to wait for the nodes in those proposals.
+        # The requested set equals the current one. A primary sends such a request after a set that
+        # it proposed was rejected. While an earlier proposal might still be accepted, the primary's
+        # commits must wait for the nodes in it. Raising the row version invalidates all earlier
+        # proposals, which ends that waiting.
         kept = f"kept the in-sync set of shard {request.shard}, says its primary {request.node}"
         draft.change_rows(kept, [(request.shard, replace(row, version=row.version + 1))])
         return draft.decision()

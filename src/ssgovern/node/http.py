@@ -107,7 +107,7 @@ def _names(config: ServerConfig) -> tuple[str, ...]:
 
 
 def connections_max(config: ServerConfig, descriptors: int) -> int:
-    """Return `connections_max`, capped at half the file descriptor limit.
+    """Return the configured connection limit, but at most half the file descriptor limit.
 
     Idle HTTP connections must not starve native clients of descriptors.
     """

@@ -201,8 +201,9 @@ class Raft:
     def leader_gone(self, node: NodeId) -> None:
         """Shorten the election timeout because the leader's process is known to have exited.
 
-        This is only a hint: another message from the leader resets the timer. Followers wait
-        briefly for each other to notice, then campaign in descending order of id.
+        This is only a hint: another message from the leader resets the timer. Each follower waits
+        briefly, so that the others can notice the exit too. The followers then campaign one after
+        another, the highest id first.
         """
         if self.role is not RaftRole.FOLLOWER or self.leader_id != node:
             return

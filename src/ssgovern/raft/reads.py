@@ -1,8 +1,9 @@
 """Linearizable reads at the leader (ReadIndex, thesis 6.4).
 
 A read records the commit index and waits until a majority acknowledges a heartbeat round that
-started *after the read arrived*. That rules out a newer leader. The read is served once the
-recorded index is applied. Concurrent reads share a round.
+started *after the read arrived*. Those acknowledgements show that no newer leader had been elected
+when the read arrived. The read is served once the recorded index is applied. Concurrent reads share
+a round.
 
 Invariant: waiting reads are ordered by round.
 """

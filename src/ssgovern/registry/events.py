@@ -79,7 +79,10 @@ class RecentEvents:
 
     @property
     def size_bytes(self) -> int:
-        """Encoded size of the referenced instances; most are shared with the registry."""
+        """The encoded size of the instances that the events refer to.
+
+        Most of this memory is not extra, because the registry holds the same objects.
+        """
         return self._bytes
 
     def note(

@@ -315,9 +315,9 @@ class ShardState(Topics[Service]):
             operators.out_of_service = wanted.out_of_service
         has_owner = any(each.session_id for each in owners) or has_lost_owner(own_document(entry))
         if mine is None and change.any_owner and self._rules and has_owner:
-            # Store an operator's change as a decision, so that it survives re-registration. An
-            # operator's request is recognized by `any_owner`. It is not enough that the sender is
-            # no owner (`mine is None`), because that is also true of a former owner whose session
+            # Store an operator's change as a decision, so that it still applies after the instance
+            # is registered again. Operators' requests have `any_owner` set. Checking only that the
+            # sender is not an owner (`mine is None`) would also match a former owner whose session
             # has just ended.
             own, operators = native_pb2.InstanceChange(), wanted
             if wanted.HasField("status"):
@@ -457,8 +457,9 @@ class ShardState(Topics[Service]):
     ) -> StoredInstance:
         """Recompute an instance from its owners' registrations (oldest first) and return it.
 
-        If subscribers would see no difference, bytes and revision are kept, unless `always` is set.
-        Check results are copied from `results` if given, otherwise from `old`.
+        If subscribers would see no difference, the instance keeps its encoded bytes and its
+        revision, unless `always` is set. The results of its health checks are copied from `results`
+        if that is given, and otherwise from `old`.
         """
         visible = visible_owner(owners)
         document = own_document(visible)
@@ -516,7 +517,7 @@ class ShardState(Topics[Service]):
             service.decisions[entry.id] = decision._replace(left_ms=time_ms)
 
     def _index_checks(self, named: StoredInstance, now: StoredInstance | None) -> None:
-        """Update `checked` and `rechecked` after the instance `named` was replaced by `now`.
+        """Update the index of instances with health checks, after `named` was replaced by `now`.
 
         `now` is None if the instance was removed.
         """
@@ -601,7 +602,7 @@ class ShardState(Topics[Service]):
         return topics.missing(key, revision, self.position.revision)
 
     def changed_since(self, topics: Topics[Any], known: LogPosition) -> list[Any] | None:
-        """Return the topics changed after `known`, or None if the history does not cover it.
+        """Return the topics changed after `known`, or None if the kept history cannot tell.
 
         If `known` is ahead of this state, the caller got it from a node that is more up to date.
         The result is then empty.

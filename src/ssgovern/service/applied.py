@@ -150,7 +150,7 @@ class AppliedPositions:
         self.wake: Callable[[], None] = _nothing
         """Wakes the task that rechecks pending waits and asks subscribers for their positions."""
         self.on_delay: Callable[[float], None] = _ignore
-        """Called with the number of seconds between a commit and a subscriber's applying it."""
+        """Called with the delay, in seconds, from a commit until a subscriber has applied it."""
 
     def __repr__(self) -> str:
         return (
@@ -393,8 +393,8 @@ class AppliedPositions:
     def _forget_gone(self, key: ServiceKey, laggards: _Laggards) -> None:
         for subscriber in [each for each in laggards.connected if not self._follows(each, key)]:
             del laggards.connected[subscriber]
-            # This does not stop the wait from counting a subscriber that has disconnected:
-            # `_lacking` finds such a subscriber in `_departed`.
+            # A subscriber that has disconnected is dropped here, but the wait still counts it,
+            # because `_lacking` finds it in `_departed`.
 
     def _audience(self, key: ServiceKey) -> list[PushReceiver]:
         return self._push.subscriptions.audience(key)

@@ -3,8 +3,8 @@
 A shard rejects writes while its primary has no lease or too few replicas are in sync. A session
 that ends meanwhile is removed from the session table, so the record of its end waits here.
 
-The queue also paces large removals. The end of a session with many instances waits here while too
-many instances of other such sessions are still being removed.
+The queue also keeps too many instances from being removed at once. If a session has many instances,
+its end waits here while too many instances of other large sessions are still being removed.
 
 A shard's queue holds at most one entry for each session that owned instances there, and is dropped
 when the shard moves away.

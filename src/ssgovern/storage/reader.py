@@ -189,9 +189,9 @@ class SegmentReader:
         checksum_bytes_left = _CHECKSUM_BYTES_MAX
         for start in range(first, end, self._chunk_bytes):
             seen = self._disk.read(self._name, start, self._chunk_bytes + _LSN_BYTES - 1)
-            # Cut off the preallocated zeros at the end of the segment. A low LSN is encoded with
-            # leading zeros, so the pattern would match at every one of those bytes. Keep a few of
-            # the zeros, because they may be the last bytes of a real LSN.
+            # Cut off the preallocated zeros at the end of the segment. A low LSN starts with zero
+            # bytes, so the pattern would match at every position among those zeros. Keep a few of
+            # them, because they may be the last bytes of a real LSN.
             seen = seen[: _written_bytes(seen) + _LSN_BYTES - 1]
             for match in may_be_proof.finditer(seen):
                 at = match.start()

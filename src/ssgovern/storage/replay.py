@@ -1,8 +1,9 @@
 """Rebuild one shard's log from its WAL records.
 
 Pure. Given the records in WAL order, it returns the commit position and the entries after the
-shard's snapshot. A record may append an entry, overwrite the log from its revision on, truncate the
-log, or restart it at an installed snapshot. Entries are opaque.
+shard's snapshot. A record does one of four things. It appends an entry, replaces the entries from a
+given revision on, truncates the log, or restarts the log at a snapshot that was installed. Entries
+are opaque.
 
 If log and snapshot conflict, the snapshot wins. Such a conflict means that the node crashed after
 it installed the snapshot, but before the record that restarts the log was on disk. With `ACKS_ALL`,
@@ -142,9 +143,9 @@ class ShardReplay:
     def missing_cut(self) -> LogEntry | None:
         """Return the cut record that a crash left unwritten after a snapshot was installed.
 
-        Return None if no record is missing. The record says that the log now continues from the
-        snapshot. It must precede any other write for the shard, because new entries follow the
-        snapshot, not the old log.
+        A cut record says that the shard's log now continues from the snapshot. The caller must
+        write it before anything else for the shard, because new entries follow the snapshot, not
+        the old log. The result is None if no such record is missing.
         """
         if not self._begun or self._has_snapshot():
             return None

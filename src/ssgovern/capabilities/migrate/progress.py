@@ -64,7 +64,7 @@ class BridgeProgress:
             self.note(text)
 
     def solved(self, subject: object, text: str = "") -> None:
-        """Forget the subject's problem; print `text` if it had one."""
+        """Record that the problem with `subject` is solved. Print `text` if there was a problem."""
         if self._problems.pop(subject, None) is not None and text:
             self.note(text)
 

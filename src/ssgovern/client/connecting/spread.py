@@ -2,10 +2,12 @@
 
 Pure. Every live, in-sync copy of a shard can serve that shard, so finding few nodes that serve all
 needed shards is a set cover problem. It is solved greedily, starting with the primaries of the
-client's own instances, to which the client is connected anyway. Each client also ranks the nodes by
-rendezvous hashing of session and node. A node with a higher rank can win over one that serves
-slightly more shards. Otherwise all clients with the same subscriptions would choose the same nodes.
-A lost node is avoided for a while.
+client's own instances, to which the client is connected anyway.
+
+On its own, that would make all clients with the same subscriptions choose the same nodes. So each
+client also gives the nodes a ranking of its own, by rendezvous hashing of session and node. A node
+with a higher rank can win over one that serves slightly more shards. A node to which the connection
+was lost is avoided for a while.
 
 Invariant: `improve` proposes a change only to fewer nodes, or to the same number of nodes with
 higher ranks, so the choice never oscillates.

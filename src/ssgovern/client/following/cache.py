@@ -80,7 +80,8 @@ class Cache:
     def __init__(self, disk: Disk, runtime: Runtime, *, read_only: bool = False) -> None:
         self._disk = disk
         self._read_only = read_only
-        """Whether another client holds the directory's write lock."""
+        """Whether this client may only read, because another one holds the directory's write lock.
+        """
         self._runtime = runtime
         self._sizes: dict[str, int] = {}
         self._bytes = 0
@@ -207,7 +208,8 @@ class Cache:
     async def run(self) -> None:
         """Flush pending changes until `stop`; then flush once more and close.
 
-        Do not cancel it: the next write would append to the half-written file.
+        Do not cancel this coroutine. That could leave a half-written temporary file, to which the
+        next write would append.
         """
         while not self._stopping.is_set():
             await self._wakeup.wait()

@@ -3,9 +3,10 @@
 A feed is the part of a watch that one node supplies, and covers some of the watch's shards.
 `Watches` chooses the node.
 
-Invariants: a feed is current only after the node has sent each of the feed's services on this
-connection. Each of those lists must be at least as new as the client's view, and must include the
-client's acknowledged writes. A lagging node is polled with backoff until it has caught up.
+Invariants: a feed is current only after the node has sent, on this connection, the list of each of
+the feed's services. Each of those lists must be at least as new as the client's view, and must
+include the client's acknowledged writes. A lagging node is polled with backoff until it has caught
+up.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ class FeedOwner(Protocol):
     """Assigns feeds to nodes and holds their views; implemented by `Watches`."""
 
     def known_of(self, feed: Feed) -> tuple[list[native_pb2.KnownService], list[ServiceKey]]:
-        """Return the positions from which the feed's services can resume after a resubscription.
+        """Return the position of each of the feed's lists, so that the node can resume from there.
 
         The first list holds as many positions as fit in one request. The second list names the
         services that did not fit.
@@ -274,10 +275,10 @@ class Feeder:
         The node pushes services one by one and does not mark the last one. So this method asks the
         node for a list of the services, and the feed then waits for those that have not arrived.
 
-        One kind of service needs a GET request instead. The client may have learned of a service
-        from another node after it sent the subscribe request. If that service is empty on this
-        node, the node does not list it. The node does not push it either, because it pushes an
-        empty service only if the subscribe request named it.
+        Some services must be fetched with a GET request instead. These are services that the client
+        learned of from another node after it sent the subscribe request, and that are empty on this
+        node. This node does not list an empty service, and pushes one only if the subscribe request
+        named it.
         """
         listed = dict.fromkeys(await self._list(channel, pattern, self._mask(feed)))
         while feed.received is not None:
@@ -293,8 +294,8 @@ class Feeder:
         if feed.received is None:
             # The feed was stopped for a resubscription in the meantime.
             return
-        # Keep only the services in this feed's shards. If there is only one node, the request has
-        # no shard mask, so the response may also list the services of other feeds.
+        # Keep only the services in this feed's shards. If there is only one node, the request does
+        # not name any shards, so the response may also list the services of other feeds.
         mine = (key for key in listed if shard_of(*key) in feed.shards)
         expected = (*mine, *self._owner.loaded_of(feed))
         feed.awaited = {key: None for key in expected if key not in feed.received}

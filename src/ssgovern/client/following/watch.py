@@ -159,7 +159,7 @@ class FeedSource(Protocol):
     node_id: NodeId
 
     def ask(self, feed: Feed) -> None:
-        """Subscribe to a feed again, from the beginning."""
+        """Send the feed's subscribe request again, and start over with its answer."""
 
     def lags(self, feed: Feed) -> None:
         """Start polling the feed's node, which is behind, until it has caught up."""
@@ -293,7 +293,7 @@ class Feed:
         self.feeder.lags(self)
 
     def is_overtaken(self, shard: ShardId, at: LogPosition) -> bool:
-        """Whether a lagging node has moved to a newer epoch than the one that the view is in.
+        """Whether a node that was behind our view has now reached a newer epoch than the view's.
 
         If so, the view may have applied entries that the new epoch's log lacks, and deltas would
         not undo those entries.

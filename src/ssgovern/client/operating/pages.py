@@ -14,9 +14,9 @@ def merge_pages(
 ) -> tuple[list[T], K | None]:
     """Return up to `size` rows in key order, and the key to resume after (None at the end).
 
-    `rows` come from pages that start at the same key. For each node that has more pages, `ends`
-    holds the last key that the node scanned. The merged page stops at the lowest such key, because
-    that node's later rows are still missing.
+    `rows` holds one page from each node; all these pages start at the same key. For each node that
+    has more pages, `ends` holds the last key that the node scanned. The merged page stops at the
+    lowest key in `ends`, because beyond that key one node's rows are still missing.
     """
     end = min(ends, default=None)
     page = sorted((row for row in rows if end is None or key(row) <= end), key=key)

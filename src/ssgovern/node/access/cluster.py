@@ -62,7 +62,7 @@ def follow(access: Access, metadata: Metadata) -> None:
 
 
 def know_nodes(access: Access, me: PeerIdentity, secrets: ClusterSecrets) -> None:
-    """Give the peer links the accepted cluster secrets, now and whenever those secrets change.
+    """Keep `me.secrets`, with which links between nodes are authenticated, up to date.
 
     Also lets `access` report on the secrets.
     """

@@ -1,9 +1,11 @@
 """Decides when a cluster may be founded, and with which id. Pure.
 
-The leader waits for every candidate, to be sure that none already belongs to a cluster and to learn
-which of them have data from running as a single node. At most one candidate may have such data,
-since data cannot be merged. The cluster adopts that node's cluster id and data, and that node must
-lead the founding, because only it knows the epochs of its shards.
+The Raft leader first waits to hear from every candidate. It must be sure that none of them already
+belongs to a cluster, and it must learn which of them have data from running as a single node.
+
+At most one candidate may have such data, because data cannot be merged. The cluster adopts that
+node's cluster id and data. That node must also be the one to found the cluster, because only it
+knows the epochs of its shards.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Encodes and decodes Raft messages as `RaftBatch` of `peer.proto`.
 
 Invariant: for any input, `decode_messages` returns well-formed messages (consecutive entries,
-non-decreasing terms, sorted members) or raises `RemoteProtocolError`. The core only asserts these
-properties.
+non-decreasing terms, sorted members) or raises `RemoteProtocolError`. The Raft core relies on that:
+it only asserts these properties, and does not handle malformed messages.
 """
 
 from __future__ import annotations

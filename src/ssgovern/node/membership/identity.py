@@ -35,7 +35,7 @@ class Identity(NamedTuple):
     candidate: bool = False
     """Whether the node has been a voter, in which case its Raft state must exist."""
     peers: tuple[tuple[NodeId, str], ...] = ()
-    """The addresses of other candidates, for those candidates that the configuration does not list.
+    """The addresses of the other candidates, except those that the configuration already lists.
 
     The node may need them to reach a majority. The addresses are updated only while the node has a
     session, because its metadata may be stale at other times.

@@ -68,9 +68,9 @@ class ClusterNemesis:
         self._has_left = has_left
         self._replace = replace
         # A stand-in is a process that takes a node's place during a fault, such as a listener that
-        # never answers. Create stand-ins only if a fault needs them. Each new process shifts the
-        # numbers of all later ones, so creating them always would change the trace digests of seeds
-        # that never use a stand-in.
+        # never answers. Create stand-ins only if the scenario needs them. Processes are numbered in
+        # order of creation, and the numbers enter a run's trace digest. So creating stand-ins
+        # always would change the digests of seeds that never use one.
         needed = {"mute", "wrong_disk"}.intersection(scenario.faults)
         is_needed = bool(needed) or scenario.lasting == MUTE_FOR_EVER or scenario.is_scripted
         self.stand_ins = StandIns(world, self._nodes if is_needed else (), PORT)
@@ -175,7 +175,7 @@ class ClusterNemesis:
         )
 
     def _arm(self, node: Process, name: str, skip: int) -> None:
-        """Crash a node at a failpoint, ignoring the first `skip` hits."""
+        """Make a node crash at the failpoint `name`, after passing that point `skip` times."""
         power = self._rng.random() < 0.6
         power_cut = self._draw_power_cut()
         left = skip

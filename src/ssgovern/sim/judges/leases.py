@@ -49,7 +49,10 @@ class Promises:
         self._until.pop(lease.id, None)
 
     def is_unknown(self, lease: LeaseGrant) -> None:
-        """Check that a lease was due to expire, after a node reported it as unknown or empty."""
+        """Handle a node's report that a lease is unknown or empty.
+
+        That is a violation if the lease's TTL has not elapsed yet.
+        """
         until = self._until.pop(lease.id, 0.0)
         if self._world.now < until:
             self._fail(

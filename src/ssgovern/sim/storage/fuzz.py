@@ -255,8 +255,8 @@ class CrashRun:
     def _rot_a_bit(self) -> None:
         """Flip a bit in data that is proven to be durable. Recovery must report that as corruption.
 
-        The "anything" case is an exception. It flips any bit of the log, so recovery may treat the
-        damage as a torn write at the end of the log.
+        The "anything" case is an exception: it may flip any bit of the log, durable or not.
+        Recovery is then allowed to treat the damage as an incomplete write at the end of the log.
         """
         rng = self._rng
         what = rng.choice(("log", "log", "snapshot", "anything"))

@@ -32,8 +32,8 @@ class Streams:
     """The event streams that update the console pages open on this node.
 
     `changes` returns a counter of this node's changes. `life` is a string that is unique to this
-    run of this node. It begins every token with which a page resumes its stream, so a token from
-    another node or an earlier run never matches a cached view.
+    run of this node. A page resumes its stream with a token, and every token starts with `life`. So
+    a token from another node or an earlier run never matches a cached view.
     """
 
     def __init__(self, changes: Callable[[], int], life: str) -> None:
@@ -123,8 +123,8 @@ class Streams:
     async def _pause(self, seen: int, *, is_busy: bool) -> bool:
         """Wait until the next refresh; return whether anything changed meanwhile.
 
-        A change of access rights always ends the wait early. A change of data ends it early only if
-        `is_busy` is false. `is_busy` means that data also changed during the previous wait.
+        A change of access rights always ends the wait early. A change of data does so too, unless
+        data also changed during the previous wait (`is_busy`).
         """
         loop = asyncio.get_running_loop()
         ends_s = loop.time() + limits.CONSOLE_TICK_MS / 1000.0

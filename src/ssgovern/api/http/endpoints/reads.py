@@ -216,7 +216,10 @@ class _Filter:
 
 
 def _first_of(token: str, tag: str) -> int:
-    """Return the offset in a page token. Raises if the service changed after it was issued."""
+    """Return the offset at which the page for `token` begins.
+
+    Raises an error if the service has changed since the token was issued.
+    """
     if not token:
         return 0
     of, _, first = token.rpartition(".")

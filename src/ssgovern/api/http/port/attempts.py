@@ -92,9 +92,10 @@ class Attempts:
         if now_ms > until_ms:
             count = 0
         if count == 0 or None not in key:
-            # A key that contains None counts the failures of a whole name or a whole address. Such
-            # a count is reset a fixed time after its first failure, not its latest. Many clients
-            # share the key, so the count might otherwise never be reset.
+            # A count for one (name, address) pair lasts a fixed time from its latest failure. A
+            # count for a whole name or a whole address (a key that contains None) lasts that time
+            # from its first failure instead. Many clients share such a key, so its count might
+            # otherwise never be reset.
             until_ms = now_ms + limits.HTTP_LOGIN_FAILURES_MS
         self._failed[key] = _Failed(count + 1, now_ms, until_ms)
         while len(self._failed) > limits.HTTP_LOGIN_ATTEMPTS_MAX:

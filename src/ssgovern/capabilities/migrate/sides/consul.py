@@ -66,7 +66,7 @@ class ConsulSide:
             http.secrets["token"] = self._headers["X-Consul-Token"] = credentials.split(":", 1)[-1]
 
     async def read(self, wanted: NameFilter) -> list[SideInstance]:
-        """Read the health of every wanted service."""
+        """Return the instances of every wanted service, as Consul's health API lists them."""
         agent = object_in(await self._get("/v1/agent/self"), "agent")
         node = text_in(object_in(agent.get("Config"), "agent").get("NodeName"))
         names = object_in(await self._get("/v1/catalog/services"), "services")

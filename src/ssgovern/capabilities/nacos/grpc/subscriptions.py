@@ -31,7 +31,7 @@ from ssgovern.errors import LimitExceededError
 
 @dataclass(slots=True)
 class _Selected:
-    """The subscribers of one selection."""
+    """The clients that subscribe to the same `ServiceSelection`, and so get the same pushes."""
 
     followed: Followed
     listener: OnChange

@@ -223,8 +223,8 @@ def sides_of(rule: RouteRule | None, running: Mapping[str, int]) -> list[CanaryS
 def with_weights(rule: Plain, texts: Mapping[str, str]) -> Plain:
     """Return a copy of a route rule whose split has the weights that the form's sliders give.
 
-    New destinations are added at the end of the split. If the split is sticky, few users then move
-    to another destination.
+    New destinations are added at the end of the split. In a sticky split, which keeps each user at
+    one destination, few users then have to move to a different one.
     """
     split = _several(rule.get("split", [{"to": rule["to"]}] if "to" in rule else []))
     split = [{**each, "weight": _weight(texts, f"weight.{i}")} for i, each in enumerate(split)]

@@ -243,7 +243,10 @@ async def _directly(request: ClientRequest, handler: ClientHandlerType) -> Clien
 
 
 async def _receive_if_small(response: ClientResponse) -> None:
-    """Wait for a body that fits into the buffer, without consuming it."""
+    """If a response's body fits into the read buffer, wait until it has arrived there.
+
+    The body is not consumed, so the caller can still read it.
+    """
     size = response.content_length
     room = min(SMALL_BODY_BYTES, response.content.get_read_buffer_limits()[1])
     if size is None or size > room or "content-encoding" in response.headers:

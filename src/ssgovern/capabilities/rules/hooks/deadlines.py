@@ -24,8 +24,8 @@ class TaskDeadlines:
         self.remove = self._at_s.pop
         """Removes a task's deadline.
 
-        If the task has no deadline here, the deadline has already passed and the task has been
-        cancelled. The task must then call `uncancel`.
+        If there is no deadline to remove, it has already passed, and this object has cancelled the
+        task. The task must then call `uncancel`.
         """
         self._timer: asyncio.TimerHandle | None = None
         self._timer_s = inf

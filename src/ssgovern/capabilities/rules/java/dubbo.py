@@ -167,8 +167,8 @@ def _parameter(label: str) -> str:
         _NAME.fullmatch(label) and not (_OWN_PARAMETERS.fullmatch(label) or _MISREAD.search(label)),
         f"the label {label!r} would mean something else there",
     )
-    # In Dubbo, `version` is the interface's version, and a consumer sees the providers of only one
-    # such version. Our label corresponds to `application.version`.
+    # Our label `version` corresponds to Dubbo's `application.version`. Dubbo's own `version` is the
+    # version of the interface, and a consumer sees only the providers of one such version.
     return "application.version" if label == "version" else label
 
 

@@ -1,7 +1,8 @@
-"""Names for the features of the rule language. Documents require them; clients report them.
+"""Names for the features of the rule language.
 
-Every addition to the language needs a name here, so that publishing a rule that uses the addition
-can warn about clients that are too old for it.
+A document needs certain features, and each client reports which ones it supports. Every addition to
+the language needs a name here. Publishing a rule that uses the addition can then warn about clients
+that are too old for it.
 """
 
 from __future__ import annotations

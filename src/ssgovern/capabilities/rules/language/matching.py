@@ -24,7 +24,7 @@ ValueTest = Callable[[str | None], bool]
 RANGE = re.compile(r"([0-9]{1,18})\.\.([0-9]{1,18})")
 RANGE_DIGITS_MAX = 18
 REGEX_INPUT_CHARS_MAX = 1024
-"""A longer value never matches a regular expression. This bounds the time of a match."""
+"""A value longer than this never matches a regular expression. That bounds the matching time."""
 
 
 def always(_: object) -> bool:

@@ -362,7 +362,12 @@ def document_title(service: str, kind: str, part: str) -> str:
 
 
 def in_order(documents: Iterable[RuleDocument]) -> list[Rule]:
-    """Sort rules: a service's own before those for `*`, then by `order`, part and position."""
+    """Return the rules in the order in which they are tried.
+
+    A service's own rules come before the rules for all services (`*`). Within each of these groups,
+    rules are sorted by `order`, then by their document's `part`, then by their position in the
+    document.
+    """
     ranked = [
         ((document.service == EVERY_SERVICE, rule.order, document.part, rule.position), rule)
         for document in documents

@@ -29,11 +29,15 @@ COLD_S = 1.0
 During a cold start, the burst counts towards the rate instead of being allowed on top of it.
 """
 _UNCLAIMED = WHOLE // 10
-"""The most that a new primary may grant in total, until some client reports a share that it
-received from the old primary.
+"""The most that a new primary may grant in total while it knows nothing of earlier shares.
+
+This applies until some client reports a share that it received from the old primary.
 """
 _SLACK_MIN_US = 25_000
-"""The least unused capacity that is handed out as extra calls. Anything less is just noise."""
+"""The primary grants extra calls only if the shares have left more than this much unused.
+
+The unit is microseconds' worth of the limit. A smaller amount is just noise.
+"""
 _SLACK_MAX_US = 200_000
 _SLACK_MEMORY_S = 1.0
 _SLACK_OFFERS = 2.0
@@ -84,13 +88,14 @@ class _Slack:
     rejected_us: float = 0.0
     """The calls that all clients together have rejected in about one reporting period.
 
-    They are counted as the microseconds that the limit would take to allow them.
+    Calls are measured as time: at a limit of 1,000 calls a second, one call is 1,000 microseconds.
     """
 
     def on_usage(self, usage: Usage, now_s: float) -> int:
         """Record a client's usage, and return how many extra calls that client may make.
 
-        The calls are counted as the microseconds that the limit would take to allow them.
+        Calls are measured as time: at a limit of 1,000 calls a second, one call is 1,000
+        microseconds.
         """
         seconds, self.at_s = now_s - self.at_s, now_s
         unused_us = self.unused_us * math.exp(-seconds / _SLACK_MEMORY_S) + usage.unused_us

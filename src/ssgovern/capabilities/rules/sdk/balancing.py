@@ -23,9 +23,9 @@ from ssgovern.model import Instance
 WARMUP_FLOOR = 0.1
 WARMUP_STEPS = 20
 NEAR_INSTANCES_MIN = 2
-"""The fewest instances that the caller's zone must have for them to be preferred.
+"""A caller prefers its own zone only if that zone has at least this many instances.
 
-A single instance would otherwise receive all the calls made in its zone.
+Otherwise a lone instance would receive all the calls made in its zone.
 """
 HASH_SLOTS = 4096
 

@@ -1,4 +1,4 @@
-"""Subscribes to the rules of one service: its own, the rules for `*`, and the lanes.
+"""Subscribes to one service's rules: its own, those for all services (`*`), and the lanes.
 
 Rules are configuration items, so trials, releases, the disk cache and acknowledgements work as for
 any item. Invariants: a version is acknowledged only after `on_rules` has received it; failures
@@ -79,7 +79,7 @@ class RuleFeed:
         self._task: asyncio.Task[None] | None = None
         self._ending: asyncio.TimerHandle | None = None
         self._is_rejected = False
-        """Whether nodes deny this client the service's own rules."""
+        """Whether the nodes refuse to let this client read the service's own rules."""
 
     def __repr__(self) -> str:
         return f"<RuleFeed {self.service} documents={len(self.versions)}>"

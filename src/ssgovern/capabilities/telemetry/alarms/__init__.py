@@ -1,7 +1,8 @@
 """Alarms: one collector evaluates the rules of kind `alarm`, sends messages and sets switches.
 
-`ledger.py` defines what is stored. `machine`, `watching`, `readings`, `outbox`, `holding` and
-`messages` are pure. `evaluator.py` drives them in a collector; `serving.py` runs in nodes.
+`ledger.py` defines what is stored. The modules `machine`, `watching`, `readings`, `outbox`,
+`holding` and `messages` are pure, and `evaluator.py` drives them in a collector. `serving.py` is
+the part that runs in nodes.
 """
 
 from __future__ import annotations

@@ -62,7 +62,7 @@ class LineChart(NamedTuple):
     ticks: list[tuple[float, int]]
     """The ticks of the time axis, each as its x coordinate and its time in milliseconds."""
     marks: list[tuple[float, float, ChartMark]]
-    """Each mark with the x of its line and the x of its number."""
+    """The marked events, each with the x coordinates of its line and of its numbered label."""
     readings: str
     """JSON for the hover tooltip. For each step it holds x, the time, and each line's value as
     text.
@@ -125,7 +125,10 @@ class TimeAxis(NamedTuple):
 
 
 def _spread(places: Sequence[float]) -> list[float]:
-    """Move ascending positions apart within the plot, so that no number covers another."""
+    """Move the numbered labels of a chart's marks apart, so that none covers another.
+
+    `places` holds their x coordinates, in ascending order. The labels stay within the plot.
+    """
     spread: list[float] = []
     for index, x in enumerate(places):
         least = spread[-1] + _MARK_WIDTH if spread else 0

@@ -88,10 +88,10 @@ def _rows(
     window: TimeWindow,
     order: Sequence[Measure],
 ) -> list[SenderRow]:
-    """Return a row for each sender, with the senders that still report before the silent ones.
+    """Return a row for each sender, listing those that still report before the silent ones.
 
-    Within each group, a row comes earlier the higher its largest value among the measures in
-    `order`.
+    Each sender's load is taken to be its largest value among the measures in `order`. Within each
+    of the two groups, the senders with the highest load come first.
     """
     rows = []
     for sender in senders:

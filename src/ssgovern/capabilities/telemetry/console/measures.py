@@ -36,7 +36,7 @@ class MeasureSource(NamedTuple):
 class Measure(NamedTuple):
     """One quantity that is shown as a table column and as a chart.
 
-    `key` looks up its title in the console's texts. Values of `high` or more are highlighted.
+    `key` is the key of its title in the console's texts. Values of `high` or more are highlighted.
     """
 
     key: str
@@ -189,7 +189,7 @@ CONTAINER_LIMITS = {
     "processor": Measure("cores", formats.COUNTS, _sums("container.cpu.limit")),
     "memory": Measure("bytes", formats.SIZES, _sums("container.memory.limit")),
 }
-"""A container's resource limits, each under the key of the machine's measure that it limits."""
+"""A container's resource limits, keyed by the name of the measure that each one limits."""
 
 OF_RUNTIMES = (
     Measure(

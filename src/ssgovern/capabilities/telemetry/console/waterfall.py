@@ -97,7 +97,11 @@ def _parents(spans: Sequence[TraceSpan]) -> list[int | None]:
 
 
 def _near(span: TraceSpan, first_us: int, end_us: int, offset_us: int = 0) -> int:
-    """Return a span's start time, moved next to the other spans if it is very far from them."""
+    """Return the time at which to draw a span's start.
+
+    That is normally its real start, plus `offset_us`. But a span that lies very far from the other
+    spans, which last from `first_us` to `end_us`, is drawn directly after them.
+    """
     start_us = span.start_us + offset_us
     most_us = max(_GAP_US_MIN, _GAP_FACTOR * (end_us - first_us + span.duration_us))
     is_far = start_us - end_us > most_us or first_us - start_us > most_us

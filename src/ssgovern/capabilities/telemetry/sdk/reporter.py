@@ -1,9 +1,9 @@
 """The thread that reports for all governors of this process.
 
 It starts when a governor opens its client, and ends after the last such client is closed.
-Invariants: the application's threads wait for this thread only in `flush_reports`; reporting adds
-no lock to a call's path beyond the governor's own; a forked child reports none of its parent's
-items.
+Invariants: the application's threads wait for this thread only in `flush_reports`. A call takes no
+extra lock for reporting, only the governor's own. A forked child does not report the telemetry that
+its parent collected.
 """
 
 from __future__ import annotations
@@ -93,8 +93,8 @@ class ProcessReporter:
         with self._lock:
             if any(each.link is link for each in self.sources):
                 return
-            # If the governor had an earlier client, that client's source is removed at the next
-            # tick.
+            # The governor may still have a source for an earlier client. That source needs no
+            # cleanup here, because the next tick removes it.
             source = ReportSource(governor, link, registry, time.monotonic())
             source.start(settings)
             self.sources = [*self.sources, source]

@@ -212,7 +212,7 @@ class ReportSource:
             self._outbox(own).add_readings(time_ms, self._read_machine(now_s))
 
     def _read_machine(self, now_s: float) -> list[Measurement]:
-        # Only the process that holds the claim reports the machine's samples. Processes of
+        # Only one process reports the machine's samples: the one that holds the claim. Processes of
         # different clusters may share a machine, and each cluster needs its own samples. So the
         # claim's name includes a collector's id, which identifies the cluster.
         cluster = min((each.id for each in self.finder.endpoints), default="")

@@ -2,8 +2,10 @@
 
 New rows go into the tables `*_10s`, with the serial number of their commit. They are later summed
 into the coarser levels. Each level records the last serial number that it includes (its *mark*), so
-a row that arrives late is neither missed nor counted twice. Invariant: a request's receipt is in
-the same transaction as its counts.
+a row that arrives late is neither missed nor counted twice.
+
+A *receipt* records that a request has been stored, so that a repeat of it can be recognized.
+Invariant: a request's receipt is written in the same transaction as its counts.
 """
 
 from __future__ import annotations
@@ -32,7 +34,7 @@ from ssgovern.capabilities.telemetry.store.naming import NameNumbers, own_servic
 
 FILE = "counts.duckdb"
 FIRST_CALL = "first call"
-"""The key in the table of marks under which the time of the earliest call is stored."""
+"""The name under which the table `marks` stores the time of the earliest call."""
 NAME_USED_S = 2 * DAY_S + HOUR_S
 """How long a numeric id can stay in use, counted from its `since_s` in the tables of names.
 
@@ -153,7 +155,10 @@ class CountStore:
         return self._reporters if sequence else self._digests
 
     def has_stored(self, receipt: tuple[bytes, int]) -> bool:
-        """Whether a request was stored before. Its `receipt` is its sender and sequence number."""
+        """Whether a request has already been stored.
+
+        `receipt` identifies the request by its sender and its sequence number.
+        """
         sender, sequence = receipt
         with self.database.writing():
             last = self._receipts_like(sequence).get(sender)

@@ -20,8 +20,8 @@ class Resolution(NamedTuple):
     range_s: int
     """The longest time range that a query normally reads at this resolution.
 
-    A query over a longer range uses a coarser resolution, unless it asks for points that lie closer
-    together than the coarser resolution can supply.
+    A query over a longer range uses a coarser resolution. The exception is a query that asks for
+    more closely spaced points than the coarser resolution has.
     """
 
 

@@ -1,4 +1,4 @@
-"""One declared method: where each argument goes, and how the answer is read. No I/O.
+"""Turns a call of a declared `Api` method into a request, and the response into a result. No I/O.
 
 Every mistake in a declaration raises TypeError here, while the class is being defined.
 """
