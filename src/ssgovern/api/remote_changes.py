@@ -47,7 +47,7 @@ class RemoteChanges:
 
     @property
     def has_any(self) -> bool:
-        """Whether `take` would return a shard or raise."""
+        """Whether `take` has something to report: a changed shard, or an error that it raises."""
         return bool(self._shards) or self._watch.error is not None
 
     def on_change(self, change: Change) -> None:

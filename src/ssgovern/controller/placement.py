@@ -44,7 +44,10 @@ def shares(
     copies: int,
     machine_of: Callable[[NodeId], MachineId] = lambda node: node,
 ) -> dict[NodeId, Share]:
-    """Return each node's share of copies, as even as spreading over zones and machines allows."""
+    """Return how many copies of shards each node should hold.
+
+    The numbers are as even as they can be while each shard is spread over zones and machines.
+    """
     machines: list[list[list[NodeId]]] = []
     for nodes in zones.values():
         by_machine: dict[MachineId, list[NodeId]] = {}
@@ -90,7 +93,10 @@ def _divided(
 
 
 class CopyBalance:
-    """Finds moves that balance copies, assuming that moves in progress complete."""
+    """Finds moves that spread the copies of shards evenly over the nodes.
+
+    A move that is already in progress is counted as if it had finished.
+    """
 
     def __init__(
         self, state: ClusterState, may_copy_to: Callable[[NodeId], bool] = lambda _node: True
@@ -183,7 +189,8 @@ class CopyBalance:
     def _machine_move(self) -> Move | None:
         """Return a move that separates two copies of a shard that are on one machine.
 
-        This happens, for example, after a node's data directory was moved to that machine.
+        Two copies can end up on one machine if, for example, a node's data directory is moved
+        there.
         """
         for number in range(len(self.holders) if self._machines_are_shared else 0):
             shard = ShardId(number)

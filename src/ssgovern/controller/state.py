@@ -37,8 +37,10 @@ class ClusterSettings:
     lost_after_ms: int = 60_000
     handover_timeout_ms: int = 5_000
     capabilities: tuple[str, ...] = ()
-    """The capabilities that every node supports. Entries of other capabilities may not be
-    written."""
+    """The capabilities that every node supports.
+
+    Log entries may be written only for the capabilities in this list.
+    """
 
     @property
     def rules(self) -> int:
@@ -178,7 +180,7 @@ class ClusterState:
         self.rows: list[PlacementRow] = [PlacementRow()] * shards
         self.map_version = 0
         self.nodes_version = 0
-        """A local, unreplicated counter of changes to nodes and settings."""
+        """Counts changes to nodes and settings. The count is local to this node and not logged."""
 
     def __repr__(self) -> str:
         live = sum(node.live for node in self.nodes.values())

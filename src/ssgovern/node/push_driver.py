@@ -38,7 +38,7 @@ class PushDriver:
         A subscriber's report that arrives too late is not counted.
         """
         self._sent = 0
-        """Subscribers written to since the task last yielded."""
+        """How many subscribers this task has written to since it last yielded to the event loop."""
         self._checked_s = 0.0
         self._wake = Signal()
         push.applied.wake = self._wake.set
@@ -71,10 +71,11 @@ class PushDriver:
         self._sent = 0
 
     async def _check_waits(self, server: NativeServer) -> None:
-        """Check the requests that wait for subscribers, one per loop iteration.
+        """Check each request that waits until subscribers have applied a change.
 
-        A check may scan thousands of subscribers. To keep pushes from starving, each check is
-        followed by pushing for up to as long as the check took.
+        One request is checked per event loop iteration, because a check may scan thousands of
+        subscribers. After each check, changes are pushed for up to as long as the check took, so
+        that checks cannot starve the pushes.
         """
         applied, now = self._push.applied, asyncio.get_running_loop().time
         for wait in applied.waiting():
@@ -97,8 +98,8 @@ class PushDriver:
         if len(audience) <= limits.FAN_OUT_SLICE:
             await self._fan_out(change, frames, audience)
         else:
-            # Postpone idle clients' heartbeats. Answering them during a large fan-out would make
-            # the fan-out take a sixth longer.
+            # Do not read the heartbeats of idle clients while this change is sent to many
+            # subscribers. Answering those heartbeats would make the sending take a sixth longer.
             with server.postpone_idle_reads():
                 await self._fan_out(change, frames, audience)
         return True

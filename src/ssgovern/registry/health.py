@@ -17,7 +17,10 @@ def has_lost_owner(instance: model_pb2.Instance) -> bool:
 
 
 def split_definitions(document: model_pb2.Instance) -> bytes:
-    """Remove the private fields from a registration's checks; return the encoded definitions."""
+    """Remove the private fields from an instance's checks, so that subscribers do not see them.
+
+    Return the encoded definitions of the checks, which include the private fields.
+    """
     definitions = model_pb2.Instance(checks=document.checks)
     for check in definitions.checks:
         for name in ("state", "output", "revision"):
@@ -43,9 +46,10 @@ def carry_results(
     definitions_before: bytes,
     revision: int,
 ) -> None:
-    """Copy results from `before` to the checks with the same id and kind.
+    """Carry the results of health checks over from `before`, the instance's previous version.
 
-    A check keeps its revision only if its definition is unchanged; otherwise it gets `revision`.
+    A check inherits the result of the earlier check with the same id and kind. It also keeps that
+    check's revision if its definition is unchanged. Otherwise it gets `revision`.
     """
     old = model_pb2.Instance.FromString(definitions_before).checks
     earlier = {each.id: (each, shown) for each, shown in zip(old, before.checks, strict=False)}

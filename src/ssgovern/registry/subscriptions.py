@@ -69,8 +69,8 @@ class SubscriptionTable(Generic[S]):
         self._masked: _Patterns[S, list[int]] = {}
         """The pattern subscriptions that are limited to some shards.
 
-        Each innermost list holds one subscriber's shard masks, and the union of those masks comes
-        last.
+        For each pattern and subscriber there is one list. It has the shard mask of each such
+        subscription, followed by the union of those masks as its last element.
         """
         self._within: dict[Reach, SubscriptionTable[S]] = {}
         """The subscriptions of clients that may read only some services, in one table per reach.

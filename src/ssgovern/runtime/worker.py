@@ -87,7 +87,7 @@ class WorkerProcess:
 
 
 def _nothing() -> None:
-    """Stand in for the function that stops the worker, until a worker has been started."""
+    """Do nothing. This is the function that stops the worker while no worker has been started."""
 
 
 def _end(process: subprocess.Popen[bytes]) -> None:

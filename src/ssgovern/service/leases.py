@@ -129,7 +129,7 @@ class Leases:
         lease.in_flight += 1
 
     def owner(self, lease: native_pb2.Lease) -> SessionId:
-        """Verify a lease's secret and return its id. Raises SessionForeignError."""
+        """Check the secret of a lease, and return the lease's id. Raises SessionForeignError."""
         return checks.lease_id(lease.session_id, lease.session_secret)
 
     def renew(self, request: native_pb2.RenewRequest, now_ms: float) -> native_pb2.RenewResponse:
@@ -203,8 +203,8 @@ class Leases:
         """Handle the outcome of a registration under a lease."""
         if isinstance(outcome.error, OutcomeUnknownError):
             # The next primary may still commit the registration, so keep counting it as in flight.
-            # While it is counted, this node remembers the lease, until the shard moves or the lease
-            # expires. The count also ensures that the lease's end is logged after the registration.
+            # That has two effects. This node remembers the lease until the shard moves or the lease
+            # expires. And the end of the lease is logged after the registration, not before.
             return
         lease.in_flight -= 1
         if outcome.error is not None:

@@ -138,8 +138,8 @@ class Callers:
         except (binascii.Error, ValueError):
             raise UnauthenticatedError(_BAD_TICKET) from None
         is_signed = hmac.compare_digest(signature, self._signature(claim, user))
-        # The password hash is the signing key. A user without a password has an empty hash, so
-        # anybody could forge that user's tickets.
+        # Reject every ticket of a user who has no password. Tickets are signed with the password
+        # hash, and such a user's hash is empty, so anybody could forge them.
         if is_over or not is_signed or not self._access.password_hash(user):
             raise self._access.refusal(_BAD_TICKET)
         return user

@@ -650,8 +650,9 @@ class NativeConnection(FrameConnection):
         self.in_flight += 1
 
     def _begin_streak(self) -> RegistrationStreak | None:
-        """Run the checks of `on_frame` once for a whole series of registrations.
+        """Prepare to handle a streak: a series of consecutive registrations on this connection.
 
+        The checks that `on_frame` makes for each request are made here once for the whole streak.
         Return None if a check fails. This method and `_admit_to_streak` are called only by the C
         version of `_handle_frames`.
         """
@@ -730,9 +731,10 @@ class NativeConnection(FrameConnection):
 
 @lru_cache(maxsize=64)
 def _shared_features(features: str) -> str:
-    """Intern a feature list, because nearly all clients report the same one.
+    """Return a shared copy of a client's list of features, to save memory.
 
-    `sys.intern` would be unbounded: Python 3.12 never frees an interned string.
+    Nearly all clients report the same list, and the cache keeps one string for all of them.
+    `sys.intern` would do so without a size limit, because Python 3.12 never frees its strings.
     """
     return features
 

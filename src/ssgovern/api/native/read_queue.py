@@ -46,7 +46,10 @@ class QueuedReader(Protocol):
 
 
 class ReadQueue:
-    """Handles reads at once while the budget lasts, and queues the rest for later iterations."""
+    """Limits how much client input is handled in one iteration of the event loop.
+
+    Input within that budget is handled at once, and the rest is queued for later iterations.
+    """
 
     def __init__(self, is_backlogged: Callable[[], bool]) -> None:
         """`is_backlogged` tells whether this node has many entries that are not yet committed."""

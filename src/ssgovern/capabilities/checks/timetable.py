@@ -1,7 +1,8 @@
 """Decides when checks are probed or expire, and which results are worth a log entry.
 
-Pure: committed checks, reports, probe results and the time come in; probes to start and changes to
-log go out. Everything here is soft state, which a new primary builds from the shard.
+Pure. The inputs are committed checks, reports, probe results and the time. The outputs are the
+probes to start and the changes to write to the log. Nothing here is stored: a new primary rebuilds
+it from the shard's state.
 
 Invariants: a check has at most one probe running; a TTL check never expires before its time to
 live has passed since its last report; the heap holds a bounded number of stale items.
@@ -219,7 +220,8 @@ class Timetable:
             else:
                 output = f"TTL expired: no report within {check.interval_ms / 1000:g} s"
                 expired.append(timed.change(CheckResult(_CRITICAL, output)))
-                # The log may reject the change, so produce the change again until it is committed.
+                # Writing this result to the log may fail. Schedule the check again, so that it
+                # keeps expiring until the result has been committed.
                 self._set_due(timed, now_ms + _EXPIRY_RETRY_MS)
         return expired
 

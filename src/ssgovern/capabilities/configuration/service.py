@@ -120,9 +120,10 @@ class ConfigService:
         return len(self._registry.directories.like(_ANY_GROUP))
 
     def plain_draft(self, text: PlainText, author: str) -> PlainDraft | None:
-        """Build a draft of non-secret text, which needs no validation. This is faster than `draft`.
+        """Build the log entry for a simple publication, faster than `draft` does.
 
-        Returns None if the general path is needed: if the item is secret, needs approval, is a
+        A publication is simple if its text needs neither validation nor encryption. Return None if
+        `draft` must be used instead. That is the case if the item is secret, needs approval, is a
         schema, has a schema, or belongs to another capability.
         """
         namespace, group, item_name, content = text

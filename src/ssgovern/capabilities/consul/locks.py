@@ -36,7 +36,10 @@ class LockHolder(NamedTuple):
 
 
 class KeyState(NamedTuple):
-    """The state of a key in one version of its item. The default means that it never existed."""
+    """The state of a Consul key, as stored in one version of its configuration item.
+
+    `KeyState()`, with all defaults, stands for a key that has never existed.
+    """
 
     exists: bool = False
     revision: int = 0

@@ -97,8 +97,8 @@ class KeyStore:
         for _ in range(limits.CONSUL_ATTEMPTS_MAX):
             found = await self._fetch(key)
             session = found.state.session
-            # Ask the session's primary. Another node may have destroyed the session, and this
-            # node's copy may not show that yet.
+            # Ask the primary of the session's shard whether the session still exists. Another node
+            # may have destroyed it, and this node's copy may not show that yet.
             if not self._may_free(key, session) or await self._sessions.find(session) is not None:
                 return found
             change = locks.decide_session_end(found.state, self._context.backend.runtime.wall_ms())

@@ -103,7 +103,10 @@ def _name_end(packet: bytes, start: int) -> int:
 
 
 def _edns(packet: bytes, start: int) -> tuple[int, int]:
-    """Return the size and the version in an OPT record, or zeros for another record."""
+    """Read the datagram size and the EDNS version from the OPT record at offset `start`.
+
+    Return (0, 0) if the record there is of another type.
+    """
     if packet[start]:
         return 0, 0
     type_, udp_bytes, ttl, _ = _RECORD.unpack_from(packet, start + 1)

@@ -17,10 +17,10 @@ from typing import NamedTuple, TypeAlias
 from ssgovern.capabilities.migrate.copies import ServiceAddress, SideInstance, copy_of, own_copy
 
 MASS_LOSS_MIN = 5
-"""If at least this many originals vanish at once, the source may have lost its data.
+"""How many originals must vanish at once for the source to be suspected of data loss.
 
-That is suspected only if they are also more than half of the copied instances. Their copies are
-then kept for `hold_s`.
+They must also be more than half of the copied instances. The copies of those originals are then
+kept for `hold_s`, instead of being removed at once.
 """
 
 

@@ -1,8 +1,11 @@
 """The operations on stored rules that the command line, the HTTP API and the console share.
 
-They are built from the configuration centre's own calls, so rights, approval and audit apply as to
-any item. A node's gateway has all rights, however. A handler that uses the gateway must therefore
-check that its caller may read the service, and tell `RuleStore` which items the caller may publish.
+The operations use the ordinary calls of the configuration centre, so rights, approval and audit
+apply to rules as they do to any item.
+
+That does not protect a request that a node makes through its gateway, because the gateway has all
+rights. A handler that uses the gateway must therefore check that its caller may read the service,
+and tell `RuleStore` which items the caller may publish.
 """
 
 from __future__ import annotations
@@ -67,7 +70,7 @@ class StoredDocument(NamedTuple):
     version: ConfigVersion
     trial: int
     document: RuleDocument | None
-    """None if this version of ss-govern cannot read it."""
+    """The parsed document, or None if this release of ss-govern cannot read it."""
 
     @property
     def newest(self) -> int:

@@ -13,7 +13,12 @@ from ssgovern.model import ServiceKey
 
 
 def implied_rights(action: str, services: ServiceKey) -> Iterator[tuple[str, ServiceKey]]:
-    """Let a collector write the alarm ledger and set switches, but publish nothing else."""
+    """Yield the further rights that come with the right `action` on `services`.
+
+    Apart from the rights to read report settings, these are the rights to evaluate alarms. A
+    collector may read and write the alarm ledger, read the silences, and set switches. It may
+    publish nothing else.
+    """
     yield from settings.implied_rights(action, services)
     if action == "telemetry-collect" and services == ("*", "*", "*"):
         ledger, silences = (key._replace(service=f"{key.service}*") for key in (LEDGER, SILENCES))

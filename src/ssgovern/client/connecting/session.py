@@ -178,7 +178,8 @@ class ClientSession:
                         and isinstance(error, ShardMovedError)
                         and not self.map.is_single
                     ):
-                        # The single node has become a cluster: the caller must query each primary.
+                        # The request was meant for a single node, which has since become a cluster.
+                        # Do not retry it here: the caller must now send a request to each primary.
                         raise
                 if not await tries.pause(last):
                     raise last

@@ -37,7 +37,10 @@ class Applied:
         return f"<Applied wanted={self.is_wanted} pending={len(self._pending)}>"
 
     def begin(self) -> bytes:
-        """Start reporting on a new connection; return the frame that announces it."""
+        """Start reporting on a new connection.
+
+        Return an empty report, which tells the node that this client will report its positions.
+        """
         self._pending.clear()
         self.is_wanted = True
         return encode_frame(Kind.PUSH, MessageType.APPLIED, 0, b"")

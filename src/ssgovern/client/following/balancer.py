@@ -71,7 +71,8 @@ class Balancer:
     ) -> Instance | None:
         """Return the instance for the next call, or None if none may take traffic.
 
-        Pass the same `instances` object until the list changes: derived data is cached by identity.
+        Pass the same `instances` object for as long as the list is unchanged. The balancer rebuilds
+        its lookup tables whenever it receives a different object.
         """
         if instances is not self._source:
             self._prepare(instances)
@@ -88,7 +89,10 @@ class Balancer:
         return chosen or self._choose_least_recently_failed(now_s)
 
     def report_failure(self, instance_id: str, now_s: float) -> None:
-        """Skip an instance for a time that grows with consecutive failures."""
+        """Record that a call to an instance failed, so that the instance is skipped for a while.
+
+        That time grows with each consecutive failure.
+        """
         failure = self._failures.setdefault(instance_id, _Failure())
         if now_s > failure.avoid_until_s + AVOID_MOST_S:
             failure.count = 0

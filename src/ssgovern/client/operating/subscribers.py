@@ -84,11 +84,11 @@ class Release:
     key: ServiceKey
     instance_id: str
     drained: Delivery | None
-    """Delivery of the out-of-service change, or None if no drain was requested."""
+    """How far the news of the drain has reached subscribers; None if no drain was requested."""
     removed: bool
     """Whether this call deregistered the instance."""
     gone: Delivery | None
-    """Delivery of the removal, or None if no removal was requested or made.
+    """How far the news of the removal has reached subscribers; None if there was no removal.
 
     An instance that was registered under the same id during the drain is not removed.
     """

@@ -1,7 +1,7 @@
 """A single node's users, tokens and roles: one file in its data directory.
 
 The file is replaced atomically (write, fsync, rename). A cluster keeps this state in the metadata
-log; only the founding node imports its file.
+log instead. When a cluster is founded, it imports the file of the founding node, and of no other.
 """
 
 from __future__ import annotations

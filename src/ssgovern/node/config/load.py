@@ -122,7 +122,10 @@ def _coerced(item: SourcedValue, key: ConfigKey) -> SourcedValue:
 
 
 def _shares_machine(config: ServerConfig) -> bool:
-    """Return whether a peer runs on this machine; if so, the two default names would collide."""
+    """Return whether another node of the cluster runs on this machine.
+
+    If one does, both nodes would get the same default name.
+    """
     mine = config.advertised(config.listen.port).rpartition(":")[0].strip("[]").lower()
     others = [seed.folded.host for seed in config.seeds]
     return mine.removesuffix(".") in others or any(map(is_loopback, others))

@@ -1,4 +1,4 @@
-"""Reports calls to the cores of all nodes to the cluster checker."""
+"""Lets the cluster checker observe the cores of all nodes, by reporting their method calls."""
 
 from __future__ import annotations
 

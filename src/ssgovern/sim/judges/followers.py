@@ -36,9 +36,9 @@ class SubscriptionJudge:
         self.changes += 1
         held = self._lists.setdefault(key, {})
         last = self._revisions.get(key, 0)
-        # Skip this check once a log has lost entries that the `durability` setting left unsynced.
-        # The application may still receive changes from before the loss, followed by changes with
-        # lower revisions.
+        # Revisions must increase, unless a log has lost entries, which can happen if the
+        # `durability` setting leaves them unsynced. After such a loss, the application may receive
+        # changes from before the loss, followed by changes with lower revisions.
         if change.revision <= last and not checker.ledger.losses:
             checker.fail(f"R1: {self._client} received {key} at {change.revision} after {last}")
         self._revisions[key] = change.revision

@@ -326,8 +326,9 @@ class Gate:
     async def _check_password(
         self, user: str, hashed: str, password: str, headers: Mapping[str, str], origin: str
     ) -> None:
-        # An expired cookie grants no access. It does show that the user has logged in from this
-        # browser before, and such log-ins are throttled less strictly.
+        # Look for an earlier log-in cookie of this user, even an expired one. It grants no access,
+        # but it shows that the user has logged in from this browser before. Attempts from such a
+        # browser are throttled less strictly.
         before = self._logged_in.get(self._key(headers) or b"")
         is_known = before is not None and before.user == user
         attempt = self._attempts.begin(user, origin, self._wall_ms(), is_known=is_known)

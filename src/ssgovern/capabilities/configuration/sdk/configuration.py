@@ -44,7 +44,8 @@ _NEWEST = (1 << 64) - 1
 _UNREADABLE = LogPosition(_NEWEST, _NEWEST)
 """The position assigned to an item that the client may not read.
 
-It is later than any real position, so the client never waits for that item to complete a release.
+A client applies a release only when all of its items have arrived. This position is later than any
+real one, so an unreadable item counts as arrived and does not hold up the release.
 """
 
 

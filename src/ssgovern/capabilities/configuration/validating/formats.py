@@ -45,7 +45,7 @@ class FormatClaim(NamedTuple):
 
 
 def claim_on(name: str) -> FormatClaim | None:
-    """Return the capability's claim on an item, or None for an ordinary item.
+    """Return the capability that defines an item's format, or None for an ordinary item.
 
     The result is not cached: `name` may come from a request whose size is not checked yet, so a
     cache could hold very long keys.

@@ -1,6 +1,7 @@
 """The URLs of the rule pages.
 
-Their handlers are imported at the first request, so that nodes start without YAML and the checks.
+The pages' handlers are imported only at the first request. So a node starts without loading the
+YAML library and the code that validates rules.
 """
 
 from __future__ import annotations

@@ -93,7 +93,7 @@ class AsyncExchange(Exchange[Response]):
         raise NotImplementedError
 
     async def discard(self, response: Response) -> None:
-        """Close a response that will be replaced by a retry's."""
+        """Close a response that is no longer needed, because the call will be retried."""
         raise NotImplementedError
 
     async def send_copy(self, upstream: Upstream, headers: HeaderPairs) -> None:
@@ -113,7 +113,7 @@ class BlockingExchange(Exchange[Response]):
         raise NotImplementedError
 
     def discard(self, response: Response) -> None:
-        """Close a response that will be replaced by a retry's."""
+        """Close a response that is no longer needed, because the call will be retried."""
         raise NotImplementedError
 
     def send_copy(self, upstream: Upstream, headers: HeaderPairs) -> None:

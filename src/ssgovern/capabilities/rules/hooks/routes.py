@@ -1,7 +1,8 @@
 """Finds the route template that served a request, such as `/orders/{id}`.
 
-Counts use templates because raw paths are unbounded. A request that no known framework routed has
-the empty template. No framework is imported here.
+Call statistics are grouped by template, because the number of distinct raw paths has no limit. If
+no known framework routed a request, its template is the empty string. No framework is imported
+here.
 """
 
 from __future__ import annotations

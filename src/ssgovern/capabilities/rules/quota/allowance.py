@@ -94,8 +94,9 @@ class _DemandMeter:
 
     def add(self, calls: int, seconds: float) -> None:
         self._recent_per_s += (calls / seconds - self._recent_per_s) * _weight(seconds, _RECENT_S)
-        # Just after the rate of calls has jumped, replace the estimate more readily. The first
-        # measurement after a jump is inexact, because its period usually began before the jump.
+        # Just after a jump in the rate, let a smaller difference count as another jump, which
+        # replaces the estimate. The first measurement after a jump is inexact, because the period
+        # that it covers usually began before the jump.
         is_fresh = self._age_s < 1.5 * limits.QUOTA_REPORT_MS / 1000.0
         if not self._age_s or self._differs(calls / seconds, seconds * (4 if is_fresh else 1)):
             self.per_s = self._recent_per_s = calls / seconds
@@ -128,7 +129,11 @@ class Allowance:
         self._held: int | None = None
         self._holders = 1
         self._peak = 0.0
-        """The client's highest recent share. It sizes the token bucket, so batches of calls fit."""
+        """The client's highest recent share.
+
+        The token bucket is sized for this share, so that it stays large enough for calls that come
+        in batches.
+        """
         self._extra = 0.0
         """How many tokens the bucket may hold beyond its usual capacity.
 

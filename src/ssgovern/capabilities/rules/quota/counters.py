@@ -25,15 +25,16 @@ _MEMORY_S = 5.0
 _MEMORY_CALLS = 20
 _RECOVERING_CLIENTS_MAX = 64
 _MOVING_S = 0.3
-"""After a counter moves to this node, its clients have this long to contact the node.
+"""How long a node waits for a counter's clients after the counter has moved to it.
 
-The node then assumes that the remaining clients have their calls admitted elsewhere.
+The node assumes that a client that has not contacted it by then has its calls admitted elsewhere.
 """
 _ALL_SHARES = 0.9
-"""The node stops reserving rate for absent clients once the known shares add up to this.
+"""The total share at which a node assumes that all clients of a limit have contacted it.
 
-The known shares are those of the clients that have contacted this node. The value is below 1
-because the shares are only estimates.
+The node adds up the shares of the clients that have contacted it. Until the sum reaches this value,
+it reserves the rest of the rate for the other clients. The value is below 1 because the shares are
+only estimates.
 """
 _NEARLY_FULL_S = 0.1
 """A counter is nearly used up if its room is less than this many seconds' worth of calls."""
@@ -107,10 +108,10 @@ class CounterClaim(NamedTuple):
     stand_in: bool = False
     moved: bool = False
     full: bool = False
-    """Whether the client has just seen the counter used up.
+    """Whether the client has just seen the counter used up, with no room for another call.
 
-    Of the two flags above, `stand_in` means that the primary does not answer, so a replica is asked
-    to count. `moved` means that another node counted until now.
+    `stand_in` is set if the primary does not answer, so that the client asks a replica to count in
+    its place. `moved` is set if another node kept this counter until now.
     """
 
 

@@ -39,7 +39,10 @@ CARRIED = frozenset(
         "ssg-attempt",
     }
 )
-"""The request headers that make up the context. `service-lane` is Polaris' header."""
+"""The names of the request headers from which the context is built.
+
+`service-lane` is the header in which Polaris, another service governance system, sends the lane.
+"""
 CARRIED_RAW = {name.encode(): name for name in sorted(CARRIED)}
 NO_LABELS: Mapping[str, str] = MappingProxyType({})
 
@@ -118,10 +121,11 @@ class CallContext:
         """`baggage` holds the entries of the request's `baggage` header, except for the lane."""
         self.attempt = 1
         self.calls: list[EndedCall] = []
-        """The first calls that the request made, kept to be reported if it is slow or fails.
+        """The request's first outgoing calls, kept to be reported if the request is slow or fails.
 
-        If the span of any call has already been reported, the list starts with such a call. So the
-        first entry shows whether any was reported. Copies of the context share the list.
+        The first call whose span is reported immediately is inserted at the front of the list. So
+        the first entry is enough to tell whether any call has been reported. Copies of the context
+        share the list.
         """
         self.deadline: list[float] | None = None
         """The request's deadline in monotonic time, wrapped in a list.

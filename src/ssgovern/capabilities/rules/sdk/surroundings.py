@@ -28,8 +28,10 @@ class Surroundings:
     """Returns the recent lag of the calling thread's event loop, in seconds."""
     counts: CallCounts
     lock: RLock = field(default_factory=RLock)
-    """Guards all state of the core. It is re-entrant because the garbage collector can end an
-    abandoned call in a thread that already holds it.
+    """The lock that protects all state of a governor's core.
+
+    It is re-entrant because the garbage collector can end an abandoned call, and may do so in a
+    thread that already holds the lock.
 
     Code that runs for every call uses `acquire` and `release`, because `with` costs three times as
     much. It calls `acquire` inside the `try` block, so that an exception from a signal handler

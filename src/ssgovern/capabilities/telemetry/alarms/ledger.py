@@ -1,7 +1,8 @@
 """The stored state of alarms: two configuration items in the cluster's log. Pure.
 
-The evaluator writes the ledger, and nodes write the silences. Fields may be added and are never
-renamed; unknown ones are ignored, for rolling upgrades.
+One item is the ledger, which the evaluator writes. The other holds the silences, which nodes write.
+To allow rolling upgrades, fields may be added but are never renamed, and unknown fields are
+ignored.
 """
 
 from __future__ import annotations
@@ -134,8 +135,8 @@ class AlarmLedger(AlarmRecord):
     writer: str = ""
     """An id that is different each time the ledger is written.
 
-    It ensures that every write changes the content. Nodes skip the version check for unchanged
-    content, and that check is needed here.
+    A write of the ledger must fail if somebody else has written it in the meantime. Nodes skip that
+    version check if the content is unchanged, so this id makes every write change the content.
     """
     through_ms: int = 0
     """The end of the last interval that was evaluated."""

@@ -17,7 +17,10 @@ from ssgovern import limits
 K = TypeVar("K")
 V = TypeVar("V")
 AddressPlace = tuple[str, str, str]
-"""(namespace, address, caller). The caller is "" if the address means the same to all."""
+"""An address together with the scope in which it is valid: (namespace, address, caller).
+
+The caller is "" if the address leads to the same service for every caller.
+"""
 
 _FRESH_MS = 60_000
 """How long a learned address is trusted before it is checked again.
@@ -60,14 +63,17 @@ class AddressBook:
         self.spawning: RecentTable[AddressPlace, int] = RecentTable(most)
         """When an Envoy proxy last sent a client span, for each of its upstream clusters."""
         self.learned: dict[AddressPlace, str] = {}
-        """Newly learned services, by address.
+        """The addresses whose service has just been found out, each with that service's name.
 
-        Earlier calls were stored under the bare address. An entry stays until the store has
-        replaced that address with the service's name.
+        Calls that arrived earlier were stored with the address as their callee. An entry stays here
+        until the store has replaced the address with the service's name in those calls.
         """
 
     def on_client_span(self, span: int, place: AddressPlace, now_ms: int) -> str:
-        """Return the service at an address, or the address while the service is unknown."""
+        """Note a client span, and return the name of the service that it called.
+
+        If the service behind the span's address is not known yet, return the address itself.
+        """
         namespace, address, _ = place
         known = self._services.get(place)
         if known is not None and now_ms < known[1]:

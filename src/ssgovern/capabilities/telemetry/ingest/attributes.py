@@ -63,7 +63,7 @@ def cut(text: str) -> str:
 
 
 def cut_texts(texts: Mapping[str, str]) -> dict[str, str]:
-    """Return the attributes that fit into a record."""
+    """Shorten long attributes, and drop those that exceed the size limit of a stored record."""
     kept, room = {}, limits.TELEMETRY_RECORD_BYTES_MAX
     for key, value in texts.items():
         key, value = short(key), cut(value)
@@ -94,7 +94,7 @@ def _cut_attributes(
 
 
 def cut_span(encoded: bytes, check: CheckCount) -> bytes:
-    """Return a span that fits into a record."""
+    """Shorten an encoded span so that it fits the size limit of a stored record."""
     span = Span.FromString(encoded)
     span.DiscardUnknownFields()
     span.name, span.trace_state = short(span.name), short(span.trace_state)

@@ -47,9 +47,10 @@ and from the callee's spans.
 """
 _SPAWNING_MS = 60_000
 _GO_HTTP = "go.opentelemetry.io/contrib/instrumentation/net/http/otelhttp"
-"""Around a whole router, this library writes the route only into the span's name.
+"""The name of Go's HTTP instrumentation, the one library whose span names supply routes.
 
-The names from other libraries are not used, because some hold the raw path.
+When it wraps a whole router, it writes the route only into the span's name. The span names of other
+libraries are not used as routes, because some of them hold the raw path.
 """
 _CALLER, _CALLEE = int(CallView.CALLER_SPANS), int(CallView.CALLEE_SPANS)
 

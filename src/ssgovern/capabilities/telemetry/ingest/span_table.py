@@ -82,7 +82,10 @@ class SpanTable:
 
 
 def span_columns(tables: Iterable[SpanTable]) -> list[Column]:
-    """Return the spans of tables as the columns of `SpanRow`, or no columns if there are none."""
+    """Return the spans of several tables column by column, in the order of `SpanRow`'s fields.
+
+    Return an empty list if the tables have no spans.
+    """
     runs = [run for table in tables for run in table.runs]
     if not runs:
         return []

@@ -20,8 +20,8 @@ async def find_collectors(
 ) -> list[pb.CollectorAddress]:
     """Return the collectors that a node has admitted, including unavailable ones, by id.
 
-    Send tokens only to admitted collectors, because anybody who may register services could
-    register a false collector. Raises UnsupportedTypeError if the node is of an older release.
+    Anybody who may register services could register a false collector, so a client must send its
+    token only to the admitted ones. Raises UnsupportedTypeError if the node is of an older release.
     """
     response = await client.ask(
         "collectors",

@@ -57,7 +57,7 @@ def connect(endpoint: CollectorEndpoint) -> socket.socket:
 def post(
     connection: socket.socket, endpoint: CollectorEndpoint, report: pb.TelemetryReport
 ) -> None:
-    """Return once the report is stored.
+    """Send a report to a collector, and wait until the collector has stored it.
 
     Raises UnavailableError if the report may or may not be stored, and PermissionDeniedError if the
     collector rejects it permanently.

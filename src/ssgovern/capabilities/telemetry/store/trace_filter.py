@@ -1,8 +1,8 @@
 """Bloom filters of the trace ids in a file that is no longer written.
 
-The filters spare DuckDB work: a statement costs milliseconds for each file, and reads a block of
-256 KiB for each row group that it scans. So a search by id first tests whether a file may hold the
-trace at all, and then which *stretches* (ranges of consecutive rows) may hold it.
+The filters avoid DuckDB queries, which are expensive: a query takes milliseconds for each file, and
+reads a block of 256 KiB for each row group that it scans. So a search by id first tests whether a
+file may hold the trace at all, and then which *stretches* (ranges of consecutive rows) may hold it.
 
 DuckDB builds the filters in one scan. Saved filters are only a cache: they are built again if they
 are missing, damaged or made from another number of rows.
