@@ -103,7 +103,7 @@ RULES_PER_DOCUMENT_MAX = 200
 RULE_DEPTH_MAX = 20
 """Nesting of lists and mappings in a rule document."""
 RULE_REGEXES_MAX = 50
-"""Different regular expressions in one rule document."""
+"""The most distinct regular expressions in one rule document."""
 RULE_REGEX_CHARS_MAX = 300
 RULE_FEATURES_CHARS_MAX = 512
 """Length of the list of rule features that a client reports."""
@@ -136,8 +136,8 @@ if the page is not full.
 """
 FIND_PAGE_MAX = 200
 FIND_SCAN_MAX = 10_000
-"""Instances scanned per page of a search, which takes a few milliseconds. A page always covers at
-least one whole service, even if that exceeds the limit.
+"""How many instances a node examines for one page of a search; that takes a few milliseconds. A
+page always covers at least one whole service, even if the service has more instances.
 """
 
 # --- a service, a session, a shard --------------------------------------------------------
@@ -206,11 +206,14 @@ SMALL_END_INSTANCES_MAX = 8
 by `ENDING_INSTANCES_MAX`.
 """
 ENDS_RETRIED_MAX = 1024
-"""How many rejected entries that end a session a node proposes again per tick."""
+"""If the log entry that ends a session is rejected, the node proposes it again later. This is the
+most such retries in one tick.
+"""
 EPOCH_STARTS_KEPT = 64
 """A shard remembers the first revision of this many epochs.
 
-A subscriber that resumes from an older epoch gets a snapshot.
+It needs them to check the position from which a subscriber resumes. A subscriber that resumes from
+an older epoch gets a snapshot.
 """
 CATCH_UP_SLICE = 128
 """How many services a node sends to a lagging subscriber before it yields to the event loop."""
@@ -299,8 +302,8 @@ less than the minimum and no more than the maximum. A request waits in a parked 
 this interval.
 """
 PARKED_POSTPONED_MS_MAX = 200
-"""The longest time for which a node leaves parked connections unread while it pushes a change to
-more than `FAN_OUT_SLICE` subscribers.
+"""While a node pushes a change to more than `FAN_OUT_SLICE` subscribers, it postpones reading its
+parked (idle) connections. This is the longest that it postpones them.
 
 The node also limits this time to a fifth of the heartbeat interval, so that neither end of a
 connection takes the other for dead.
@@ -473,8 +476,8 @@ HTTP_LEASE_CHARS_MAX = 64
 HTTP_LOGIN_MS = 12 * 3_600_000
 """Lifetime of a console login."""
 HTTP_LOGIN_COOKIE_MS = 90 * 24 * 3_600_000
-"""Lifetime of the login cookie. A browser that has the cookie is not throttled because of other
-clients' failed logins.
+"""How long the login cookie lasts. The cookie also exempts a browser from the throttling that other
+clients' failed logins cause.
 """
 HTTP_LOGINS_MAX = 10_000
 """Logins per node; a new one evicts the oldest."""
@@ -658,7 +661,8 @@ DISK_STUCK_MS = 4_000
 that other nodes take over.
 """
 NODE_POSITIONS_MAX = 256
-"""Log positions per heartbeat; the rest follow in the next one."""
+"""How many shards' log positions a node reports in one heartbeat. The rest follow in the next one.
+"""
 NODE_REFUSED_PAUSE_MS = 2_000
 """Retry delay after the controller rejects a node's registration."""
 RAFT_BATCH_MESSAGES_MAX = 16_384
@@ -768,8 +772,8 @@ TLS_EXPIRY_WARN_MS = 24 * 3_600_000
 REPLICATION_ENTRIES_RETAINED = 2_048
 """Entries per shard kept in memory for lagging replicas. Those further behind get a snapshot."""
 REPLICATION_BACKLOG_MAX = 64
-"""Messages queued per shard during a role change or a disk write. Further ones are dropped, and the
-primary resends them.
+"""How many replication messages may wait for a shard that is changing its role or writing to disk.
+Further messages are dropped, and the primary resends them.
 """
 REPLICATION_BACKLOG_BYTES_MAX = 1 << 20
 """Approximate size limit of each shard's queue of messages (see `REPLICATION_BACKLOG_MAX`)."""
@@ -854,7 +858,7 @@ every node.
 FOREIGN_UNUSED_MS = 240_000
 """How long a node keeps its local copy of a service or group that nobody reads."""
 FOREIGN_LOAD_MS = 4_000
-"""How long the first read of a service or group waits for its lists."""
+"""How long the first read of a service or group waits for the node to load its local copy."""
 FOREIGN_OWN_WRITE_MS = 1_000
 """How long a read waits for a write that was made through this node to appear in the node's local
 copy of the service.
@@ -896,17 +900,19 @@ index, it answers the query at once.
 """
 CONSUL_WOKEN_AT_ONCE_MAX = 8
 CONSUL_HEAD_START_MS = 15
-"""When many blocking queries wait for the same key, one of them is woken this much earlier.
+"""If more than `CONSUL_WOKEN_AT_ONCE_MAX` blocking queries wait for the same key, one of them is
+woken `CONSUL_HEAD_START_MS` before the others.
 
-Its response can usually be sent to all the others too. "Many" means more than
-`CONSUL_WOKEN_AT_ONCE_MAX`.
+The response that it computes in that time can usually be sent to all the others too.
 """
 CONSUL_LISTING_BYTES_MAX = 64 << 20
 """Total size of the values in one recursive read."""
 CONSUL_ATTEMPTS_MAX = 64
-"""Attempts of a write or a read that keeps conflicting with concurrent writes."""
+"""How many times a write or a read is attempted if it keeps conflicting with concurrent writes."""
 CONSUL_SWEEP_MS = 1_000
-"""How often locks are checked for ended sessions. A session's end also triggers a check."""
+"""How often a node looks for Consul locks whose session has ended. It also looks whenever a session
+ends.
+"""
 
 # --- Nacos -------------------------------------------------------------------------------------
 
@@ -943,9 +949,10 @@ NACOS_BATCH_MAX = 1_000
 NACOS_HELD_MAX = 10_000
 """Instances of one connection."""
 NACOS_SUBSCRIPTIONS_MAX = 10_000
-"""Subscriptions of one connection, counted separately for services and configuration items.
+"""The most services that one connection may subscribe to. It may follow the same number of
+configuration items in addition.
 
-It also limits the items of one long poll.
+The limit also applies to the number of items in one long poll.
 """
 NACOS_RENDERINGS_MAX = 8
 """How many different encodings of one service's instance list a node caches."""
@@ -1014,10 +1021,11 @@ TELEMETRY_COMMIT_MS = 20
 TELEMETRY_GATHER_MS = 250
 """The longest time between two commits while a busy collector waits to fill a row group."""
 TELEMETRY_ROW_GROUP_ROWS = 8_192
-"""Spans or logs in a row group of DuckDB.
+"""How many spans or log lines make up one row group, the unit in which DuckDB stores rows.
 
-A commit of at least a row group is compressed straight into the file. A smaller commit goes through
-DuckDB's log first, which writes five times the bytes. Smaller row groups make scans slower.
+A commit that fills a row group is compressed straight into the database file. A smaller commit goes
+through DuckDB's log first, and so writes five times as many bytes. The value is not lower because
+smaller row groups make scans slower.
 """
 TELEMETRY_NAME_CHARS_MAX = 256
 """Longer span names, routes and labels are cut."""
@@ -1064,12 +1072,13 @@ TELEMETRY_STREAM_KEYS_MAX = 10_000
 """
 TELEMETRY_TRACE_SPANS_MAX = 2_000
 TELEMETRY_FILTER_BYTES_MAX = 2 << 20
-"""The size of one file's filter, which tells whether that file may contain a given trace id. There
-is one filter for each file, and about 50 files are kept.
+"""Each file of stored telemetry has a filter that tells whether the file may contain a given trace
+id. This is the size of one such filter; about 50 files are kept.
 """
 TELEMETRY_ANSWER_BYTES_MAX = 32 << 20
 TELEMETRY_ANSWERS_BYTES_MAX = 128 << 20
-"""Total size of the answers that one node or collector is reading from collectors.
+"""How many bytes of query answers a node or a collector may be receiving from collectors at one
+time.
 
 Further answers fail with `OverloadedError`.
 """
@@ -1094,8 +1103,8 @@ The rest goes to the next page.
 """
 TELEMETRY_CONNECT_MS = 2_000
 TELEMETRY_RIGHTS_MS = 5_000
-"""How often a collector asks a node to admit it again, and also how long it caches the rights of a
-token.
+"""How often a collector has a node confirm that it may still act as a collector. It also caches a
+token's rights for this long.
 """
 TELEMETRY_STALE_RIGHTS_MS = 600_000
 """How long cached rights stay valid while no node answers."""
@@ -1114,8 +1123,8 @@ again.
 ALARMS_CHECKPOINT_MS = 30_000
 """The minimum time between ledger writes, unless there is an urgent change such as an event."""
 ALARMS_NO_DATA_S = 90
-"""An alarm has no data after this long without a reading. The value exceeds OpenTelemetry's sample
-period of one minute.
+"""An alarm is considered to have no data if its metric has had no reading for this long. The time
+is longer than one minute, because OpenTelemetry sends samples only once a minute.
 """
 ALARMS_FORGET_S = 3_600
 """An alarm is ended if the instance, machine or service that it watches has sent no data for this
@@ -1176,7 +1185,7 @@ REPORT_CELLS_MAX = 100_000
 """Limits on the call counts that a process has not sent yet: the number of intervals, of
 histograms, and of histogram cells.
 
-Beyond these limits, intervals are merged.
+If one of these three limits is exceeded, the counts of several intervals are merged into one.
 """
 REPORTS_IN_DOUBT_MAX = 3
 REPORT_DOUBT_S = 900.0
@@ -1200,8 +1209,8 @@ reserves the shares of clients that have not reported to it yet. The time covers
 between two attempts to connect.
 """
 QUOTA_ASK_MS = 20
-"""How long a call waits for the primary's decision. This applies to a shared limit that is too low
-to be divided into shares, so that the primary decides each call.
+"""If a shared limit is too low to be divided into shares, the primary decides each call. This is
+how long a call waits for that decision.
 """
 QUOTA_SWITCH_MS = 10
 """If the primary has not answered after this long, the client asks another node that holds the
@@ -1222,8 +1231,8 @@ QUOTA_COUNTERS_MAX = 200_000
 Beyond it, the service that has the most counters loses its oldest counter.
 """
 QUOTA_CEILINGS_MAX = 256
-"""The most counters per node that remember the times of recent calls, which they need to enforce a
-ceiling on the number of calls.
+"""To enforce a ceiling on the number of calls, a counter must remember the times of recent calls.
+At most this many counters on a node do so.
 
 Beyond it, the least recently used counter forgets these times.
 """
@@ -1232,7 +1241,9 @@ QUOTA_CEILING_CALLS_MAX = 1_024
 of calls. A higher ceiling than this is not enforced.
 """
 QUOTA_CLIENT_KEYS_MAX = 10_000
-"""Keys per rule for which a client remembers counters. The least recently used key is dropped."""
+"""If a shared limit counts per key (`by`), a client remembers the counters of at most this many
+keys. Beyond that, it drops the least recently used key.
+"""
 QUOTA_CLIENT_REQUESTS_MAX = 256
 """At the limit, the client decides further calls without asking a node. The rule's `alone` field
 says how.

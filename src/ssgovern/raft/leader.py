@@ -92,8 +92,9 @@ class Leader:
         if not config.has_majority(filter(self._has_responded, config.members())):
             return Refusal.NOT_HEARD
         if config.agreed(self.match_of) < log.commit:
-            # A majority of the new config must hold all committed entries. A node may respond to
-            # heartbeats yet be unable to write, which would block commits.
+            # Require that a majority of the new config holds all committed entries. Answering
+            # heartbeats is not enough: a node may do so and yet be unable to write, which would
+            # block commits.
             return Refusal.NOT_HELD
         return self._append_config(config)
 
@@ -105,17 +106,17 @@ class Leader:
         if log.config_index > log.commit or log.config.is_joint:
             return Refusal.CHANGE_IN_PROGRESS
         if log.commit < self.term_start:
-            # Until an entry of this term commits, a membership change by an earlier leader may
-            # still be uncommitted, so no new change may start. Ongaro added this rule to Raft as a
-            # fix.
+            # No change may start until an entry of this term has committed, because until then an
+            # earlier leader's change may still be uncommitted. This rule is a later correction to
+            # Raft by its author, Ongaro.
             return Refusal.TERM_NOT_COMMITTED
         return None
 
     def _has_responded(self, node: NodeId) -> bool:
         """Whether a node has responded in this term.
 
-        A peer's `acked_tick` cannot show this, because it is set to the current tick even before
-        the first response.
+        The peer's `acked_tick` is of no use here, because it starts out as the current tick, before
+        any response has arrived.
         """
         peer = self.progress.get(node)
         return node == self._state.id if peer is None else bool(peer.match or peer.round)
@@ -186,8 +187,8 @@ class Leader:
             self._send_heartbeats()
 
     def lease_ticks_left(self) -> int:
-        """Return the remaining ticks of the leader's lease, during which a majority of voters will
-        refuse to vote for another node.
+        """Return how many ticks are left of the leader's lease. While the lease lasts, a majority
+        of the voters refuses to vote for another node.
 
         The lease counts from when the acknowledged heartbeats were sent. The result must not be
         relied on once a leadership transfer has started.
@@ -195,7 +196,8 @@ class Leader:
         return self._ticks_agreed(self._state.log.config)
 
     def _ticks_agreed(self, config: RaftConfig) -> int:
-        """Return for how many more ticks a majority of `config` counts as responsive.
+        """Return the number of ticks until fewer than a majority of `config` count as responsive,
+        assuming that no further response arrives.
 
         A node counts as responsive until it has been silent for an election timeout.
         """

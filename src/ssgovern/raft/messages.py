@@ -78,7 +78,9 @@ class Vote(NamedTuple):
     last_index: int
     last_term: int
     transfer: bool
-    """True during a leadership transfer, so that nodes vote even though their leader is active."""
+    """Whether the election is part of a leadership transfer. If so, nodes vote even though they
+    still hear from their leader.
+    """
 
 
 class VoteAnswer(NamedTuple):

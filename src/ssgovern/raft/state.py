@@ -112,7 +112,9 @@ class RaftState:
         self.immediate: list[Message] = []
         self.after_sync: list[Message] = []
         self.reads: deque[tuple[int, object]] = deque()
-        """Confirmed reads as (index, context). Each is served once its index is applied."""
+        """The reads for which a majority has confirmed our leadership, as (index, context). Each is
+        served once the entry at its index has been applied.
+        """
         self.lost_reads: list[object] = []
         self._story: deque[str] = deque(maxlen=STORY_LINES_MAX)
 

@@ -51,7 +51,8 @@ class Part(Topics[Topic[Any]]):
         self.companions[topic] = {service: None}
 
     def update_companion(self, topic: Topic[Any]) -> None:
-        """List a linked topic under its service only while the topic has documents.
+        """Update `companions` after a topic has changed. A service lists a linked topic only while
+        that topic has documents.
 
         When the topic becomes empty, its own link to the service is kept, and so is the service's
         entry, even if it lists no topic. A client that was disconnected needs both to apply the

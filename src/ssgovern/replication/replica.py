@@ -86,7 +86,9 @@ class ReplicaLog:
         self.version = 0
         """The highest version of this shard's row in the shard map that the replica has seen."""
         self._promised = epoch
-        """The highest epoch on disk or in a pending `Persist`."""
+        """The highest epoch that this replica has promised to follow. The promise is either on disk
+        or in a pending write.
+        """
         self._synced = log.tail_revision
         """The log on disk matches the log in memory up to this revision."""
         self._cut = 0
@@ -112,7 +114,8 @@ class ReplicaLog:
 
     @property
     def on_disk(self) -> int | None:
-        """The revision up to which disk matches memory, or None while a truncation is pending.
+        """The revision up to which the log on disk matches the log in memory, or None while a
+        truncation has not been written yet.
 
         Until the truncation is written, the disk still holds the discarded entries, and a WAL
         record that names a revision could refer to one of them.
@@ -121,7 +124,9 @@ class ReplicaLog:
 
     @property
     def persist_mark(self) -> int:
-        """The sequence number (`mark`) of the latest `Persist` that was issued."""
+        """The sequence number of the latest write (`Persist` effect) that this replica has
+        requested.
+        """
         return self._writes
 
     def story(self) -> list[str]:

@@ -302,11 +302,12 @@ class ReplicatedPrimary:
         return effects
 
     def next_run(self) -> tuple[Run | None, Sequence[NodeId], bool]:
-        """A faster form of `replicate`, for the replicas that are in step.
+        """Prepare one run of new entries for all replicas that are in step. This is a fast path for
+        `replicate` that creates no effect objects.
 
-        A replica is in step if no other replica has been sent more entries than it has. This method
-        creates no effect objects. It returns a run, the replicas to send it to, and whether
-        `replicate` must still be called for the other replicas.
+        A replica is in step if it has been sent everything that any replica has been sent. Returns
+        the run, the replicas to send it to, and whether `replicate` must still be called for the
+        other replicas.
         """
         after, tail, committed, settings = self._sent, self.tail, self.committed, self._settings
         if self.deposed or after < self.epoch_start or after < self._log.base.revision:
@@ -551,7 +552,9 @@ class ReplicatedPrimary:
             self._progress[node] = progress
 
     def _sender_progress(self, event: Appended | Mismatch) -> ReplicaProgress | None:
-        """Return the sender's progress, or None if its epoch, session or row is not current."""
+        """Return the progress of the replica that sent a response. Return None if the response must
+        be ignored, because it comes from another epoch, an old node session or an old row version.
+        """
         if self.deposed or event.epoch != self.epoch:
             return None
         progress = self._progress.get(event.source)

@@ -120,7 +120,9 @@ class Access:
         self._admin_tokens = dict(admin_tokens or {})
         self.required = required
         self.is_behind: Callable[[], bool] = lambda: False
-        """Whether this node may lag behind the cluster's users and tokens."""
+        """A function that tells whether this node's copy of the users and tokens may be out of
+        date.
+        """
         self.state = EMPTY_ACCESS
         self.listeners: list[OnAccess] = []
         self._principals: dict[str, Principal] = {}
@@ -129,7 +131,7 @@ class Access:
         self.uses = TokenUseTracker(wall_ms)
         self._nodes: dict[VerifiedNode, Principal] = {}
         self.describe_secrets: Callable[[], native_pb2.AcceptedSecrets] = native_pb2.AcceptedSecrets
-        """Reports to an admin which cluster secrets this node accepts."""
+        """A function that describes the cluster secrets that this node accepts, for an admin."""
 
     def __repr__(self) -> str:
         return f"<Access {'on' if self.enforced else 'off'} {self.state!r}>"

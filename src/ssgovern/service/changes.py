@@ -70,9 +70,9 @@ def read_changes(
             if pattern.matches(topic.key) and (reach is None or reach.matches(topic.key)):
                 change = _change_of(state, topic.key, position)
                 found.services.append(change)
-                # The size limit of a response is a number of instances. But one document, such as a
-                # configuration item, can be as large as many instances, so count each KiB as one
-                # more instance.
+                # Count each document as one instance, plus one for each KiB of its size. A response
+                # is limited by its number of instances, but a document such as a configuration item
+                # can be as large as many instances.
                 instances += 1 + sum(1 + (len(each) >> 10) for each in change.upserted)
         found.covered[shard] = max(position, state.position)
     return found

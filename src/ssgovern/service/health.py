@@ -53,11 +53,12 @@ class TargetPolicy:
     """The addresses that checks may probe."""
 
     def __init__(self, allowed: Iterable[str] = (), *, is_one_machine: bool = True) -> None:
-        """`allowed` holds networks, host names, and patterns such as `*.example.com`.
+        """`allowed` lists what any check may probe: networks, host names, and patterns such as
+        `*.example.com`.
 
-        A check may normally probe the address from which it was registered. If the cluster spans
-        several machines, loopback addresses are an exception, because the primary would reach its
-        own machine instead of the client's.
+        A check may also probe the address from which it was registered. This does not apply to a
+        loopback address if the cluster spans several machines, because the primary would then probe
+        its own machine instead of the client's.
         """
         self._is_one_machine = is_one_machine
         self._networks: list[IPv4Network | IPv6Network] = []

@@ -115,8 +115,9 @@ class LogState:
     end_lsn: int = 0
     synced_lsn: int = 0
     proven_lsn: int = 0
-    """The highest LSN that a record in the log states to have been synced. Recovery can prove that
-    the log is durable up to here.
+    """The LSN (offset in the WAL) up to which recovery can prove that the log is durable. Records
+    state how far the log had been synced when they were written, and this is the highest such
+    value.
     """
     is_closed: bool = False
     """Whether the last segment was left by an earlier process.

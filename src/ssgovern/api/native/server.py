@@ -241,8 +241,8 @@ class NativeServer:
             connection.flush()
 
     def postpone_idle_reads(self) -> AbstractContextManager[None]:
-        """Return a context manager that stops reading parked connections while its block runs, but
-        only for a limited time.
+        """Return a context manager that pauses the reading of parked (idle) connections. Reading
+        resumes when the block ends, or earlier if the block takes too long.
         """
         interval_ms = self._hello.heartbeat_interval_ms
         return self.parking.postponed(min(limits.PARKED_POSTPONED_MS_MAX, interval_ms / 5))

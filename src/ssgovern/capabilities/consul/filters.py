@@ -18,7 +18,8 @@ from ssgovern.errors import InvalidArgumentError
 Predicate: TypeAlias = Callable[[Mapping[str, object]], bool]
 
 ANY_KEY = "*"
-"""A placeholder key in a sample document. It marks an object with arbitrary keys, such as `Meta`.
+"""Stands for any key. Filters are checked against a sample document, in which this key marks an
+object whose keys are chosen by users, such as `Meta`.
 """
 
 _TOKEN = re.compile(r'\s*("(?:[^"\\]|\\.)*"|`[^`]*`|==|!=|[()\[\]]|[^\s"`()\[\]=!]+)')

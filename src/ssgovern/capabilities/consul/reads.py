@@ -146,8 +146,8 @@ class ServiceReads:
             await self._equals.wait(kind, query, _next_change(followed, pause=not is_first))
 
     def _response(self, followed: Followed, body: bytes, index: int) -> Response:
-        # Report a copy as current if it has been stale only briefly, because that also happens
-        # whenever a subscription starts or moves to another node.
+        # Tell the client that the data is current unless the node's copy has been stale for some
+        # time. A copy is briefly stale whenever its subscription starts or moves to another node.
         since_ms = followed.watch.stale_since_ms
         stale_ms = 0 if since_ms is None else self._context.backend.runtime.wall_ms() - since_ms
         is_current = stale_ms < limits.FOREIGN_LOAD_MS

@@ -1,8 +1,11 @@
 """Answers DNS queries from the node's copy of the services.
 
-DNS ignores case, so whole groups are followed and indexed by lower-case names. Invariants: only an
-existing group is followed, so arbitrary names cost no memory. While no copy of the data is
-reachable, the answer is SERVFAIL. It is never "no such name", because resolvers would cache that.
+DNS ignores case, so a query does not give a service's exact name. The node therefore follows whole
+groups, and indexes their services by lower-case name.
+
+Invariants: only an existing group is followed, so arbitrary names cost no memory. While no copy of
+the data is reachable, the answer is SERVFAIL. It is never "no such name", because resolvers would
+cache that.
 """
 
 from __future__ import annotations

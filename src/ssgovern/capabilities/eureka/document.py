@@ -52,7 +52,7 @@ unchanged.
 
 
 class EurekaRegistration(NamedTuple):
-    """A client's InstanceInfo in our terms."""
+    """A Eureka client's registration (its InstanceInfo), converted to our model."""
 
     service: str
     instance: model_pb2.Instance

@@ -143,8 +143,9 @@ class Naming:
         if is_ephemeral:
             lifetime = document.beating_of(instance.metadata).lifetime
             if instance.status == model_pb2.STATUS_DOWN:
-                # Ignore `healthy=false`, which was translated to the status DOWN. Heartbeats decide
-                # whether an ephemeral instance is healthy, but they would never clear that status.
+                # The client registered with `healthy=false`, which `read_instance` turned into the
+                # status DOWN. Undo that: heartbeats decide whether an ephemeral instance is
+                # healthy, but they never change its status, so it would stay DOWN.
                 instance.status = model_pb2.STATUS_UP
         await self._keeper.register(caller, key, instance, lifetime)
 

@@ -47,8 +47,8 @@ from ssgovern.wire.pb import model_pb2, native_pb2, raw_pb2
 _logger = logging.getLogger("ssgovern.client")
 
 KNOWN_BYTES_MAX = 512 << 10
-"""How many bytes of resume positions one subscription request may carry. The services whose
-positions do not fit are fetched one by one.
+"""A subscription request lists the log position from which each service resumes. This is the most
+bytes that the list may take. The services that do not fit are fetched one by one.
 """
 EMPTY_KEPT_S = 600.0
 """Pattern watches evict a service after it has been empty this long.
@@ -64,7 +64,7 @@ The actual delay is random, so that clients do not all move at once.
 
 
 class FeederHost(Protocol):
-    """Provides the shard map and the feeders of nodes; implemented by `Nodes`."""
+    """Provides the shard map and the connections to nodes; implemented by `Nodes`."""
 
     @property
     def map(self) -> ClientMap:
@@ -75,7 +75,9 @@ class FeederHost(Protocol):
         """Which nodes to read from."""
 
     def feeder_of(self, node: NodeId) -> Feeder:
-        """Return a node's feeder, and start connecting to the node if necessary."""
+        """Return the feeder (the object that holds the subscriptions at one node) for `node`, and
+        start connecting to that node if necessary.
+        """
 
     def feeding(self) -> list[NodeId]:
         """Return the nodes that have a feed."""
@@ -169,8 +171,8 @@ class Watches:
     def _outdated(self, watch: Watch) -> Iterator[_Entry]:
         target, acknowledged = watch.target, self._acknowledged
         for key in acknowledged.within(target) if isinstance(target, Pattern) else [target]:
-            # Create the entry if it does not exist yet. A lagging node may not know the service,
-            # and would then send no push that creates the entry.
+            # Create the entry now instead of waiting for a push to create it. A lagging node may
+            # not know the service yet, and would then send no push for it.
             entry = self._entry(key)
             if entry.view.position < acknowledged.of(key):
                 yield entry
@@ -193,7 +195,9 @@ class Watches:
     def complete(
         self, topic: ServiceKey, received: ReceivedDocument, whole: ReceivedDocument
     ) -> None:
-        """Replace a partially pushed document by the complete one, in the disk cache too."""
+        """Replace a document that was pushed without its content (`received`) by the complete one
+        (`whole`), both in memory and in the disk cache.
+        """
         entry = self._entries.get(topic)
         if entry is not None and entry.view.complete(received, whole) and self.cache is not None:
             self.cache.mark(entry.view, self._cluster_id)
@@ -635,7 +639,9 @@ class Watches:
                 self.cache.forget(oldest)
 
     def _repair(self, entry: _Entry) -> None:
-        """Resubscribe all feeds of a service whose view has a gap."""
+        """Fetch a service's whole list again, by resubscribing its feeds, because a change was
+        missed.
+        """
         _logger.info("%s: a change is missing, asking for the whole list", entry.view.key)
         now_ms = self._runtime.wall_ms()
         for watch in entry.watches:

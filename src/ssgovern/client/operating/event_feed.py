@@ -235,7 +235,9 @@ class EventFeed:
             del self._polled[node]
 
     def _is_refused(self) -> bool:
-        """Whether every live node that has ever responded now rejects the request."""
+        """Whether all live nodes reject the request. Nodes that have never responded are not
+        counted.
+        """
         cursors = [self._cursors[node] for node in self._polled if node in self._cursors]
         return all(cursor.refuses for cursor in cursors if cursor.life)
 

@@ -37,7 +37,9 @@ Held: TypeAlias = tuple[ServiceKey, str]
 
 ANSWER_TIMEOUT_S = 10.0
 SPREAD_S = 1.0
-"""Maximum jitter before claiming a shard after a failover; well below a session's time to live."""
+"""After a failover, a client waits a random time of up to this long before it sends its claim. The
+time is well below a session's time to live.
+"""
 RETRY_FIRST_S = 0.05
 RETRY_MOST_S = 1.0
 RESTORE_TIMEOUT_S = 2.0
@@ -153,8 +155,8 @@ class ShardClaims:
             # still serve our reads.
             until_s = asyncio.get_running_loop().time() + RESTORE_TIMEOUT_S
             if claim_first:
-                # Register only the missing instances again, so that later updates to the other
-                # instances are not overwritten.
+                # Ask the node which instances it lacks, and register only those. Registering the
+                # others again could overwrite updates that were made to them since.
                 for claimed in _in_claims(held):
                     try:
                         await self._claim_batch(channel, claimed, until_s)

@@ -394,9 +394,9 @@ class ClusterMembership:
         self.metadata.check_directory(hello)
         dialled = self.links.hello(hello.node_id)
         if dialled is not None and dialled.boot_id != hello.boot_id:
-            # This node has an open link to another process that has the same node id as the caller.
-            # That process is probably still running, because a link closes as soon as its process
-            # dies, or soon after a power failure.
+            # Two processes use the same node id: the one that is connecting now, and one to which
+            # this node has an open link. The linked one is probably still running, because a link
+            # closes as soon as its process dies, or soon after a power failure.
             raise PeerRefusedError(
                 f"node {hello.node_id} runs already, as another process that answers at its "
                 "address: a copied data directory? Start the copy with another node.id and an "

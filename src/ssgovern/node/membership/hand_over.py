@@ -97,7 +97,8 @@ class ShutdownHandOver:
 async def hand_over_controller(candidate: Candidate | None) -> None:
     """Transfer the controller role, if this node has it and another candidate is live.
 
-    Without the transfer, this node's next request would have to wait for an election.
+    The stopping node still has to send a request to the controller. Without the transfer, that
+    request would have to wait for an election.
     """
     if candidate is not None:
         with suppress(TimeoutError):

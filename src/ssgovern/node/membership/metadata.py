@@ -204,7 +204,11 @@ class Metadata:
         return self._snapshot[1]
 
     def message(self, after: int) -> bytes:
-        """Return a message with the entries after an index, as many as fit, or a snapshot."""
+        """Return a message that brings another node up to date from index `after`.
+
+        It holds as many of the following entries as fit, or a snapshot if those entries are no
+        longer kept.
+        """
         message = peer_pb2.Metadata(controller_id=self.controller_id, term=self.term)
         missing = self.index - after
         if missing > len(self._entries):
@@ -236,7 +240,8 @@ class Metadata:
         )
         if since > version:
             return update
-        # Compare with `>=`, because some changes to nodes do not increase the map version.
+        # Send the nodes even if they last changed at version `since` itself (`>=`). Some changes to
+        # nodes do not increase the map version, so the client may have missed them.
         if since == 0 or self._nodes_changed_at >= since:
             update.nodes.extend(_map_node(node, me) for node in self.state.sorted_nodes())
         for shard, changed_at in enumerate(self._rows_changed_at):

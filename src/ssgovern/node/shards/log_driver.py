@@ -427,8 +427,8 @@ class LogDriver:
         if sync:
             self._unsynced_since, self._unmarked_since = None, now
         else:
-            # No separate sync mark is needed, because the records just written already state how
-            # far the log was synced.
+            # Each record states how far the log has been synced. So the records just written make a
+            # separate record for that purpose (a mark) unnecessary.
             self._unmarked_since = None
             if self._unsynced_since is None:
                 self._unsynced_since = now

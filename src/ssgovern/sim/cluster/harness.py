@@ -367,8 +367,8 @@ class ClusterRun:
     def _spare_until(self, holds: Callable[[], bool]) -> bool:
         """Run until `holds` returns true. Return False if an invariant is violated meanwhile.
 
-        All calls together wait for at most `_SETTLE_S`. That is the time for which a run without
-        `ends_early` idles in any case.
+        All calls of this method share a budget of `_SETTLE_S` seconds. A run without `ends_early`
+        always idles for that long, so both kinds of run have the same time limit.
         """
         while self._spare_s and not holds():
             self._spare_s -= 1

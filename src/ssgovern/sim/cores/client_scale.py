@@ -71,7 +71,9 @@ class ClientLoads:
         }
 
     def busiest_copy_share(self) -> float:
-        """For the most popular shard, return the share of subscriptions on its busiest copy."""
+        """Return how unevenly the most popular shard's subscriptions are spread: the fraction of
+        them that its busiest copy serves.
+        """
         per_shard: Counter[ShardId] = Counter()
         for (shard, _), count in self.feeds.items():
             per_shard[shard] += count

@@ -191,7 +191,7 @@ class _FirstComeReplay(ShardReplay):
 
 
 class _OneForOneReplay(ShardReplay):
-    """Replaces an entry, and keeps those that followed it."""
+    """When an entry is replaced, keeps the entries after it instead of truncating them."""
 
     def _on_entry(self, record: WalRecord) -> None:
         followed = [kept for kept in self._kept if kept.revision > record.revision]

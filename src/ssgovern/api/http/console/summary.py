@@ -71,7 +71,9 @@ class ClusterSummary:
         self._within: OrderedDict[Reach, list[ServiceCounts]] = OrderedDict()
         """A cache of the services that are visible under each set of access patterns (`Reach`)."""
         self.is_whole = True
-        """False for a copy filtered by `within`, which must not show cluster-wide totals."""
+        """Whether this summary covers all services. A copy that `within` has limited to one user's
+        rights does not, and pages must then not show cluster-wide totals.
+        """
         self._rows: list[native_pb2.ShardStatus] = []
         self._rows_counted_s = float("-inf")
         self.statuses: dict[NodeId, native_pb2.StatusResponse] = {}

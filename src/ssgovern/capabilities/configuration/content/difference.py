@@ -101,7 +101,9 @@ def _shortened(line: DiffLine) -> DiffLine:
 
 
 def _replaced(a: int, b: int, head: int, tail: int) -> list[_Step]:
-    """Return the difflib opcodes for texts that share only a prefix and a suffix."""
+    """Return difflib opcodes that keep the first `head` and the last `tail` lines, and replace
+    everything between them. The texts have `a` and `b` lines.
+    """
     i, j = a - tail, b - tail
     return [
         ("equal", 0, head, 0, head),

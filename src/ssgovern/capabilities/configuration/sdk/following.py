@@ -96,8 +96,8 @@ class ItemFollower:
         self._absent: dict[str, None] = {}
         """The names in `_used` whose items do not exist, oldest first; at most `_ABSENT_MAX`.
 
-        They are remembered because a release may delete an item, and the follower can apply that
-        release only once it knows that the deletion has arrived.
+        A release may delete an item, and the follower can apply the release only once it knows that
+        the deletion has arrived. That is why deleted items are remembered.
         """
         self._pending: dict[str, ItemState] = {}
         """Item updates that are held back until the other items of their release arrive."""

@@ -189,7 +189,8 @@ class NacosSide:
 
     async def _find_unlisted(self, place: _NacosPlace) -> SideInstance | None:
         answer = await self._send("GET", _INSTANCE, self._names(place))
-        # Servers differ in the status for an unknown instance or service.
+        # Depending on the Nacos server, any of these statuses can mean that the instance or the
+        # service does not exist.
         if answer.status in (400, 404, 500):
             return None
         host = object_in(self._http.json_of(answer), "instance")

@@ -122,8 +122,8 @@ class NacosHoldings:
         """Remove the connection's instances from a service. Raises `SsGovernError`s."""
         holder = self._holders.get(session)
         if (holder is None or key not in holder.services) and instance.has("ip"):
-            # The client may have registered the instance on an earlier connection, and not yet on
-            # this one.
+            # This connection holds nothing in the service, but the client may have registered the
+            # instance before it reconnected. Remove that registration too.
             address = document.address_in(instance)
             for each in await self._naming.instances_at(caller, "register", key, address):
                 await self._take_over(session, caller, key, each)
@@ -247,8 +247,9 @@ class NacosHoldings:
                     model_pb2.Instance.FromString(encoded),
                     _lifetime_of(session),
                     holder=session.id,
-                    # If the instance already exists, become its oldest owner. Clients see the
-                    # newest owner's registration, so a newer one stays visible.
+                    # Clients see the registration of an instance's newest owner. So if the instance
+                    # already exists, join as its oldest owner, in order not to hide a newer
+                    # registration.
                     condition=native_pb2.Condition(none=True, or_joins=True),
                 )
 

@@ -25,7 +25,9 @@ from ssgovern.model import DEFAULT_GROUP, ServiceKey, check_name
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 _VERSIONS_FRESH_S = 2.0
-"""Counting versions reads every instance, so it is done less often than other queries."""
+"""How long the counts of instances by version are cached. This is longer than for other queries,
+because counting reads every instance.
+"""
 
 
 def rules_key(namespace: str, group: str, service: str) -> ServiceKey:

@@ -185,9 +185,9 @@ class _HttpxExchange(Exchange[Any]):
     def _deadline(self, call: GovernedCall) -> _Deadline:
         if call.timeout_s is None:
             return _Deadline(self._timeouts, None)
-        # Drop httpx's default time-outs only if a rule sets the call's time-out. A deadline that
-        # comes from the incoming request must not lengthen them, because any sender can put a long
-        # time in the `ssg-timeout` header.
+        # If the user set no time-outs, a rule's time-out replaces httpx's defaults. A deadline
+        # inherited from the incoming request does not replace them. Otherwise any sender could
+        # lengthen them by putting a long time in the `ssg-timeout` header.
         chosen = _NO_TIMEOUTS if self._is_unset and call.has_rule_timeout else self._timeouts
         return _Deadline(chosen, monotonic() + call.timeout_s)
 

@@ -132,10 +132,10 @@ class InstancePools(Generic[Pool]):
 
     def on_addresses(self, target: CallTarget, addresses: Container[str]) -> None:
         """Retire the pools of instances that are no longer listed, and close the unused ones."""
-        # Defer the work to avoid a deadlock. Our caller may hold the governor's lock, and the work
-        # needs this object's lock. Another thread can take the two locks in the opposite order: it
-        # holds this object's lock in `lease`, and the garbage collector may end an abandoned call
-        # there, which needs the governor's lock.
+        # Defer the work, because doing it now could deadlock. Our caller may hold the governor's
+        # lock, and we would then take this object's lock. Another thread can take them in the
+        # opposite order. While it holds this object's lock in `lease`, the garbage collector may
+        # end an abandoned call, and ending a call takes the governor's lock.
         asyncio.get_running_loop().call_soon(self._retire_unlisted, target, addresses)
 
     def _retire_unlisted(self, target: CallTarget, addresses: Container[str]) -> None:

@@ -141,7 +141,8 @@ class _RequestsExchange(BlockingExchange[requests.Response]):
 
     def failure(self, error: Exception) -> AttemptError | None:
         cause = error.args[0] if error.args else None
-        # NewConnectionError is a subclass of ConnectTimeoutError.
+        # This also covers refused connections, because urllib3's NewConnectionError is a subclass
+        # of ConnectTimeoutError.
         if isinstance(getattr(cause, "reason", None), ConnectTimeoutError):
             return "connect"
         if isinstance(error, requests.Timeout) or isinstance(cause, ReadTimeoutError):

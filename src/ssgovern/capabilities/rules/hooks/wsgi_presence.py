@@ -29,8 +29,8 @@ _logger = logging.getLogger("ssgovern.wsgi")
 
 _POLL_S = 0.2
 _LOOK_S = 60.0
-"""How long to keep looking for the socket on which the server listens. An incoming request starts
-this time again.
+"""How long the thread keeps looking for the socket on which the server listens. If it has given up,
+the first request makes it look again.
 """
 _ECHO_S = 1.0
 """Stop signals that arrive within this time of each other count as one signal, because systemd and

@@ -1,4 +1,5 @@
-"""Reads foreign mappings, collects converted rules and writes YAML, for all importers.
+"""The code that all importers share: it reads the fields of another tool's rules, collects the
+converted rules, and writes them as YAML.
 
 Invariants: the result passes `rules check`; every foreign field that has a value is converted,
 declared meaningless, or named in a note; a rule whose condition cannot be converted is left out,

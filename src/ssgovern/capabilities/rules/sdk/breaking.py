@@ -43,7 +43,9 @@ class SlidingCount:
         self._past: deque[tuple[float, int, int]] = deque(maxlen=SLICES)
 
     def totals(self, now_s: float) -> tuple[int, int]:
-        """Return the calls and the marked calls in the window."""
+        """Return how many calls are in the window, and how many of them are marked (as failed, for
+        a breaker).
+        """
         if now_s >= self.slice_ends_s:
             self.advance(now_s)
         calls, marked = self.calls, self.marked
@@ -105,7 +107,7 @@ class Circuit:
 
     @property
     def probe_at_s(self) -> float:
-        """When an open circuit becomes half-open."""
+        """The time from which an open circuit is half-open, which means that it admits probes."""
         return self.opened_at_s + self.open_for_s
 
     def admit_probe(self, now_s: float, patience_s: float) -> int:
@@ -220,8 +222,8 @@ class BreakerGroup:
         self.rule = rule
         self.matches = compile_match(rule.match)
         self.statuses = statuses_of(rule.failure.status)
-        # If the rule counts `connect` errors as failures, also count `refused` errors, in which the
-        # instance refused a stream.
+        # A `refused` error means that the instance refused to open a stream. Treat it like a
+        # failure to connect: it counts as a failure if `connect` errors do.
         errors = rule.failure.errors
         self.errors = frozenset((*errors, "refused") if "connect" in errors else errors)
         self.slow_s = inf if rule.failure.slower_than_s is None else rule.failure.slower_than_s
@@ -232,8 +234,8 @@ class BreakerGroup:
     def add(self, key: str) -> Circuit:
         """Create the circuit of a key."""
         if self.rule.level == "method" and len(self.circuits) >= limits.METHOD_BREAKERS_MAX:
-            # Keep only the most recently opened circuits. They fill at most half of the table, so
-            # that this clean-up is rare.
+            # There are too many circuits, so discard all but the most recently opened ones. Keep at
+            # most half of the limit, so that this clean-up is rarely needed.
             kept = list(self.opened.items())[-limits.METHOD_BREAKERS_MAX // 2 :]
             self.circuits, self.opened = dict(kept), dict(kept)
         circuit = self.circuits[key] = Circuit(self, key)

@@ -171,8 +171,9 @@ class ServiceFollower:
         await feed.start()
         self._step()
         if self._pairing is not None and watch.views[self.key].instances:
-            # Mark the name as a service now. Otherwise, while the list waits for its rules, calls
-            # would go to an external host of the same name instead of failing.
+            # The name has instances, so mark it as a service without waiting for its rules. Until
+            # the rules arrive, calls should fail rather than go to an external host of the same
+            # name.
             target.is_external = False
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(FIRST_RULES_S):
@@ -190,8 +191,9 @@ class ServiceFollower:
                 return
         while not watch.settled.is_set():
             if self._registry._watches.obstacle:
-                # Wait a little longer if the host name has no dot, and so is probably a service.
-                # This gives the client time to try the address of its next node.
+                # Connecting to a node has failed. A host name without a dot is probably a service,
+                # so unless its list is already loaded, wait a little while the client tries its
+                # next node.
                 patience_s = 0.0 if is_dotted or watch.is_loaded else CACHE_GRACE_S
             elif watch.is_loaded:
                 patience_s = CACHE_GRACE_S

@@ -39,8 +39,9 @@ from ssgovern.model import DEFAULT_GROUP, ServiceKey, check_name
 _logger = logging.getLogger("ssgovern.calls")
 
 READY_S = 10.0
-"""The longest that a call waits for the first lookup of a service. Followers give up sooner, so
-this limit is reached only if the client's event loop is stuck.
+"""The longest that a call waits for the first lookup of a service. This is only a safety net: the
+lookup has shorter timeouts of its own, so this one expires only if the client's event loop is
+stuck.
 """
 _GROUP_SEPARATOR = "@@"
 _DEFAULT_CLIENT_NAME = "ssgovern-python/"
@@ -84,8 +85,8 @@ class Governor:
         these hosts no longer wait for a lookup.
         """
         self._followers: dict[str, ServiceFollower | None] = {}
-        """The follower of each host, oldest first; None if the host cannot be the name of a
-        service.
+        """For each host, the object that follows its instances and rules; oldest first. The value
+        is None if the host name is not a valid service name.
         """
         self.guards: dict[tuple[str, str], ServiceGuard] = {}
         """By service and group."""
@@ -260,8 +261,8 @@ class Governor:
             return state_of(self.targets.values(), self.guards.values(), monotonic_s())
 
     def loads(self) -> dict[str, float]:
-        """Return, for each served service that has a concurrency limit, the fraction of it
-        in use.
+        """Return how much of its concurrency limit each service of this process is using, as a
+        fraction. Services without such a limit are left out.
         """
         with self._surroundings.lock:
             return loads_of(self.guards.values())

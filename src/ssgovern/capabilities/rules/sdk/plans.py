@@ -86,8 +86,9 @@ def lane_entered(
 ) -> str:
     """Return the lane into which a request is put when it arrives at a service, or "" for none.
 
-    If `random` is None, the entrances that take only a fraction of the requests are skipped,
-    because the random choice was already made for this request.
+    An entrance is a condition for entering a lane, and may take only a random fraction of the
+    requests. Pass None as `random` if that random choice was already made for this request. Such
+    entrances are then skipped.
     """
     for lane, at, matches, share, sticky in entrances:
         if not (at(service or None) and matches(facts)):
@@ -120,7 +121,7 @@ class Destination:
         lane.
         """
         self.refusal = refusal
-        """The refusal to give a call if none of these instances is available.
+        """How a call is refused if none of these instances is available.
 
         If None, the call falls back to the other instances instead.
         """
@@ -156,8 +157,8 @@ class RoutePlan:
         self._sides = [Destination(portion.to, refusal) for portion in rule.split]
         self._sums = list(accumulate(portion.weight for portion in rule.split))
         self._sticky = compile_key(rule.sticky) if rule.sticky else None
-        # Give the mirror's destination a refusal. Otherwise, when it has no instance, mirrored
-        # calls would fall back to the instances that serve real calls.
+        # Refuse a mirrored call if its destination has no instance. Without a `CallRefusal`, it
+        # would fall back to the instances that serve the real calls.
         self.mirror = (
             Destination(rule.mirror.to, CallRefusal("route", service), crosses_lanes=True)
             if rule.mirror

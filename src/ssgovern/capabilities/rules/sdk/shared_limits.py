@@ -287,8 +287,8 @@ class SharedLimits:
     ) -> CallVerdict | Ticket:
         """Decide one call under a limit that the primary counts call by call.
 
-        Returns the verdict, or a ticket on which the call waits for it. The caller must hold the
-        lock.
+        Returns the verdict if it is known at once. Otherwise returns a ticket, on which the call
+        waits for a node's verdict. The caller must hold the lock.
         """
         now_s = self.now_s()
         estimate = estimates.of(counter, now_s)
@@ -327,8 +327,9 @@ class SharedLimits:
 
     async def _decide(self, question: _Question) -> None:
         ticket = question.ticket
-        # If the rule lets calls `wait`, the ticket's time-out includes that time, and is longer
-        # than we want to wait for a node's answer. So set a separate timer for the answer.
+        # A node's answer must arrive within `_ASK_S`. Normally the ticket's time-out enforces that.
+        # But if the rule lets calls `wait`, the ticket's time-out is longer, so set a separate
+        # timer.
         timer = None
         if question.request.wait_s:
             timer = self._loop.call_later(_ASK_S, self._settle, ticket, question.alone)

@@ -1,8 +1,10 @@
 """The bounded queue between a collector's ports and its writer thread.
 
 A full queue refuses requests with a retryable error. As the queue fills, OTLP requests are refused
-first, so that there is still room for the SDK's exact counts. Under load, the intake *gathers*
-requests into large commits. These need fewer disk writes, which helps a node on the same machine.
+first, to leave room for the SDK's reports, which hold the exact counts of calls.
+
+Under load, the intake waits for more requests and commits them together ("gathering"). Large
+commits need fewer disk writes, which helps a node that runs on the same machine.
 """
 
 from __future__ import annotations

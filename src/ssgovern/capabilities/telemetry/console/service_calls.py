@@ -96,7 +96,8 @@ async def fill(visit: PageVisit) -> None:
 async def _series(visit: PageVisit, service: str) -> tuple[TimeWindow, CallSeriesList]:
     """Return the page's time range, and the service's calls in that range.
 
-    The default range begins at the first call, so that a new service's rate is not understated.
+    If the service is newer than the default range, the range is shortened to begin at its first
+    call. Otherwise its call rate would look too low.
     """
     at, window = visit.address, visit.window(settled=True)
     wanted: dict[str, Any] = {

@@ -76,18 +76,18 @@ class TopologyPage:
             (name for name in sorted(known) if name.casefold() == at.text("q").casefold()), ""
         )
         depth = int(at.choice("depth", _DEPTHS))
-        # To focus on one service, filter the graph if it is complete. If it was truncated, query
-        # again around that service, one hop further than will be shown. The extra hop reveals which
-        # of the outermost services are slow only because of a callee.
+        # The user may focus on one service. If the whole graph was loaded, it only needs filtering.
+        # If it was truncated, query the surroundings of that service instead. That query goes one
+        # hop further than is shown, to find out which of the outermost services are slow only
+        # because of a callee.
         focus = (around, depth + 1) if around and whole.more else ("", 1)
         if focus[0]:
             whole = await _graph(visit, window, focus)
         lane, version = at.text("lane"), at.text("version")
         layer = await _graph(visit, window, focus, lane, version) if lane or version else whole
         services, measured = graph.judged(layer), _by_pair(whole)
-        # Subscriptions without calls are drawn as dotted edges. Draw none if the graph was
-        # truncated, because a subscription would wrongly seem unused if its calls were among those
-        # left out.
+        # A dotted edge shows that a service subscribes to another but does not call it. Draw none
+        # if the graph was truncated, because the calls may be among those that were left out.
         subscribed, is_certain = (set(), False) if whole.more else await _subscribed(visit, known)
         dotted = subscribed - measured.keys()
         pairs = [*measured, *dotted]

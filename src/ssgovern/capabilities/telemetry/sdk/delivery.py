@@ -36,7 +36,8 @@ class Courier:
         self._finder = finder
         self._salt = os.urandom(16)
         self._paused: dict[str, tuple[float, float]] = {}
-        """For each collector whose last attempt failed: the length of its pause, and when it ends.
+        """A collector is not tried for a while after a delivery to it has failed. This maps each
+        such collector to the length of that pause and the time at which it ends.
         """
         self._failing_since_s: float | None = None
         self._has_warned = False

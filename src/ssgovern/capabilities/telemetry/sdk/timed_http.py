@@ -42,7 +42,9 @@ class TimedSocket(io.RawIOBase):
             left = left[self._timed().send(left) :]
 
     def makefile(self, _mode: str) -> io.BufferedReader[TimedSocket]:
-        """Return a reader with the same deadline, which `http.client` closes separately."""
+        """Return a reader for the response, with the same deadline. It is a separate object,
+        because `http.client` closes the reader and the socket separately.
+        """
         return io.BufferedReader(TimedSocket(self._connection, self._deadline_s - time.monotonic()))
 
     def readable(self) -> bool:
