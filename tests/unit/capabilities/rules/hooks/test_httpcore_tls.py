@@ -40,7 +40,10 @@ def exchange(papers: Papers, handle: Handler, *, is_tls: bool, connect_s: float 
             url = f"https://127.0.0.1:{server.sockets[0].getsockname()[1]}/"
             options = {"timeout": {"connect": connect_s}}
             try:
-                return (await pool.request("POST", url, content=BODY, extensions=options)).content
+                response = await pool.request("POST", url, content=BODY, extensions=options)
+                # The server's TLS shutdown would wait 30 s for the connection that the pool keeps.
+                await pool.aclose()
+                return response.content
             finally:
                 await served.wait()
 
