@@ -29,7 +29,7 @@ class _Following(StreamWrapper[S]):
     def next_change(self, timeout: float | None = None) -> Change | None:
         """Wait for the next change. Return None if the subscription is closed.
 
-        Raises TimeoutError without losing a change.
+        Raises TimeoutError if no change arrives in time. A timeout never loses a change.
         """
         return self._next(self._inner.next_change, timeout)
 
@@ -69,7 +69,7 @@ class EventFeed(StreamWrapper[AsyncEventFeed]):
     def next_event(self, timeout: float | None = None) -> Event | None:
         """Wait for the next event. Return None if the feed is closed.
 
-        Raises TimeoutError without losing an event.
+        Raises TimeoutError if no event arrives in time. A timeout never loses an event.
         """
         return self._next(self._inner.next_event, timeout)
 

@@ -84,7 +84,10 @@ class Protection:
         self._leases_ended_per_shard = [0] * SHARDS
         self._owners_ended = 0
         self._reachable_since_ms: float | None = None
-        """The time since which enough clients have stayed connected, or None if too few are."""
+        """Since when enough clients have been connected to show that this node is reachable.
+
+        It is None while too few are connected.
+        """
         self._many_closed_ms = -math.inf
         """Time of the last node-wide mass disconnect."""
         self._many_closed_per_shard_ms = [-math.inf] * SHARDS
@@ -153,10 +156,11 @@ class Protection:
         return ending, holding
 
     def _is_held(self, session: ServerSession, now_ms: float) -> bool:
-        """Whether a session's expiry is delayed, because it was protected within the last TTL.
+        """Whether to go on delaying a session's expiry.
 
-        A shard's protection ends once enough of its clients (by default half) have reconnected. The
-        extra TTL gives the remaining clients time to reconnect too.
+        A shard's protection against mass expiry ends once enough of its clients (by default half)
+        have reconnected. Sessions are held for one more TTL after that, so that the remaining
+        clients can reconnect too. No session is held for longer than `hold_ms`.
         """
         since_ms = session.held_since_ms
         return (
@@ -178,8 +182,8 @@ class Protection:
     def _is_surely_gone(self, session: ServerSession, now_ms: float) -> bool:
         """Whether a client is certainly gone: it closed its connection and stayed away for a TTL.
 
-        The TTL is counted only from the time when enough other clients are connected, because their
-        connections show that this node is reachable.
+        Only time during which enough other clients were connected counts towards that TTL. Their
+        connections show that the client could have reached this node.
         """
         closed_ms, reachable_ms = session.closed_at_ms, self._reachable_since_ms
         if closed_ms is None or reachable_ms is None or not session.closed_by_peer:

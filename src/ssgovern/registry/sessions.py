@@ -91,10 +91,10 @@ class ServerSession:
         self.closed_at_ms: float | None = None
         """When the connection was lost, or None if it was not lost or the client reconnected."""
         self.closed_by_peer = False
-        """Whether the client's OS or a middlebox closed the connection, rather than this node.
+        """Whether the connection was closed from outside, by the client's OS or a middlebox.
 
-        False if the connection timed out. If the peer closed it and does not reconnect, the client
-        has probably exited.
+        It is False if this node closed the connection or if it timed out. If it is True and the
+        client does not reconnect, the client has probably exited.
         """
         self.held_since_ms: float | None = None
         self.protected_at_ms = 0.0
@@ -170,8 +170,8 @@ class SessionCounts:
         """Add a session to the counts of the shards in the mask `shards`.
 
         If the mask covers all of the session's shards, the node-wide owner counts change too. With
-        `by=-1`, the session is subtracted instead. Subtract a session before modifying it, so that
-        the same counts are changed as when it was added.
+        `by=-1`, the session is subtracted instead. Which counts include a session depends on its
+        fields, so subtract it before changing them.
         """
         if not shards:
             return
@@ -490,10 +490,11 @@ class SessionTable:
         return ending
 
     def _running_ms(self, now_ms: float) -> float:
-        """Return the time minus all stalls, including one that no tick has detected yet.
+        """Return the current time on a clock that stands still while the event loop is stalled.
 
-        If an undetected stall were not subtracted, a heartbeat read right after it would get a
-        timestamp in the future, and a dead session would expire late by the length of the stall.
+        Even a stall that no tick has detected yet is subtracted. Otherwise a heartbeat read right
+        after the stall would get a timestamp in the future, and a dead session would expire late by
+        the length of the stall.
         """
         return min(now_ms - self._stalled_ms, self._latest_ms)
 

@@ -53,7 +53,7 @@ class ReplicaProgress:
         deleted.
         """
         self.goal = tail
-        """The revision that the replica must reach: the primary's last one at time `goal_ms`.
+        """The revision that the replica must reach: where the primary's log ended at `goal_ms`.
 
         Until the replica reaches this revision, its lag is the time elapsed since `goal_ms`.
         """
@@ -141,8 +141,8 @@ class ReplicaProgress:
         if self.commit_repeat_ticks:
             self.commit_repeat_ticks -= 1
             if not self.commit_repeat_ticks:
-                # Mark the commit position as unsent, so that it goes out again in an append. An
-                # append is resent until the replica acknowledges it.
+                # Mark the commit position as unsent. It then goes out again, this time in an
+                # append, and appends are resent until the replica acknowledges them.
                 self.commit_sent = -1
         if self.answered or not (self.in_flight or self.mode is ReplicaMode.SNAPSHOT):
             self.answered = False

@@ -159,8 +159,9 @@ def encode_records(entries: Iterable[LogEntry], lsn: int, synced_lsn: int, salt:
 
     Raises LimitExceededError for a body above `limits.WAL_RECORD_BYTES_MAX`.
     """
-    # This is a node's hottest loop, at 0.6 us per 200-byte record. Appending the parts to a list
-    # and joining them once measured faster than concatenation, `pack_into` or a bytearray.
+    # This is a node's hottest loop, at 0.6 us per 200-byte record. It collects the parts in a list
+    # and joins them at the end. In measurements, that was faster than concatenation, `pack_into` or
+    # a bytearray.
     parts: list[bytes] = []
     add = parts.append
     pack, pack_crc, crc32 = _RECORD_AFTER_CRC.pack, _CRC.pack, zlib.crc32

@@ -199,8 +199,9 @@ def _read_snapshots(disk: Disk, identity: bytes, found: Salvage) -> dict[int, Sn
     try:
         listed = listed_shards(disk, identity)
     except CorruptionError as error:
-        # The damaged file only lists the snapshots and holds no shard data. Report it with the
-        # position ORIGIN (an empty log), so that no shard is suspected of having lost entries.
+        # Only the list of snapshots is damaged, and it holds no shard data. Report it as a bad
+        # snapshot of an empty log (position ORIGIN), so that no shard is suspected of having lost
+        # entries.
         found.bad_snapshots.append(BadSnapshot(LIST, 0, ORIGIN, error.message))
     for name in disk.names():
         named = snapshot_named(name)
@@ -264,8 +265,8 @@ def _read_headers(
         check_identity(header.identity, identity, name=name)
         headers.append((name, header))
         found.end_lsn = max(found.end_lsn, header.base_lsn, header.synced_lsn)
-    # A segment with an unreadable header has unknown LSNs. Add the sizes of all files, so that
-    # `end_lsn` is certainly beyond them.
+    # `end_lsn` must lie beyond every record, but the LSNs in a segment with an unreadable header
+    # are unknown. Adding the sizes of all files makes it large enough in any case.
     found.end_lsn += file_bytes
     return headers
 

@@ -154,7 +154,7 @@ class Wal:
             self._deferred = tuple(entries)
 
     async def write_again(self, entries: Sequence[LogEntry]) -> int:
-        """Copy live entries to the end of the log, so that older segments can be released.
+        """Copy entries that are still needed to the end of the log, to free older segments.
 
         For each shard included, `entries` must hold every entry after that shard's snapshot.
         Returns the sequence number of the oldest segment that may hold the copies. Raises like

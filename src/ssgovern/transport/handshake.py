@@ -150,9 +150,9 @@ def check_response(
 ) -> tuple[PeerHello, Proven | None]:
     """Validate a hello response; return the peer's identity and the secret it proved to know.
 
-    The secret is None if the peer is not yet authenticated. In that case, send `dialler_proof`,
-    then call `check_acceptor_proof`. Raises PeerRefusedError if the peer is rejected, and
-    RemoteProtocolError if the response is malformed.
+    The secret is None if the peer has yet to prove that it knows one. In that case, send it the
+    result of `dialler_proof`, and pass its reply to `check_acceptor_proof`. Raises PeerRefusedError
+    if the peer is rejected, and RemoteProtocolError if the response is malformed.
     """
     if len(response.nonce) != NONCE_BYTES:
         raise RemoteProtocolError(f"a challenge of {len(response.nonce)} bytes")

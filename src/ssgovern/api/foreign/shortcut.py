@@ -45,7 +45,10 @@ class Shortcut:
         self._server = server
         self._loop = asyncio.get_running_loop()
         self._commits: deque[_Commit] = deque()
-        """The pending registrations, oldest first. They share one timer, which is cheaper."""
+        """The pending registrations, oldest first. One timer serves all their deadlines.
+
+        That is cheaper than a timer for each.
+        """
         self._timer: asyncio.TimerHandle | None = None
 
     async def register(

@@ -30,8 +30,8 @@ STATUSES: MappingProxyType[ErrorCode, int] = MappingProxyType(
         ErrorCode.OVERLOADED: 503,
         ErrorCode.DISK_FULL: 507,
         ErrorCode.SHUTTING_DOWN: 503,
-        # The status is not a redirect, because the client (especially a browser) may be unable to
-        # reach the other node.
+        # Use 421 instead of a redirect, because the client (especially a browser) may be unable to
+        # reach the node that has the shard.
         ErrorCode.SHARD_MOVED: 421,
         ErrorCode.FENCED: 503,
         ErrorCode.SHARD_UNAVAILABLE: 503,

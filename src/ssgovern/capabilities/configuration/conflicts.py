@@ -25,10 +25,10 @@ def is_unchanged(new: pb.ConfigVersion, present: pb.ConfigVersion) -> bool:
 
 
 def counterpart_conflict(name: str, version: int) -> RevisionConflictError:
-    """Return the conflict error for a publish whose validation is out of date.
+    """Return the error for a publish that must be repeated because its validation is outdated.
 
-    A validation compares an item with its schema. It is out of date if one of the two is being
-    published and the other has changed in the meantime.
+    Publishing an item validates it against its schema, and publishing a schema validates its item.
+    The result is outdated if the other of the two has changed in the meantime.
     """
     other = "the item that it describes" if name.endswith(SCHEMA) else "its schema"
     return RevisionConflictError(

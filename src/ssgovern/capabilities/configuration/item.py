@@ -149,7 +149,7 @@ class Item(Topic[PushedVersion]):
         return self.last if PRESENT in self.documents or TRIAL in self.documents else 0
 
     def number_of(self, document_id: str) -> int:
-        """Return the version number in a document such as `PRESENT`, or 0 if it is absent."""
+        """Return the number of the `PRESENT` or `TRIAL` version, or 0 if there is none."""
         pushed = self.documents.get(document_id)
         return 0 if pushed is None else pushed.number
 

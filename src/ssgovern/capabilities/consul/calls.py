@@ -214,10 +214,10 @@ class EqualQueries:
 class SpanningIndex:
     """The Consul index of a list that spans shards, and so has no single revision.
 
-    The index combines a reading of the `ChangeClock` with a digest of the response. The reading
-    alone is not enough, because a lagging node may return an old list with a recent reading. When
-    the client sends such an index to another node, the digest shows that the client's list is out
-    of date.
+    The index has two parts: a reading of the `ChangeClock`, and a checksum of the response. The
+    reading alone is not enough, because a lagging node may return an old list with a recent
+    reading. When the client later sends that index to another node, the checksum reveals that its
+    list is out of date.
     """
 
     __slots__ = ("_clock", "digest", "since")
@@ -227,9 +227,9 @@ class SpanningIndex:
         number, self.digest = divmod(known, _DIGESTS)
         self._clock = clock
         self.since = number if clock.observe(number) else 0
-        """The reading of the change clock that is encoded in the client's index.
+        """The value that the `ChangeClock` had when the client received its index.
 
-        It is 0 if this cluster cannot have issued that reading.
+        It is 0 if that value cannot have come from this cluster.
         """
 
     def is_known(self, body: bytes) -> bool:
@@ -237,7 +237,7 @@ class SpanningIndex:
         return self.since > 0 and zlib.crc32(body) % _DIGESTS == self.digest
 
     def mark(self) -> int:
-        """Return the change clock's reading for a new response; call it before reading the list."""
+        """Return the clock value for a new response's index. Call it before reading the list."""
         now = self._clock.now()
         return now if now > self.since else self._clock.tick()
 

@@ -1,10 +1,12 @@
 """A node's live copy of the configuration items that its Nacos clients read or listen to.
 
-The copy is a subscription of the gateway, so reads continue while the item's primary is down. Long
-and secret contents are not copied: they are read from the primary, and only their MD5 is kept.
+The node's gateway keeps the copy up to date by subscribing to the items, so reads continue while an
+item's primary is down. Long and secret contents are not copied: they are read from the primary, and
+only their MD5 is kept.
 
-Invariants: a client in a trial's audience gets the trial version; a read that follows a change
-through this node includes that change; a stored item hides a derived item of the same name.
+Invariants: a client in a trial's audience gets the trial version. After a change is made through
+this node, reads at this node include it. If a stored item and a derived (computed) item have the
+same name, the stored one is served.
 """
 
 from __future__ import annotations

@@ -61,7 +61,7 @@ def clients_here(
 def subscribed_pairs(
     answers: Iterable[pb.ServiceClientsResponse], services: Collection[str]
 ) -> set[tuple[str, str]]:
-    """Return which of `services` subscribe to which, as (subscriber, followed service) pairs."""
+    """Return the subscriptions among `services`, as (subscriber, followed service) pairs."""
     clients = [client for each in answers for client in each.clients]
     registered: defaultdict[bytes, set[str]] = defaultdict(set)
     for client in clients:

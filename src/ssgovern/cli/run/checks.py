@@ -180,8 +180,8 @@ async def follow(
         await asyncio.sleep(schedule.first_s)
     on_change("")
     if readiness.check is None:
-        # Without an HTTP check, stop probing after the first success, because many programs log
-        # each connection.
+        # Without an HTTP check, the only probe is to connect to the port. Stop that after the first
+        # success, because many programs log each connection.
         await loop.create_future()
     failures = 0
     while True:

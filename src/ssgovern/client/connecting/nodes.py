@@ -1,13 +1,13 @@
 """The session's view of the cluster: the shard map and the connections to nodes.
 
-Decides which nodes are needed, picks the home node (which supplies the map and serves requests that
-have no key), and reacts to map changes and lost nodes. A node at which the client has instances is
-preferred as the home node. The connection to such a node needs frequent heartbeats anyway, so the
-other connections can stay quiet.
+Decides which nodes are needed, picks the home node, and reacts to map changes and lost nodes. The
+home node supplies the map and serves requests that have no key, and it needs frequent heartbeats.
+So does any node at which the client has instances. Such a node is therefore preferred as the home
+node, which lets the other connections send heartbeats less often.
 
-Invariants: the session is connected as long as any node responds; the map is fetched at most a few
-times per second; a node of another cluster is rejected, unless it is at one of the caller's
-addresses and no other node is connected.
+Invariants: the session is connected as long as any node responds. The map is fetched at most a few
+times per second. A node of another cluster is rejected, unless the program gave its address and no
+other node is connected.
 """
 
 from __future__ import annotations
@@ -175,7 +175,7 @@ class Nodes:
     def _consult_another(self) -> None:
         """Dial one more node to ask for the shard map.
 
-        The few nodes that the client is connected to may all be cut off from the cluster.
+        This is needed because the few connected nodes may all be cut off from the cluster.
         """
         connected = [link.node_id for link in self.links.ready()]
         if len(connected) >= MAP_SOURCES_MAX or self._consulted is not None:
@@ -313,7 +313,7 @@ class Nodes:
         return next(there, NodeId(0))
 
     def feeder_for(self, node_id: NodeId) -> Feeder:
-        """Create the feeder for a newly known node."""
+        """Create the object that will run the client's subscriptions at a newly known node."""
         return Feeder(node_id, self._watches, self._runtime)
 
     def feeder_of(self, node: NodeId) -> Feeder:
@@ -322,8 +322,8 @@ class Nodes:
         The caller must add a subscription (a feed) to it before yielding to the event loop.
         """
         link = self.links.of(node)
-        # `ensure` may start a task that keeps the link only while it is needed. That task first
-        # runs after the caller has added its feed, so it finds the link needed.
+        # `ensure` may start a task that closes the link as soon as nothing needs it. That is safe
+        # here: the task first runs after the caller has added its subscription.
         self.links.ensure(link)
         return link.feeder
 
@@ -362,8 +362,8 @@ class Nodes:
         """Fetch the map and restore this client's registrations before requests are sent."""
         home = self.home
         if home is None or not self.map or hello.map_version > self.map.version:
-            # Use the longer hello timeout: a timeout here causes a reconnect, which would only add
-            # load to a busy node.
+            # Allow more time than for other map requests. A timeout here causes a reconnect, which
+            # would only add load to a busy node.
             await self._fetch_map(link, channel, follow=home is None, timeout_s=HELLO_TIMEOUT_S)
         await self._claims.restore(link, channel, resumed=hello.resumed)
 

@@ -1,9 +1,11 @@
 """The client's shard map: each shard's primary and copies, and the addresses of nodes.
 
-Pure: applies updates from nodes and returns the differences. Invariants: within one cluster the
-version never decreases; an update whose predecessor is missing changes nothing and is reported as a
-gap; another cluster's map is rejected until `start_over`. With at most one node, the map is not
+Pure: applies updates from nodes and returns the differences. With at most one node, the map is not
 used for routing: all requests go to the connected node.
+
+Invariants: within one cluster, the map's version never decreases. If an earlier update was missed,
+a later one changes nothing and is reported as a gap. Another cluster's map is rejected until
+`start_over` is called.
 """
 
 from __future__ import annotations

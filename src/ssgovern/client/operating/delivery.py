@@ -187,8 +187,8 @@ def _delivery(
         and all(each.applied for each in responses.values()),
         subscribers=sum(each.subscribers_total for each in responses.values()),
         lacking=merged(lacking),
-        # A subscriber may be counted by two nodes. Duplicates can be recognised only among the
-        # subscribers that the nodes list by name, so subtract those.
+        # Two nodes may count the same subscriber. Subtract the duplicates that can be recognised,
+        # which are those among the subscribers that the nodes list by name.
         lacking_total=sum(each.lacking_total for each in responses.values())
         - (len(lacking) - len(named)),
         silent=merged(silent),

@@ -37,10 +37,10 @@ class BatchRegistration:
         self._session = session
         self._holdings = holdings
         self._by_shard = False
-        """Whether to send a separate batch for each shard.
+        """Whether to send a separate batch for each shard, instead of one for each node.
 
-        This is needed because a node rejects a whole request if any shard in the request is
-        unavailable.
+        A node rejects a whole request if any shard in it is unavailable. With separate batches, the
+        instances of the other shards can still be registered.
         """
 
     async def register(self, wanted: Sequence[Wanted], deadline: float) -> list[Outcome]:

@@ -45,7 +45,7 @@ RenewLocally = Callable[[ServiceKey, native_pb2.RenewRequest], native_pb2.RenewR
 """Renews leases in this process if it is the primary of the key's shard; otherwise returns None."""
 
 AdmitChecks = Callable[[model_pb2.Instance, str], Awaitable[None]]
-"""Validates an instance's health checks, and records the given client address as their origin."""
+"""Validates an instance's health checks, and notes in them the address of the requesting client."""
 
 
 class PrimaryCaller(Protocol):

@@ -4,12 +4,14 @@ Decisions are made one at a time, because each must see the result of the previo
 is appended directly after the last replayed entry, and must be replayed before the next one is
 made. Heartbeats wait neither for decisions nor for the disk.
 
-Leases are granted only if a majority confirmed this leader within the last
-`CONTROLLER_CONFIRMED_MS`. Any successor is elected after that confirmation, so the successor knows
-how long to wait until all earlier leases have expired (see `controller.settings`). This holds even
-if the old controller is partitioned, paused or unaware of being replaced. A node gets no lease
-while the entry that fences it is being appended. Stalls of the local event loop do not count
-towards heartbeat timeouts.
+The controller grants leases only if a majority has confirmed its leadership within the last
+`CONTROLLER_CONFIRMED_MS`. A successor can only be elected after that confirmation. So the successor
+knows how long it must wait for all of the old controller's leases to expire (see
+`controller.settings`), even if the old controller is partitioned, paused or unaware of being
+replaced.
+
+A node gets no lease while the entry that fences it is being appended. Stalls of the local event
+loop do not count towards heartbeat timeouts.
 
 If the outcome of an append is unknown, the controller steps down. The next controller, here or
 elsewhere, finds the outcome in the log. This module uses Raft and the peer links only through

@@ -1,9 +1,10 @@
 """Backs up the data directories of stopped nodes, and completes the manifest of any backup.
 
-Normal recovery runs on a copy-on-write overlay, so the directory is unchanged. While a cluster node
-is stopped, there is no way to know which of its entries are committed. The backup therefore
-includes the node's whole log, in order to miss no acknowledged write. If the directories of several
-nodes of one cluster are given, the longest log of each shard is used.
+A directory is read by the node's normal recovery, but all writes stay in memory, so the directory
+is unchanged. While a cluster node is stopped, there is no way to know which of its entries are
+committed. The backup therefore includes the node's whole log, in order to miss no acknowledged
+write. If the directories of several nodes of one cluster are given, the longest log of each shard
+is used.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Checks a stopped node's data directory, and describes any damage and its remedy.
 
-The directory is never modified, because normal recovery runs on a copy-on-write overlay. If
-recovery fails, `storage.salvage` determines which data is intact. `node.offline.repair` performs
-repairs.
+The check runs the node's normal recovery, but keeps all writes in memory, so the directory is never
+modified. If recovery fails, `storage.salvage` determines which data is intact.
+`node.offline.repair` performs repairs.
 """
 
 from __future__ import annotations

@@ -145,7 +145,8 @@ async def _begin(root: Disk, wal: Disk, snapshots: Disk, backup_id: bytes) -> No
         )
     await markers.write_marker(root, markers.RESTORING, {"backup_id": backup_id.hex()})
     # Remove what an interrupted restore left behind: the access file, the log and the snapshots.
-    # That restore may have used another backup, and its node identity was discarded.
+    # They cannot be reused: they may come from another backup, and they belong to a node identity
+    # that was never saved.
     of_access = [access_store.FILE, access_store.FILE + TEMPORARY_SUFFIX]
     left = ((root, of_access), (wal, wal.names()), (snapshots, snapshots.names()))
     for disk, names in left:

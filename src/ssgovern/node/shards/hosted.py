@@ -59,7 +59,7 @@ class HostedShard:
         self.switching = False
         """Whether a role change is waiting for the shard's pending writes to reach the disk."""
         self.backlog: deque[Message] = deque(maxlen=limits.REPLICATION_BACKLOG_MAX)
-        """Messages received during a role change. If the queue overflows, the peer resends them."""
+        """Messages received during a role change. If some overflow, their sender resends them."""
         self.writes = 0
         """How many batches of the replica's effects are waiting for a disk write to finish."""
         self.last_sent: tuple[ReplicaLog | None, NodeId, Message | Held] | None = None
@@ -71,18 +71,19 @@ class HostedShard:
         self.led = 0
         """The highest epoch in which this process was primary. It never leads an epoch twice."""
         self.resigned = 0
-        """The version that the shard's row had when this node resigned as its primary.
+        """The version of the shard's row in the shard map when this node resigned as its primary.
 
-        After a resignation, the successor may take over immediately. A later row version cancels
-        the resignation.
+        While the row has this version, the node counts as resigned, and its successor may take over
+        immediately. A later version cancels the resignation.
         """
         self.serving = False
         """Whether this node serves the shard as primary and has given its sessions a full TTL."""
         self.settled = False
         """Whether this copy is recent enough to read.
 
-        That is so once the copy has been in the in-sync set since this process started, and has
-        applied everything that was committed before the epoch in which it was in that set.
+        It becomes so when two things hold together: the copy is in the in-sync set, and it has
+        applied everything that was committed before the shard's current epoch. Having been in the
+        set before this process started does not count.
         """
 
     @property
@@ -174,7 +175,10 @@ class HostedShards:
         return self._session_of(self.node) == self.session
 
     def assigned(self, shard: ShardId) -> Assigned:
-        """Return a shard's row as an event for its core, with each member's current session."""
+        """Return the event that tells a shard's replication core which nodes hold the shard.
+
+        It consists of the shard's row in the shard map, and each member's current node session.
+        """
         row = self.row(shard)
         return Assigned(
             shard,

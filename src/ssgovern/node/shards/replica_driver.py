@@ -1,14 +1,14 @@
 """Performs replicas' effects, each after the writes that it depends on are durable.
 
 A shard's effects run in order: immediately if the shard has no pending write, otherwise when their
-`Write` completes. A snapshot is installed in the background and delays only its own shard. A run is
-a short form of an append. All runs that arrive in one message are queued, acknowledged and applied
-together.
+`Write` completes. A snapshot is installed in the background and delays only its own shard. Entries
+may also arrive in a compact form, called runs. All runs in one message are queued, acknowledged and
+applied together.
 
-If a full disk rejects a write, the core rolls it back and only the dependent effects are dropped. A
-snapshot cannot be rolled back, because the core has already discarded its old log. The snapshot's
-installation waits for free space instead. The core receives no events until the snapshot is
-installed.
+If a full disk rejects a write, the replica's core rolls the write back, and only the effects that
+depend on it are dropped. Installing a snapshot cannot be rolled back, because the core has already
+discarded its old log. So the installation waits for free space instead, and the core receives no
+events until it is done.
 """
 
 from __future__ import annotations

@@ -109,7 +109,8 @@ class SnapshotDriver:
                     await self._log.begin_segment()
                 await self.snapshot_all()
             except DiskFullError as error:
-                # Retry even if the log does not grow further.
+                # Count the whole log as new, so that the next check retries even if the log does
+                # not grow further.
                 self._left_bytes = 0
                 log.error("not all snapshots taken, the log keeps growing: %s", error)
                 await asyncio.sleep(_AFTER_FULL_S)
@@ -132,14 +133,15 @@ class SnapshotDriver:
                     try:
                         taken += await self._snapshot(self._states[shard], empty_too=empty_too)
                     except DiskFullError as error:
-                        # Continue: smaller snapshots may release enough log to make room.
+                        # Go on with the other shards. Their snapshots may be small enough to fit,
+                        # and may then free enough of the log to make room.
                         refused = error
             async with self._lock:
                 await self._list()
                 freed_bytes = await self._log.release(self._covered())
                 freed_bytes += await self._release_held()
-            # Bytes that were appended during this pass count as growth for the next pass, because
-            # the new snapshots cover few of them.
+            # Measure the log's future growth from what is left of its size before this pass. Bytes
+            # appended during the pass count as growth, because the new snapshots cover few of them.
             self._left_bytes = max(0, min(self._log.wal_size[0], before_bytes - freed_bytes))
             log.info("%d snapshots taken, %d bytes of log removed", taken, freed_bytes)
             if refused is not None:
@@ -211,10 +213,11 @@ class SnapshotDriver:
             self._incoming[shard] = position
 
     async def settle(self, shard: ShardId, position: LogPosition) -> None:
-        """Remove a shard's other snapshots, once the log has recorded the received one.
+        """Remove all of a shard's snapshots except the received one, which is at `position`.
 
-        Snapshots at a higher position are removed too, because they belong to a discarded log. The
-        caller must switch to the received state before its next await. Raises StorageFailedError.
+        Call this once the log has recorded that snapshot. Even snapshots at a higher position are
+        removed, because they belong to a discarded log. The caller must switch to the received
+        state before its next await. Raises StorageFailedError.
         """
         async with self._lock:
             await remove_snapshots(self._disk, shard, but=position)

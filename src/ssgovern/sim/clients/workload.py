@@ -141,7 +141,7 @@ class Life:
         self.acknowledged: dict[ServiceKey, tuple[int, int]] = {}
         """For each service, the oldest state that includes this client's acknowledged writes.
 
-        The values have the same form as the result of `Claims.floor`.
+        Each value is `(losses, revision)`, as explained at `Claims.floor`.
         """
         self.subscriptions: list[tuple[Subscription | PrefixSubscription, SubscriptionJudge]] = []
         self.successes_in_calm = 0

@@ -283,7 +283,7 @@ def lease_taken_for_a_session(taps: Taps) -> None:
 
 
 def client_forgets_its_changes(taps: Taps) -> None:
-    """A client accepts a replica's list that predates its own registration."""
+    """After registering, a client accepts an older instance list from a lagging replica."""
     taps.replace(Acknowledged, "of", lambda _: lambda _self, _key: ORIGIN)
 
 

@@ -61,7 +61,10 @@ class Replacement:
         return state is not None and self._lost in state.retired
 
     def begin(self, watch: NodeWatch) -> NodeWatch | None:
-        """Return a replacement for a node about to be lost, or None if the loss would be unsafe."""
+        """Add a new node to replace the one that is about to be lost, and return the new node.
+
+        Return None instead if the loss would be unsafe.
+        """
         state, node = self._judge.newest(), watch.plan.number
         if self._lost or state is None or not _can_spare(state, node):
             return None

@@ -366,7 +366,7 @@ class Ledger:
                 yield branch.at(key, revision)
 
     def entries_at(self, shard: int, revision: int) -> Iterator[LedgerEntry]:
-        """Yield the entry at a revision, from the current log and from each log before a loss."""
+        """Yield each entry that has had this revision: the current one, then any lost ones."""
         for branch in (self.shards[shard], *reversed(self.branches[shard])):
             entry = branch.entry(revision)
             if entry is not None:

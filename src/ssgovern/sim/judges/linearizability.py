@@ -48,9 +48,10 @@ class TimedOperation(Generic[RequestT, AnswerT]):
 
 
 Model = Callable[[StateT, RequestT, AnswerT | None], StateT | None]
-"""A function that returns the state after a request, or None if the answer is impossible.
+"""The object's behaviour: given a state, a request and its answer, returns the next state.
 
-It must accept a request that has no answer.
+It returns None if that answer is impossible in that state. If the answer is None, meaning that the
+client received none, it must return a state.
 """
 
 
@@ -131,8 +132,8 @@ class _Search(Generic[StateT, RequestT, AnswerT]):
     def _candidates(self, placed: int) -> list[int]:
         """Return the operations that may come next without violating real-time order.
 
-        Unanswered operations are listed first, so that the search, which uses a stack, tries them
-        last. Most histories can be explained with few of them.
+        Unanswered operations should be tried last, because a valid order usually needs few of them.
+        They are listed first, because the search pushes this list onto a stack.
         """
         first_return = math.inf
         found: list[int] = []

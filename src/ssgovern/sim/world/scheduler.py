@@ -88,7 +88,7 @@ class Scheduler:
         self.push(when, function, args)
 
     def push(self, when: float, function: Callable[[*Ts], object], args: tuple[*Ts]) -> None:
-        """Like `at`, for hot paths: Python calls a function with fixed arguments much faster."""
+        """Like `at`, but takes the arguments as a tuple, which is much faster than `*args`."""
         assert when >= self.now, f"an event at {when} would turn time back from {self.now}"
         self._sequence = sequence = self._sequence + 1
         heapq.heappush(self._heap, (when, sequence, function, args))

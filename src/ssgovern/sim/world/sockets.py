@@ -1,8 +1,8 @@
-"""Descriptors: the sockets of one process, between its loop and the simulated kernel.
+"""The simulated sockets of one process, which connect its event loop to the simulated kernel.
 
-They look like non-blocking `socket.socket` objects to asyncio's transports. Readiness is level
-triggered, as with a selector: a watched descriptor is signalled once per batch for as long as it
-is ready. A descriptor decides nothing about TCP; that is `ssgovern.sim.world.tcp`.
+To asyncio's transports they look like non-blocking `socket.socket` objects. Readiness is level
+triggered, as with a selector: as long as a watched socket is ready, its callback runs once in each
+batch of callbacks. TCP itself is simulated in `ssgovern.sim.world.tcp`.
 """
 
 from __future__ import annotations

@@ -332,7 +332,7 @@ class Endpoint:
     # Sending
 
     def _start_clock(self) -> None:
-        """Restart the user timeout, unless data is already outstanding."""
+        """Restart the timeout for unacknowledged data, unless some data is already waiting."""
         if not self._send.is_outstanding:
             self._progress_at = self._world.now
 

@@ -1,7 +1,7 @@
 """The trace of a simulation: a digest of all events and, optionally, the events themselves.
 
-Two runs are identical if and only if their digests are equal, which proves that a seed reproduces a
-failure. The simulation never reads the trace.
+Two runs are identical if and only if their digests are equal. Comparing digests therefore shows
+that a seed reproduces a failure exactly. The simulation never reads the trace.
 
 Invariant: entries contain virtual times and sequence numbers, never memory addresses, hashes or
 names that differ between interpreter runs.

@@ -97,7 +97,8 @@ def _shard_of(key: ServiceKey) -> ShardId:
 def _check(attempt: pb.ConfigAttempt, members: Collection[pb.ConfigMember]) -> None:
     """Check the number of items in a release, its name, and the names of its items.
 
-    The limits matter because every version in a release carries all these names to its followers.
+    These must be limited because each version in a release is sent to its followers together with
+    all these names.
     """
     limit = limits.CONFIG_RELEASE_ITEMS_MAX
     if len(members) > limit:

@@ -30,6 +30,7 @@ def is_in(audience: Audience, identity: AudienceIdentity, item: str) -> bool:
         return False
     if any(identity.labels.get(name) != value for name, value in audience.labels.items()):
         return False
-    # Hash the item name too, or the same few programs would get every trial.
+    # Include the item's name in the hash. Otherwise the trials of all items would go to the same
+    # few programs.
     digest = hashlib.sha256(f"{item}\0{identity.key}".encode()).digest()
     return int.from_bytes(digest[:8], "big") % 100 < audience.percent

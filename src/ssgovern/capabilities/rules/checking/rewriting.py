@@ -109,8 +109,9 @@ def _edits(text: str, node: SourceNode, wanted: Any, is_json: bool = False) -> I
                 lines = list(_block({name: wanted[name]}, is_document=True))[1:]
                 yield _appended(text, key, "", lines, key.start.column)
             for edit in _edits(text, value, wanted[name], is_json or name == "json"):
-                # The new value must come right after ": ". If the old value is a block or is empty,
-                # it does not start there, so replace everything from the end of the key.
+                # The new value must follow its key and ": " directly. An old value that is a block
+                # or is empty starts elsewhere, so in that case replace all text from the end of the
+                # key.
                 is_apart = value.is_plain and not value.scalar
                 if is_apart and not _is_alike(value, wanted[name]):
                     yield _TextEdit(key.end.offset, edit.end, f": {edit.text}")
@@ -147,7 +148,7 @@ def _children(node: SourceNode) -> list[SourceNode]:
 def _end(text: str, node: SourceNode) -> int:
     """Return the offset just after a node's last character.
 
-    `node.end` cannot be used, because for a YAML block it lies further on.
+    This is not always `node.end`, which for a YAML block lies beyond the last character.
     """
     if node.is_plain and (children := _children(node)):
         return max(_end(text, each) for each in children)
@@ -185,7 +186,7 @@ def _removed(text: str, node: SourceNode, name: str) -> _TextEdit:
 
 
 def _comments(text: str) -> list[str]:
-    """Return the comments, by searching the text between the YAML tokens."""
+    """Return the comments of a YAML text. They are found in the gaps between its tokens."""
     found, at = [], 0
     for token in yaml.scan(text, yaml.SafeLoader):
         found += re.findall(r"#[^\r\n]*", text[at : token.start_mark.index])

@@ -183,9 +183,9 @@ async def apply(
                     comment=comment,
                     if_version=newest,
                     audience=audience,
-                    # If several documents of one service and kind change, skip checking them
-                    # against each other. `_plan` has checked the final state, and an intermediate
-                    # state might fail the check.
+                    # If several documents of one service and kind change, do not check them against
+                    # each other. They are published one by one, and a state in between might fail
+                    # the check. `_plan` has already checked the final state.
                     force=sum(each.name[:2] == name[:2] for each in changes) > 1,
                 )
             elif not dry_run:

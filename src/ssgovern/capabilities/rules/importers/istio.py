@@ -174,8 +174,9 @@ def _virtual_service(
     if "mesh" not in gateways:
         raise NotCarriedError("it is for a gateway, not for calls between services")
     routes = as_list(spec.take("http"))
-    # Find the routes that set a time-out or retries, which become call rules. Every earlier route
-    # needs a call rule too, or its requests could match the rule of a later route.
+    # Find the routes that set a time-out or retries. Each becomes a call rule. The routes before
+    # them need call rules too: otherwise their requests could match the rule that was made for a
+    # later route.
     tuned = [n for n, r in enumerate(routes) if ForeignFields(r).has("timeout", "retries")]
     services: dict[str, None] = {}
     for host in as_list(spec.take("hosts")):
@@ -195,8 +196,8 @@ def _virtual_service(
                     target = _target(fields, service, destination, conversion)
                     conversion.add(service, "route", head | target)
                 except NotCarriedError as error:
-                    # The destination cannot be converted, but the time-out and retries still are,
-                    # below. For example, the canary tool Flagger writes routes that lead to other
+                    # Leave out the destination, but go on to convert the route's time-out and
+                    # retries. For example, the canary tool Flagger writes routes that lead to other
                     # services, and the retries of those routes must be kept.
                     conversion.note(f"left out its route: {error}")
                     fields.ignore_all("route", "redirect", "delegate")
@@ -298,7 +299,7 @@ def _call(fields: ForeignFields, conversion: Conversion) -> Plain:
         if not (cause.isdigit() or cause in _RETRY_ON):
             conversion.note(f"not carried over: retryOn {cause}")
         causes += [cause] if cause.isdigit() else _RETRY_ON.get(cause, [])
-    # Istio counts the retries, and we count all attempts.
+    # Istio's `attempts` counts only the retries, while ours includes the first attempt.
     attempts = int(retries.number("attempts")) + 1
     if attempts > 1:
         conversion.note("only idempotent methods are retried: see retry.methods")

@@ -1,8 +1,11 @@
-"""A client's estimates of the counters of one small limit, from the primary's last answers.
+"""A client's estimates of a shared limit's counters, which are kept at the shard's primary.
 
-Pure, and not thread-safe. The estimates have three uses. While a counter is certainly used up, the
-client rejects calls without asking the primary. If the primary does not answer, the client decides
-alone. If the primary has lost a counter, the estimate restores it.
+The estimates serve a small limit, and are based on the primary's last answers. They have three
+uses. While a counter is certainly used up, the client rejects calls without asking the primary. If
+the primary does not answer, the client decides alone. If the primary has lost a counter, the
+estimate restores it.
+
+Pure, and not thread-safe.
 """
 
 from __future__ import annotations
@@ -124,8 +127,9 @@ class Estimates:
         """
         if self.alone != "last-share":
             return ADMITTED if self.alone == "open" else CLOSED
-        # Every client makes this decision alone, so require room for one call from each of them.
-        # Otherwise they would all see room for one last call, and all admit one at the same moment.
+        # All clients are deciding without the primary, so admit this call only if there is room for
+        # one call from every client. Otherwise they would all see room for one last call, and all
+        # admit one at the same moment.
         before = estimate.used_alone + min(1.0 / estimate.share, self.bucket.burst) - 1.0
         if not self.bucket.has_room(before):
             return self._rejection(before)

@@ -44,7 +44,8 @@ SLOW_DEFAULT_S = 1.0
 
 _METHOD_CHARS_MAX = 16
 _TEMPLATES_MAX = 4096
-# A segment with a digit is an id, unless it is a word with a short number such as `v2` or `oauth2`.
+# A segment of a URL path counts as an id if it has a digit, unless it is a word with a short
+# number, such as `v2` or `oauth2`.
 _without_ids = re.compile(r"/(?![A-Za-z]+[0-9]{1,2}(?:/|\Z))[^/0-9]*+[0-9][^/]*").sub
 _templates: dict[str, str] = {}
 known_template = _templates.get
@@ -191,14 +192,14 @@ def quantile_s(cells: dict[int, int], share: float) -> float:
 
 
 def template_of(path: str) -> str:
-    """Guess the route of a path for which none is declared: `/orders/17` is `/orders/{id}`."""
+    """Guess a path's route if none is declared. For example, `/orders/17` gives `/orders/{id}`."""
     template = _templates.get(path)
     if template is None:
         if len(_templates) >= _TEMPLATES_MAX:
             _templates.clear()
         path = path[: limits.ROUTE_CHARS_MAX]
-        # Most ids are a number in the last segment. Replace it by 0, so that such paths share a
-        # cache entry and skip the regular expression.
+        # In most paths, the id is a number in the last segment. Replace that number by 0, so that
+        # these paths share one cache entry and the regular expression need not run for each.
         parent, _, last = path.rpartition("/")
         shape = f"{parent}/0" if last.isdigit() else path
         template = _templates.get(shape) or _without_ids("/{id}", shape)

@@ -126,7 +126,7 @@ class RateLimiter:
             self._full_at[key] -= self._interval_s
 
     def configure(self, rule: LimitRule) -> None:
-        """Apply new settings. Each key keeps its used tokens, up to the new burst."""
+        """Apply new settings. Tokens that a key has used stay used, up to the new burst size."""
         assert rule.rate is not None, "only rules with a rate get a RateLimiter"
         self._rule = rule
         calls, per_s = rule.rate
@@ -265,8 +265,8 @@ class Bulkhead:
             return
         lags = policy.loop_lag_s is not None and self._loop_lag_s() > policy.loop_lag_s
         if lags or 2 * places.slow_calls >= places.calls:
-            # Lower the limit, starting from the peak concurrency if the calls never reached the
-            # limit. Otherwise the new limit might still be above the peak and have no effect.
+            # Lower the limit. If the calls never reached it, start from their peak concurrency
+            # instead, because a limit that is still above the peak would have no effect.
             places.limit = self._bounded(min(places.limit, places.peak) * ADAPTIVE_DECREASE)
         elif 2 * places.peak >= places.limit:
             places.limit = self._bounded(places.limit + max(1.0, places.limit * ADAPTIVE_INCREASE))

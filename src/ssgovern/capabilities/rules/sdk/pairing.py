@@ -98,7 +98,7 @@ class RulePairing:
             self._stop_waiting()
 
     def pass_list(self) -> None:
-        """Pass on the part of the instance list that is safe to use with the current rules."""
+        """Put the received instance list into effect, except for changes that await rules."""
         view = self._view
         if not view.loaded or view.instances is self._passed or self._feed.has_unapplied:
             return

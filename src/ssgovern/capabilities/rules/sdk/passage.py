@@ -65,7 +65,7 @@ class Passage:
     """The limits that the request has yet to pass."""
     _taken: list[tuple[LimitPlan, str]]
     _awaited: tuple[LimitPlan, str] | None
-    """The limit that issued the current ticket; None if no limit issued it."""
+    """The limit for which the request is waiting, with its key; None if it waits for no limit."""
 
     def resume(self) -> None:
         """Go on after the wait for `ticket`. Afterwards there may be another ticket."""

@@ -1,6 +1,7 @@
 """Reads the file of receivers, and sends messages over HTTP and SMTP.
 
-Invariant: a failure is reported as `retry` or `failed` only if the message cannot have arrived.
+Invariant: the results `retry` and `failed` mean that the message certainly has not arrived. If it
+may have arrived, the result of a failure is `unknown`.
 """
 
 from __future__ import annotations
@@ -72,8 +73,8 @@ class AlarmSender:
             return SendResult("retry", "no such receiver in telemetry.receivers_file")
         attempt = _send_mail if receiver.type == "email" else _post
         try:
-            # Wait longer than the socket's time-out, so that a failure to connect is reported as
-            # `retry`, not as `unknown`.
+            # Let the socket time out first. A failure to connect is then reported as `retry`,
+            # whereas the time-out here could only report `unknown`.
             async with asyncio.timeout(2.5 * self._timeout_s):
                 return await asyncio.get_running_loop().run_in_executor(
                     self._threads, attempt, receiver, events, self._wall_ms(), self._timeout_s

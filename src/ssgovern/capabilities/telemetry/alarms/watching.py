@@ -1,7 +1,8 @@
-"""Applies the alarm rules to one interval: finds their subjects and advances their alarms. Pure.
+"""Updates the state of all alarms from the telemetry of one interval. Pure.
 
-An alarm is identified by its rule's name, so it survives edits of the rule. A service's own rule
-replaces the rule for `*` that has the same name, even if the service's rule is turned off.
+An alarm is identified by its rule's name, so it survives edits of the rule. A rule for `*` applies
+to all services. If a service has its own rule with the same name, that rule is used instead, even
+if it is turned off.
 """
 
 from __future__ import annotations
@@ -187,7 +188,7 @@ def _announce(
 
 
 def watched_rules(ledger: AlarmLedger, rules: AlarmRules, now_ms: int) -> list[WatchedRule]:
-    """Describe each alarm rule in force, noting any receivers that it names but are not defined."""
+    """Describe each alarm rule in force. If a rule names an undefined receiver, point that out."""
     fine = Counter(rules.key_of(e.key) for e in ledger.alarms if e.progress.phase == "ok")
     found = []
     for key, rule in rules.in_force(now_ms):

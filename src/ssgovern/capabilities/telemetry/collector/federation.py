@@ -154,7 +154,10 @@ class Federation:
 
 
 def parse_question(body: bytes) -> tuple[TelemetryQuery[Any], Question]:
-    """Return a question and its query. Raises InvalidArgumentError, UnsupportedTypeError."""
+    """Parse the JSON message (a `Question`) that carries a query; return the query and the message.
+
+    Raises InvalidArgumentError, UnsupportedTypeError.
+    """
     try:
         question = Question.model_validate_json(body)
         if question.kind not in QUERIES:

@@ -35,7 +35,7 @@ def response_of(signal: Signal, stored: Stored) -> Message:
 
 
 def statuses_of(error: SsGovernError) -> tuple[int, int]:
-    """Return the HTTP status and the gRPC code. Senders retry 503 and UNAVAILABLE."""
+    """Return an error's HTTP status and gRPC code. After 503 or UNAVAILABLE, senders retry."""
     return _STATUSES.get(error.code, _RETRY)
 
 

@@ -1,6 +1,7 @@
-"""Stores requests in groups: first their spans and logs, then their counts and receipts.
+"""Writes incoming telemetry requests to the collector's stores, several requests at a time.
 
-A receipt identifies a request, so that a repetition of it is recognised.
+Their spans and logs are stored first, then their counts and receipts. A receipt identifies a
+request, so that the request is recognised if it is sent again.
 
 Invariants: a request succeeds only once its counts are durable; a repeated request changes nothing.
 Spans and logs that cannot be stored are counted as lost and do not fail the request, so that its

@@ -18,9 +18,9 @@ class BoundedInbox(Generic[T]):
     def __init__(self, items_max: int) -> None:
         self._items: deque[T] = deque()
         self._items_max = items_max
-        # `next(self._drops)` counts a dropped item; unlike `+=`, it is atomic. `take` can read the
-        # count only by calling `next` too, which adds one. It subtracts `_drawn` to correct for
-        # that.
+        # Dropped items are counted with `next(self._drops)`, which is atomic, unlike `+=`. The only
+        # way to read this counter is to call `next` too, which also adds one. So `take` keeps in
+        # `_drawn` the value that it left behind, and subtracts that the next time.
         self._drops = count()
         self._drawn = 0
 

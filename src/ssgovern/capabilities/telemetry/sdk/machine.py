@@ -24,7 +24,7 @@ UNREADABLE = (OSError, ValueError, LookupError, ZeroDivisionError)
 _SECTOR_BYTES = 512
 _MOUNTS_MAX = 8
 _NO_LIMIT_BYTES = 1 << 60
-"""A memory limit this high means "no limit", for which cgroups v1 writes a number near 2^63."""
+"""A memory limit this high means "no limit": cgroups v1 writes that as a number near 2^63."""
 _RESOURCES = ("cpu", "memory", "io")
 # Skip virtual devices: their traffic also passes through a real one, or stays on the machine.
 _VIRTUAL_DISKS = ("loop", "ram", "zram", "dm-", "md")
@@ -40,10 +40,11 @@ def psutil_or_none() -> Any:
 
 
 class MachineClaim:
-    """Chooses one process to report the machine's samples, until that process ends.
+    """Ensures that only one process at a time reports the machine's samples.
 
-    The claim is a name in Linux's abstract socket namespace, which needs no file and no rights.
-    Nothing listens there. On other systems every process reports, and the collector averages.
+    A process claims this job by binding a name in Linux's abstract socket namespace, which needs no
+    file and no rights. It never listens on that socket, and the claim ends with the process. On
+    other systems, every process reports and the collector averages their samples.
     """
 
     def __init__(self) -> None:
@@ -114,7 +115,8 @@ class MachineSampler:
     ) -> list[Measurement]:
         """Return the rate at which `total` has grown since the previous reading.
 
-        The rate is per second or, if `per` is given, per unit by which `per` has grown.
+        The rate is normally per second. If a second running total, `per`, is given, the rate is the
+        growth of `total` divided by the growth of `per`.
         """
         key, per = f"{name} {labels}", self._now_s if per is None else per
         self._totals[key] = total, per
@@ -224,7 +226,7 @@ class MachineSampler:
             limit, usage = "limit_in_bytes", "usage_in_bytes"
         size = self._text(f"{folder}/memory.{limit}").strip()
         if size != "max" and int(size) < _NO_LIMIT_BYTES:
-            # Report the working set, which excludes inactive cache. The kernel frees that cache
+            # Do not count inactive file cache as used memory, because the kernel frees that cache
             # before it kills a process for lack of memory.
             used_bytes = int(self._text(f"{folder}/memory.{usage}"))
             used_bytes -= self._table(f"{folder}/memory.stat")[cache]

@@ -22,9 +22,9 @@ from ssgovern.capabilities.telemetry.sdk.messages import CallKind, LoggedLine, M
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
 _CELLS_PER_REPORT = 20_000
-"""A report takes no more intervals once it has this many histogram cells.
+"""Once a report has this many histogram cells, no further intervals are added to it.
 
-The reason is that collectors limit the size of a report.
+This keeps the report within the size that collectors accept.
 """
 
 
@@ -85,7 +85,7 @@ class ReportOutbox:
 
     @property
     def is_filling(self) -> bool:
-        """Whether spans or logs should be sent before the interval ends."""
+        """Whether a queue of spans or logs is over half full, so a report should be sent early."""
         spans = max(len(self._sampled), len(self._notable))
         return (
             2 * spans > limits.REPORT_SPANS_MAX
