@@ -64,7 +64,10 @@ class TopicChange:
         self.removed: dict[str, None] = {}
         self.whole = whole
         self.offered_s = 0.0
-        """When the first merged change was queued for pushing, by the push driver's clock."""
+        """When this change was queued for pushing, by the push driver's clock.
+
+        Merging later changes into it does not alter this time.
+        """
 
     def note(self, revision: int, document_id: str, encoded: bytes | None) -> None:
         """Add a document's change, replacing any earlier one."""
@@ -138,8 +141,8 @@ class Topics(Generic[T]):
         """
         topic = self.topics.get(key)
         if known and topic is not None:
-            # Never answer "current" for an empty topic, because its history may be gone. It is sent
-            # as a snapshot instead.
+            # Never tell a subscriber that its copy of an empty topic is up to date. The topic's
+            # history may be gone, so send a snapshot instead.
             if topic.revision <= known and topic.documents:
                 return CatchUp("current", known, now, [], [])
             if known >= self.history_floor:

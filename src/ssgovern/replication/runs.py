@@ -1,10 +1,13 @@
 """Runs: the short form of appends and acknowledgements between copies that are in step (ADR 40).
 
-A replica is in step if it has been sent every entry that was sent to any replica. A batch of writes
-touches many shards with one to three entries each, so the cost per shard decides the throughput. A
-run is a plain tuple in memory and a fixed header on the wire, and needs no message or effect
-objects. Each run means the same as an `AppendEntries`, and each `Held` the same as an `Appended`;
-if the fast path cannot handle a run or a `Held`, it is converted to that general form.
+A replica is in step if it has been sent every entry that was sent to any replica.
+
+A batch of writes touches many shards with one to three entries each, so throughput depends on the
+cost per shard. A run keeps that cost low: it is a plain tuple in memory and a fixed header on the
+wire, and needs no message or effect objects. Its acknowledgement, `Held`, is just as small.
+
+A run means the same as the general message `AppendEntries`, and a `Held` the same as `Appended`.
+Whenever the fast path cannot handle one of them, it is converted to that general message.
 
     runs    u16 shard | u16 count | u32 epoch | u64 after | u64 committed
             count times: u32 length | body

@@ -206,8 +206,9 @@ class PushService:
     ) -> dict[ServiceKey, LogPosition]:
         """Return the entries of `known` that the subscriber may read.
 
-        Queues an empty snapshot for each of the other topics. Those snapshots repeat the position
-        that the subscriber sent, so they do not reveal whether the topic has changed since.
+        For each topic that it may not read, an empty snapshot is queued. That snapshot carries the
+        position that the subscriber itself sent, so it does not reveal whether the topic has
+        changed.
         """
         readable: dict[ServiceKey, LogPosition] = {}
         frames: list[bytes] = []
@@ -217,8 +218,8 @@ class PushService:
             else:
                 frames += _snapshot_frames(key, *position, ())
         if frames:
-            # Frames are sent from the end of the list, so prepend the new ones to let a partly sent
-            # message finish first.
+            # The list is in reverse order: its last frame is sent first. Put the new frames at the
+            # front, so that a partly sent message is finished before them.
             self._unsent_frames[subscriber] = frames[::-1] + self._unsent_frames.get(subscriber, [])
         return readable
 
@@ -245,7 +246,8 @@ class PushService:
                 return False
             frames = self._unsent_frames.get(subscriber)
             if frames:
-                # The frames of one message must not be interleaved with other pushes.
+                # Finish a partly sent message first, because no other push may come between its
+                # frames.
                 subscriber.send_push(frames.pop())
                 if not frames:
                     del self._unsent_frames[subscriber]

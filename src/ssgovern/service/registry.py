@@ -141,7 +141,7 @@ class RegistryService:
         self._hosts = Hosts()
         self._hosts.warn_of_stored(states)
         self._ending: dict[tuple[SessionId, ShardId], _Ending] = {}
-        """Session ends that are proposed but not yet applied, so the instances still exist."""
+        """The session ends that are proposed but not yet applied. Their instances still exist."""
         self._ending_instances: dict[ShardId, int] = {}
         """For each shard, how many instances are about to be removed or changed as sessions end.
 
@@ -427,9 +427,10 @@ class RegistryService:
         Otherwise it could register an instance after the end record, and that instance would never
         expire. If the client sends another hello, it gets a new session.
 
-        Shards that have moved are left to their new primary. In two cases the end is queued for
-        `retry_ends` instead: if the shard rejects writes now, or if the session has many instances
-        in the shard while too many instances of other such sessions are already being removed.
+        Shards that have moved are left to their new primary. In two cases the end is not proposed
+        now, but queued for `retry_ends`. One is that the shard rejects writes at present. The other
+        is that the session has many instances in the shard, and the node is already busy removing
+        too many instances of other large sessions.
         """
         self.sessions.end(session)
         count = 0
@@ -556,15 +557,15 @@ class RegistryService:
         return True
 
     def _weigh(self, session_id: SessionId, shard: ShardId) -> int:
-        """Return how many instances a session owns in a shard; 0 unless the session is large."""
+        """Return how many instances a session owns in a shard, but count a small number as 0."""
         count = len(self._states[shard].owned.get(session_id, ()))
         return count if count > limits.SMALL_END_INSTANCES_MAX else 0
 
     def _forget_stuck_ends(self) -> None:
-        """Remove unavailable and moved shards from `_ending_instances`.
+        """Stop counting the pending session ends of shards that are unavailable or have moved.
 
-        A session end in such a shard may wait hours for replicas. If it were still counted, it
-        would keep large sessions in other shards from ending.
+        Large sessions may end only while the total in `_ending_instances` is low. An end in such a
+        shard may wait hours for replicas, and would hold up the large sessions of all other shards.
         """
         for shard in list(self._ending_instances):
             try:

@@ -33,7 +33,10 @@ class Descriptors:
         """Connections refused for lack of descriptors."""
 
     def are_short(self, transport: asyncio.BaseTransport | None) -> bool:
-        """Whether few descriptors are left, judging by the descriptor number of this connection."""
+        """Whether the process is about to run out of file descriptors.
+
+        The OS hands out the lowest free number, so a high number on this connection shows that.
+        """
         sock = None if transport is None or not self.most else transport.get_extra_info("socket")
         if sock is None:
             return False

@@ -270,7 +270,7 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
         except ssl.SSLError as error:
             self._cause = TlsError(self._explain(error))
         if self._outgoing.pending:
-            # Respond to control messages such as key updates.
+            # Reading may have produced a TLS response, for example to a key update. Send it.
             self._flush()
         protocol = self._protocol
         if pieces and protocol is not None:
@@ -508,7 +508,7 @@ class TlsListener:
         self._handshakes_max = handshakes_max
         self._handshake_ms = handshake_ms
         self._handshaking: dict[TlsStream, str] = {}
-        """Handshakes in progress, each with the client address whose quota it uses."""
+        """The handshakes in progress, each with the client address that it is counted against."""
         self._shares: Shares[str] = Shares(handshakes_max)
         self._logged: dict[tuple[str, str], None] = {}
         self.handshakes = 0

@@ -63,8 +63,8 @@ class ServiceCopy(ServiceView):
     def read(self, encoded: Iterable[bytes], service_revision: int) -> Iterable[Instance]:
         """Note the service's revision from a push, and pair each encoded instance with its id."""
         self._pushed_revision = service_revision
-        # Decode each instance as a `Document`. That is faster, and both messages have their id in
-        # the same field.
+        # Only the id is needed, so decode each instance as a `Document`, which is faster. That
+        # works because `Instance` and `Document` keep their id in the same protobuf field.
         found = [ReceivedDocument(decode(model_pb2.Document, each).id, each) for each in encoded]
         return cast("Iterable[Instance]", found)
 

@@ -125,8 +125,8 @@ class Keeper:
         if await self._registrar.renew(name.key, self._lease(name)):
             return True
         found = await self._registrar.find(name.key, name.id) if revive_ms else None
-        # An instance with checks cannot be revived from `found`, because reads omit parts of the
-        # check definitions. Its client must register again.
+        # Reviving means registering `found` again. That is impossible if it has health checks,
+        # because reads omit parts of their definitions. Its client must then register it again.
         if found is None or found.checks or not found.unhealthy or self.document_of(found) is None:
             return False
         try:
@@ -142,7 +142,7 @@ class Keeper:
         return True
 
     async def renew_held(self, names: Sequence[LeaseName]) -> list[int | SsGovernError]:
-        """Renew leases on behalf of open connections; see `Registrar.renew_all`."""
+        """Renew the leases of clients that are still connected; see `Registrar.renew_all`."""
         return await self._registrar.renew_all([(each.key, self._lease(each)) for each in names])
 
     async def report_check(

@@ -56,7 +56,7 @@ def _find_instances(
 def page_of_namespaces(
     directory: Directory, request: native_pb2.NamespacesRequest, reach: Reach | None
 ) -> native_pb2.NamespacesResponse:
-    """Return a page of the namespaces that have services within a reach.
+    """Return a page of the namespaces that have services, counting only those in `reach`.
 
     Raises InvalidArgumentError.
     """
@@ -80,7 +80,7 @@ def _namespaces(
 def changes_of(
     registry: RegistryService, request: native_pb2.ChangesRequest, reach: Reach | None
 ) -> raw_pb2.RawChangesResponse:
-    """Return the changes within a reach.
+    """Return the changes that the request asks for, in the services that `reach` covers.
 
     Raises InvalidArgumentError, or ShardMovedError for shards that this node does not hold.
     """

@@ -16,7 +16,10 @@ from ssgovern.wire.handmade import varint
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 _TEXT_THEN_CONTENT = b"\x1a\x04text\x22"
-"""The bytes found in a request whose `type` is "text" and is followed by `content`."""
+"""A byte sequence that marks an encoded request as a possible plain text publish.
+
+It is the field `type` with the value "text", followed by the tag of the field `content`.
+"""
 
 PlainText = tuple[str, str, str, bytes]
 """An item's namespace, group and name, and its content."""

@@ -62,7 +62,10 @@ def worst_status(checks: Iterable[Json]) -> str:
 
 
 def _family(host: str) -> str:
-    """Return the suffix of Consul's tagged addresses for a host; empty for a host name."""
+    """Return `_ipv4` or `_ipv6` for an IP address, or an empty string for a host name.
+
+    Consul appends this suffix to the keys of `TaggedAddresses`.
+    """
     try:
         return f"_ipv{ipaddress.ip_address(host).version}"
     except ValueError:
@@ -288,4 +291,4 @@ def _sample() -> ConsulEntry:
 
 
 SAMPLE = _sample()
-"""A sample entry. `compile_filter` inspects its documents to learn which selectors exist."""
+"""A made-up entry, from which `compile_filter` learns the fields that a filter may refer to."""

@@ -30,7 +30,7 @@ from ssgovern.wire.pb import configuration_pb2 as pb
 class KeyCopy:
     """This node's copy of the current version of each key.
 
-    It is filled by a subscription, and subscriptions do not deliver long values.
+    Long values are missing from it, because the subscription that fills it does not deliver them.
     """
 
     def __init__(self, gateway: Gateway, clock: ChangeClock, topics: Pattern) -> None:
@@ -125,8 +125,9 @@ class KeyCopy:
     def _wake(self, name: tuple[str, bool]) -> None:
         waiters = list(self._waiters.get(name, ()))
         if len(waiters) > limits.CONSUL_WOKEN_AT_ONCE_MAX:
-            # Wake one query now and the rest after a delay. `EqualQueries` usually passes the first
-            # query's response on to the others, so they need not read at all.
+            # Many queries wait for the same change, so give one of them a head start. By the time
+            # the others wake, they can usually reuse its response (see `EqualQueries`) and need not
+            # read at all.
             delay_s = limits.CONSUL_HEAD_START_MS / 1000.0
             asyncio.get_running_loop().call_later(delay_s, _resume, waiters[1:])
             del waiters[1:]

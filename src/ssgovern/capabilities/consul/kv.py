@@ -1,7 +1,8 @@
-"""The routes of `kv`: rights, blocking queries and the JSON form of keys.
+"""Consul's key-value routes (`kv`): access checks, blocking queries and the JSON form of keys.
 
-Invariants: a caller sees only the keys it may read, and a secret value only with the right for it;
-the index of a single key is its `ModifyIndex`, which is the same on every node.
+Invariants: a caller sees only the keys that it may read, and sees a secret value only if it may
+read secrets. The index returned for a single key is its `ModifyIndex`, which is the same on every
+node.
 """
 
 from __future__ import annotations

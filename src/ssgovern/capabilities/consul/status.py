@@ -1,4 +1,4 @@
-"""The routes that describe the cluster and the caller's virtual agent."""
+"""Consul's routes that describe the cluster and the agent, which this node imitates."""
 
 from __future__ import annotations
 

@@ -59,7 +59,10 @@ class ListedInstance:
         return self._extras
 
     def has_vip(self, field: str, vip: str) -> bool:
-        """Whether the comma-separated `field` (`vipAddress` or `secureVipAddress`) has `vip`."""
+        """Whether the instance has the virtual address `vip`.
+
+        `field` names the comma-separated list to search: `vipAddress` or `secureVipAddress`.
+        """
         vips = self.service if self.extras is None else self.extras.texts.get(field, "")
         return vip.upper() in vips.upper().split(",")
 
@@ -100,7 +103,7 @@ class Applications:
     # --- changes ---------------------------------------------------------------------------
 
     def put(self, service: str, instance: model_pb2.Instance, now_ms: int | None) -> None:
-        """Add or replace an instance. If `now_ms` is None, deltas omit the change."""
+        """Add or replace an instance. With `now_ms=None`, it is not listed as a recent change."""
         old = self.find(service, instance.id)
         is_new = old is None or old.instance.registered_at_ms != instance.registered_at_ms
         listed = ListedInstance(service, instance, ADDED if is_new else MODIFIED)

@@ -1,7 +1,7 @@
 """Eureka's REST routes.
 
-Invariant: a renewal answers 404 whenever the client's registration should replace ours, because
-that is the only way to make a Eureka client register again.
+Invariant: whenever we need a client to send its registration again, we answer its renewal with 404.
+That is the only way to make a Eureka client register again.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ from ssgovern.wire.pb import model_pb2, native_pb2
 _BASES = ("/eureka", "/eureka/v2", "/eureka/ns/{namespace}", "/eureka/ns/{namespace}/v2")
 _GZIP_BYTES_MIN = 2048
 _GZIP_LEVEL = 1
-"""The lists are so repetitive that the fastest level is enough."""
+"""The lowest compression level, which is enough because instance lists are very repetitive."""
 _FULL_VERSION, _VIP_VERSION = 1, -1
 """The fixed values of the response field `versions__delta`, as Eureka sends them.
 
@@ -177,8 +177,8 @@ class EurekaRoutes:
         else:
             change.metadata_set[document.OVERRIDE_KEY] = value
         if value == document.UP and listed.instance.status == model_pb2.STATUS_STOPPING:
-            # While the override was in force, the client adopted it as its own status. So reset the
-            # instance's own status too.
+            # A Eureka client adopts an override as its own status, so this instance now reports
+            # itself as stopping. Reset that status too.
             change.status = model_pb2.STATUS_UP
         return await self._change(call, listed, change)
 
@@ -249,8 +249,9 @@ class EurekaRoutes:
     async def _delta(self, call: _Call) -> Response:
         view, reach = await self._readable(call)
         now_ms = self._context.backend.runtime.wall_ms()
-        # Round the time down to a whole second. All nodes then return the same version, unless
-        # something has changed within this second.
+        # The delta's version is the current time, rounded down to a whole second so that all nodes
+        # return the same one. If something has changed within this second, the time of that change
+        # is used instead.
         version = max(view.followed.changed_at, now_ms - now_ms % 1000)
         return _listing(call, view, reach, version, lambda: view.applications.recent(now_ms))
 

@@ -47,9 +47,9 @@ def is_installed() -> bool:
 def is_wanted(config: ServerConfig) -> bool:
     """Whether a node should run a collector.
 
-    With `start = "auto"`, a node runs one only if it has no seeds, the addresses of other nodes to
-    contact. If a machine runs several node `processes`, only the first of them can be without
-    seeds.
+    With `start = "auto"`, a node runs one only if it has no seeds (addresses of other nodes to
+    contact). A machine with several node `processes` thus runs at most one collector, because all
+    its nodes except the first have seeds.
     """
     start: str = config.section("telemetry").start
     return start == "always" or (start == "auto" and not config.seeds)

@@ -1,4 +1,4 @@
-"""Provides the cluster secret when the nodes of `server --processes` have no other peers."""
+"""Provides the cluster secret if the cluster consists only of one `server --processes`."""
 
 from __future__ import annotations
 

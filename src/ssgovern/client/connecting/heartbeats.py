@@ -43,8 +43,9 @@ class Beat(Enum):
 class HeartbeatSchedule:
     """The heartbeats of one connection.
 
-    Silence is counted in beats, not seconds: if this process stalled, the responses are still in
-    the socket buffer, and one more beat gives time to read them.
+    The node's silence is counted in unanswered heartbeats, not in seconds, because this process may
+    itself have stalled. The responses are then waiting in the socket buffer, and there is time to
+    read them before the next heartbeat.
     """
 
     __slots__ = (
@@ -83,7 +84,7 @@ class HeartbeatSchedule:
         `probe` sets it to minus infinity, which makes the request due at once.
         """
         self.silent = 0
-        """Consecutive requests during which the node sent nothing."""
+        """How many requests in a row have timed out without any message from the node."""
 
     def __repr__(self) -> str:
         return f"<HeartbeatSchedule quiet_until={self._quiet_until_s} silent={self.silent}>"

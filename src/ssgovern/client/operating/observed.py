@@ -49,7 +49,8 @@ class FieldChange:
 class ClusterFact:
     """A controller decision in structured form, for programs and for translation.
 
-    `kind` is a name of `ClusterFactKind` in the protocol, in lower case and without `FACT_`.
+    `kind` comes from the protocol's enum `ClusterFactKind`. It is the name of the value, in lower
+    case and without the prefix `FACT_`.
     """
 
     kind: str = "other"
@@ -317,7 +318,7 @@ def in_order(events: Iterable[Event]) -> list[Event]:
 
 
 def merged_sessions(answers: Sequence[native_pb2.SessionsResponse], limit: int) -> SessionPage:
-    """Merge the session pages of several nodes that start at the same id.
+    """Merge the pages of sessions that several nodes returned for the same starting id.
 
     The entries of one session on several nodes are combined into one.
     """

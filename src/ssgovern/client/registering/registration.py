@@ -293,7 +293,8 @@ class Pending:
         self.error: SsGovernError | None = None
         """The reason for a permanent failure."""
         self.may_exist = False
-        """Whether the instance may be registered, because a request was sent and not rejected."""
+        """Whether a node might have registered the instance: a request was sent and not rejected.
+        """
         self._ended = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
 

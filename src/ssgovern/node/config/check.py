@@ -85,8 +85,8 @@ def _tls(effective: Mapping[str, SourcedValue]) -> Iterator[ConfigFault]:
         yield fault_of("tls.cert", cert, "tls.key has to name the certificate's key")
     if key.value and not cert.value:
         yield fault_of("tls.key", key, "tls.cert has to name the certificate it belongs to")
-    # Allow SS_GOVERN_TLS_CA without a certificate. The CLI reads that variable too, so it may not
-    # be meant for the node.
+    # A CA without a certificate is a fault, unless the CA comes from SS_GOVERN_TLS_CA. The CLI
+    # reads that variable too, so it may not be meant for the node.
     if ca.value and not cert.value and not ca.source.startswith("environment"):
         yield fault_of("tls.ca", ca, "without tls.cert and tls.key there is no TLS at all")
     if auth.value != "none" and not (cert.value and ca.value):

@@ -13,7 +13,7 @@ from ssgovern.model.hosts import Address, is_any, is_loopback
 __all__ = ["Address", "is_any", "is_loopback"]
 
 CANDIDATE_COUNTS = (1, 3, 5)
-"""The allowed numbers of voters. They are odd, because 4 tolerate no more failures than 3."""
+"""The allowed numbers of voters. All are odd: 4 voters tolerate no more failures than 3."""
 
 
 class CandidateAddress(NamedTuple):

@@ -136,9 +136,11 @@ async def shed_subscribers(
 ) -> None:
     """Disconnect subscribers when this node is partitioned, slow or rejected by the cluster.
 
-    The node's data is then stale or absent. If a client finds no other node, it may reconnect to
-    this one. This node then serves the client, unless the cluster has rejected this node. `shed`
-    closes the connections and returns their number. Runs until cancelled.
+    The node's data is then stale or absent, so clients should move to another node. A client that
+    finds none may reconnect here. It is then served after all, unless the cluster has rejected this
+    node.
+
+    `shed` closes the connections and returns their number. Runs until cancelled.
     """
     loop = asyncio.get_running_loop()
     is_shed = False

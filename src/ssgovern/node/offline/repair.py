@@ -258,7 +258,7 @@ async def copy_file(source: Disk, target: Disk, name: str, to: str) -> None:
 
 
 async def forget_votes(open_disk: OpenDisk, data_dir: str, runtime: Runtime) -> Repaired:
-    """Make a candidate an ordinary node: its metadata log is set aside, its data stays.
+    """Turn a candidate into an ordinary node: set its metadata log aside, and keep its shards.
 
     Use this for a candidate that was left out of a forced recovery. Raises ConfigError if the node
     is not a candidate.

@@ -119,8 +119,9 @@ class ShardHost:
         self.receiving = True
         """Whether peers' messages are accepted. False at shutdown, so that the log can drain."""
         self._rows_revisited = False
-        """Whether the roles of all shards have been rechecked since the metadata first listed this
-        node's current session.
+        """Whether every shard's role has been checked again for the current node session.
+
+        That check is made once, as soon as the metadata lists the session.
         """
         self.promotions = 0
 
@@ -392,8 +393,9 @@ class ShardHost:
         mine = self.shards.metadata_is_current
         self._applier.maybe_settle(hosted)
         if self._node not in row.holders:
-            # Stale metadata may predate the move of the shard to this node. So delete a replica's
-            # data only if the metadata is current, which means that it lists this node's session.
+            # The shard map says that this node does not hold the shard. But the map may be stale,
+            # and older than the shard's move to this node. So delete a replica's data only if the
+            # metadata is current, which means that it lists this node's session.
             if mine or hosted.primary is not None:
                 self._leave(hosted)
         elif hosted.primary is not None:

@@ -74,8 +74,9 @@ class ShardPlacement:
         )
 
     def holds(self, shard: ShardId) -> bool:
-        # A copy that has been in sync at some time since this process started is recent enough to
-        # read, even if it lags now. Any other copy may be arbitrarily old.
+        # This node counts as holding the shard only if its copy is recent enough to read. That is
+        # so if the copy has been in sync at some time since this process started, even if it lags
+        # now. Any other copy may be arbitrarily old.
         return self._shards.hosted[shard].settled
 
     def _not_here(self, shard: ShardId) -> SsGovernError:

@@ -186,8 +186,8 @@ class NodeTls:
         now_ms = self._wall_ms()
         facts = self.material.facts
         left_ms = facts.not_after.timestamp() * 1000.0 - now_ms
-        # Short-lived certificates are renewed with a third or half of their lifetime left, so warn
-        # only in the last quarter of the lifetime.
+        # Warn only in the last quarter of the certificate's lifetime. Short-lived certificates are
+        # routinely renewed when a third or half of it is left, and should cause no warning.
         life = facts.not_after - facts.not_before
         warn_ms = min(limits.TLS_EXPIRY_WARN_DAYS * 86_400.0, life.total_seconds() / 4) * 1000.0
         if left_ms > warn_ms:

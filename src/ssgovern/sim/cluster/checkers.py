@@ -309,8 +309,8 @@ class ClusterChecker(Claims):
 
     def on_raft_persisted(self, watch: NodeWatch, term: int) -> None:
         if watch.wrong_disk:
-            # The node runs on an empty disk, so its term may decrease. That is harmless, because
-            # its peers must reject it.
+            # The node was started on an empty disk, so its term may decrease. That is harmless,
+            # because the other nodes must refuse to work with this node.
             return
         if term < watch.term:
             self.fail(f"C1: {watch.process.name} went back to term {term}: {watch!r}")

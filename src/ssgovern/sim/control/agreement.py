@@ -101,7 +101,7 @@ class Agreement:
             self._elect()
         for log in list(self.logs.values()):
             if log.process.paused:
-                # A paused process's timeout does not advance.
+                # Time spent paused does not count as time without contact with a leader.
                 log.alone_since += _TICK_S
             elif log.process.alive:
                 self._inform(log)

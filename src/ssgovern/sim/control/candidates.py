@@ -1,8 +1,8 @@
 """Runs real Raft drivers on simulated disks, clocks and TCP.
 
-The links are a minimal stand-in, so only Raft, its driver and its storage are under test. During
-faults only safety is checked. After healing, a leader must emerge and all nodes must converge
-within a time limit.
+The connections between nodes are a minimal substitute for the real ones, so only Raft, its driver
+and its storage are under test. While faults are injected, only safety is checked. After they end, a
+leader must emerge and all nodes must converge within a time limit.
 
 `python -m ssgovern.sim.control.candidates --walks N --seed S [--mutant NAME]`
 """

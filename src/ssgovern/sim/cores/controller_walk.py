@@ -217,7 +217,7 @@ class ControllerWalk:
     # --- steps -----------------------------------------------------------------------------
 
     def take_over(self) -> None:
-        """Fail over to a new controller, which replays the log and starts without soft state."""
+        """Fail over to a new controller, which knows only what it can replay from the log."""
         self.check_standby()
         if self.rng.random() < 0.5:
             state, _ = decode_snapshot(encode_snapshot(self.standby, len(self.log)))

@@ -45,8 +45,7 @@ class RegisterReply:
 class Resign:
     """A node's request for a new epoch after it has stepped down as primary.
 
-    The node repeats the request for as long as the shard map lists the node as the primary of the
-    old epoch.
+    The node repeats the request until the shard map no longer lists it as the old epoch's primary.
     """
 
     shard: ShardId
@@ -87,9 +86,9 @@ Parcel: TypeAlias = (
 class ModelController:
     """Decides the placement of one shard. `choose` picks the node to promote.
 
-    `eligible` (KIP-966) lists the nodes whose removal left the in-sync set smaller than the
-    minimum. Nothing commits while the set is that small, so these nodes still have all committed
-    entries. They may be promoted if no in-sync node is available.
+    If removing a node leaves the in-sync set smaller than the minimum, the node is added to
+    `eligible` (KIP-966). Nothing commits while the set is that small, so such a node still has all
+    committed entries. It may be promoted if no in-sync node is available.
     """
 
     def __init__(

@@ -162,7 +162,7 @@ class OwnWrite:
 
 @dataclass(slots=True)
 class SendHeld:
-    """A replica's acknowledgement of a run, queued behind the run's write."""
+    """A replica's acknowledgement of a run, which waits until the run is on disk."""
 
     target: NodeId
     parcel: HeldParcel

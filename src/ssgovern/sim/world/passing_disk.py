@@ -61,7 +61,10 @@ class AckBeforeSyncDisk(PassingDisk):
 
 
 class RetrySyncDisk(PassingDisk):
-    """A planted bug: retries a failed sync and trusts the result, as in PostgreSQL's fsyncgate."""
+    """A planted bug: retries a failed sync, and believes that a success has saved the data.
+
+    PostgreSQL once lost data this way ("fsyncgate").
+    """
 
     async def append(self, name: str, chunks: Sequence[bytes], *, sync: bool) -> None:
         await self._disk.append(name, chunks, sync=False)

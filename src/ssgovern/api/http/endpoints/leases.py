@@ -92,8 +92,8 @@ async def renew(context: ApiContext, request: ApiRequest) -> Answer:
 async def _why_unknown(context: ApiContext, key: ServiceKey, instance_id: str) -> SsGovernError:
     """Return the error for a lease that the cluster does not know.
 
-    If the lease's instance now has another owner, the error says so and includes the instance's
-    address. The previous owner should register again only if it serves that same address.
+    If another owner has since registered the same instance id, the error says so and includes that
+    instance's address. The caller should then register again only if that address is its own.
     """
     there = await Registrar(context.backend.gateway).find(key, instance_id)
     if there is None or has_lost_owner(there):

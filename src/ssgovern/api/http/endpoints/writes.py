@@ -96,8 +96,8 @@ async def _register(
         return Answer(registered, str(revision), status=201)
     instance.lease_ms = body.ttl_ms if body.ephemeral else 0
     if not result.instance_revision:
-        # A registration changes neither operator overrides nor check results, so leave both out of
-        # the difference that is audited.
+        # The audit log records how the new instance differs from the old one. A registration
+        # changes neither operator overrides nor check results, so leave both out of the comparison.
         before = undecided(result.before)
         if before.failing:
             before.unhealthy = False

@@ -52,7 +52,7 @@ log = logging.getLogger("ssgovern.http")
 
 Headers: TypeAlias = "dict[str, str]"
 Page: TypeAlias = "Callable[[Headers], Awaitable[tuple[int, Headers, bytes]]]"
-"""The handler of a read-only route outside the open API."""
+"""The handler of a read-only route that is not an API operation, such as `/metrics`."""
 
 _ON_EVERY_ANSWER = {
     "x-content-type-options": "nosniff",
@@ -217,7 +217,8 @@ class HttpApp:
         try:
             await self._operate(target, found.names, headers, scope, receive, send)
         except SsGovernError as error:
-            # Only errors before the first event arrive here; later ones are sent in the stream.
+            # This handles only errors that occur before the event stream has begun. Later errors
+            # are sent as part of the stream.
             if STATUSES[error.code] < 500:
                 raise
             await _send(send, 200, _EVENTS, not_now(error))

@@ -1,7 +1,8 @@
 """Converts a configuration file from any common encoding to UTF-8 with LF line endings. Pure.
 
 An encoding is guessed only if the bytes are typical of that encoding and of no other common one.
-Callers show the result's `form`, so that no conversion is silent.
+The result names the original encoding in `form`. Callers show that to the user, so that no
+conversion goes unnoticed.
 """
 
 from __future__ import annotations
@@ -39,8 +40,9 @@ class SavedFile(NamedTuple):
 def read_saved(raw: bytes, encoding: str = "") -> SavedFile:
     """Decode a file. Raises InvalidArgumentError if its encoding is unclear.
 
-    `encoding` applies only to files that neither start with a byte order mark nor are UTF-8, so
-    one value serves a directory of mixed files.
+    `encoding` is only a fallback: it is ignored if the file starts with a byte order mark or is
+    UTF-8. The same value can therefore be passed for every file of a directory with mixed
+    encodings.
     """
     mark, marked = marked_encoding(raw)
     codec = marked or _unmarked_encoding(raw, encoding)
@@ -53,8 +55,8 @@ def read_saved(raw: bytes, encoding: str = "") -> SavedFile:
         ) from None
     form = [] if codec == "utf-8" and not mark else [f"{name} with BOM" if mark else name]
     if codec != "utf-8":
-        # Change the encoding in an XML declaration to UTF-8, because the text is stored as UTF-8.
-        # Programs write the stored bytes to files unchanged, so the old name would be wrong there.
+        # The text is stored as UTF-8, so make its XML declaration say so. Programs write the stored
+        # bytes to files unchanged, and those files would otherwise declare the wrong encoding.
         text = re.sub(_XML_ENCODING, r"\1UTF-8", text)
     if "\r" in text:
         form.append("CRLF" if "\r\n" in text else "CR")

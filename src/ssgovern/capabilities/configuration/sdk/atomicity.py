@@ -57,7 +57,10 @@ def missing_members(
     candidates: Mapping[str, ItemState],
     is_followed: Callable[[str], bool],
 ) -> Iterator[ConfigMember]:
-    """Yield the followed items of `state`'s release whose versions have not arrived yet."""
+    """Yield the items that must still arrive before the program may use the version in `state`.
+
+    They are the members of that version's release that the program follows and does not have yet.
+    """
     release = None if state.version is None else state.version.release
     if release is None:
         return

@@ -1,7 +1,8 @@
 """The live values of all items whose names start with a prefix.
 
-Invariants: `values` is replaced, never mutated; an item that does not match the model keeps its
-last valid value and is reported in `faults`.
+Invariants: `values` is replaced, never mutated. If an item's new content does not fit the class
+that the program parses it into (`model`), the item keeps its last valid value and is reported in
+`faults`.
 """
 
 from __future__ import annotations

@@ -72,7 +72,7 @@ def check_fits(name: str, text: str, type_: str, schema_name: str, schema_text: 
 
 
 def _validator_class(name: str, schema: Any) -> Any:
-    """Return the validator of the draft that a schema names, by default the newest."""
+    """Return the validator for the JSON Schema version in `$schema`, by default the newest."""
     if not isinstance(schema, dict) or "$schema" not in schema:
         return Draft202012Validator
     draft = schema["$schema"]

@@ -79,9 +79,9 @@ class GrpcCall:
         self.id = id_
         self.path = path
         self.credit = 0
-        """The call's send window, relative to the initial window size.
+        """How many bytes this call may still send, minus the initial window size.
 
-        It is relative because a SETTINGS frame may change the initial size.
+        The initial size is left out because the client may change it with a SETTINGS frame.
         """
         self.input = bytearray()
         self.unreturned = 0
@@ -160,7 +160,8 @@ class Http2Server:
             self._on_frame(first & 0xFF, flags, stream & _WINDOW_MAX, payload, inputs)
             at = end
         self._input = pending[at:]
-        # Drain once per read, not per frame, so that a flood of tiny window updates stays cheap.
+        # Send the output that waited for flow control. Do this once per read, not after each frame,
+        # so that a flood of tiny window updates stays cheap.
         for call in list(self._blocked):
             self._drain(call)
         return inputs

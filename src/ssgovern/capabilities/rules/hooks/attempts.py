@@ -194,7 +194,7 @@ def _by_host(services: Mapping[str, str] | None) -> dict[str, str]:
 def _pause_after(
     error: Exception, exchange: Exchange[Response], call: GovernedCall
 ) -> float | None:
-    """Report a failed attempt. Return the pause before the next, or None if there is none."""
+    """Report a failed attempt. Return the pause before a retry, or None for no retry."""
     kind = exchange.failure(error)
     pause_s = None if kind is None else call.failed(kind)
     return None if exchange.is_out_of_time else pause_s

@@ -82,8 +82,8 @@ def _patterns(condition: ForeignFields) -> str | list[str]:
         if value == ".+":
             return "~.+"
         # In Polaris an expression may match anywhere in the value, whereas ours must match the
-        # whole value, so add `.*` at both ends. First drop a final `+`. It does not change which
-        # values match, and `+.*` would make the expression too slow.
+        # whole value. So add `.*` at both ends. Before that, drop a final `+`: with `.*` after it,
+        # it would not change which values match, but would make matching too slow.
         value = value if "|" in value else re.sub(r"(?<=[\w\].])\+$", "", value)
         start = "" if value[0] == "^" and "|" not in value else ".*"
         end = "" if re.search(r"(?<!\\)(\$|\.\*)$", value) and "|" not in value else ".*"

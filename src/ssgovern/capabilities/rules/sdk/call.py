@@ -549,8 +549,8 @@ class GovernedCall(Passage):
                 if limit.bulkhead is not None:
                     limit.bulkhead.release(counter, now_s, now_s - self._admitted_s)
             facts = self._facts
-            # This repeats the code of `_series` to save a Python function call, which costs a
-            # microsecond right after a network wait.
+            # The code of `_series` is repeated here for speed. Right after a network wait, calling
+            # a Python function would cost a microsecond.
             key = (
                 facts.caller,
                 self._target.name,

@@ -38,9 +38,10 @@ class RegistryLink:
         self._opening: asyncio.Task[None] | None = None
         self._is_inherited = self._is_left = False
         self.unanswered: tuple[asyncio.Event, float] | None = None
-        """Describes the last lookup that timed out, if any.
+        """The last lookup of a service that timed out, if any, as a pair.
 
-        The event is set if the answer arrives late. The number is the time when the lookup gave up.
+        The first element is an event that is set if the answer still arrives. The second is the
+        time at which the lookup gave up.
         """
 
     def note_fork(self) -> None:

@@ -70,7 +70,7 @@ class GovernorState:
 
 
 def loads_of(guards: Iterable[ServiceGuard]) -> dict[str, float]:
-    """Return each service's load, which is the highest utilization among its limits.
+    """Return each service's load: the highest utilization among its limits on concurrent calls.
 
     The caller must hold the lock.
     """

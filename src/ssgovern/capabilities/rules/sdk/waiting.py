@@ -22,7 +22,7 @@ async def wait(passage: Passage) -> None:
 
 
 def wait_blocking(passage: Passage) -> None:
-    """Block until the request may go on or has a refusal."""
+    """Like `wait`, but block the calling thread until the request is admitted or refused."""
     while (ticket := passage.ticket) is not None:
         settled = threading.Event()
         ticket.wake = settled.set
@@ -43,8 +43,8 @@ async def _settled(ticket: Ticket) -> None:
 
     ticket.wake = wake
     if ticket.is_settled:
-        # Yield once even though the ticket is settled, because `Admission._yield_once` needs the
-        # loop to run other tasks.
+        # There is nothing to wait for, but let other tasks run once anyway. `Admission._yield_once`
+        # issues an already settled ticket for that very purpose.
         await asyncio.sleep(0)
         return
     timer = loop.call_later(ticket.wait_s, settled.set)

@@ -190,10 +190,10 @@ class AlarmEvaluator:
             return
         rules = await self._cluster.rules()
         if is_far or not self._is_contiguous:
-            # Evaluate only the latest interval, in two cases. One is that the ledger's time is far
-            # from the clock. The other is that this collector has just taken over. Earlier
-            # intervals may then be incomplete, because part of their data was on the previous
-            # evaluator, which has died.
+            # Skip to the latest interval, instead of catching up on earlier ones. This happens if
+            # the ledger's time is far from the clock, or if this collector has just become the
+            # evaluator. In the second case the earlier intervals may be incomplete, because some of
+            # their data was stored by the previous evaluator, which has died.
             since_ms = until_ms - _STEP_MS
         starts_ms = range(since_ms, until_ms, _STEP_MS)
         found = await self._cluster.measure(rules, starts_ms)

@@ -65,8 +65,8 @@ def _raise_oom_score() -> None:
 
 def _stop_with_node() -> None:
     os.read(sys.stdin.fileno(), 1)
-    # Kill the process if stopping takes too long. That is safe, because acknowledged requests are
-    # already on disk.
+    # Set an alarm signal that kills this process if it takes too long to stop. That is safe,
+    # because acknowledged requests are already on disk.
     signal.alarm(_STOP_S)
     os.kill(os.getpid(), signal.SIGTERM)
 
@@ -94,8 +94,9 @@ async def _run(config: ServerConfig, instructions: dict[str, Any]) -> None:
         config.tls,
         config.listen.insecure,
         config.node.id,
-        # A single node detects by itself that its child collector is down, so the collector needs a
-        # persistent registration only in a cluster.
+        # In a cluster, the collector's registration is persistent, so that other nodes can tell
+        # that the collector is down. A single node knows that anyway, because the collector is its
+        # child.
         ephemeral=not instructions["is_clustered"],
     )
     task = asyncio.current_task()

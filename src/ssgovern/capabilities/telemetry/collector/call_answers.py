@@ -93,11 +93,12 @@ def _named_elsewhere(
 ) -> dict[Pair, list[CallTally]]:
     """Find the calls that appear twice: once from an unknown caller, and once from a named one.
 
-    Both sides may measure a call. The caller's data names both ends, but the callee's data may lack
-    the caller. That is always so for the callee's spans. It is also so for the callee's SDK if the
-    caller uses only OpenTelemetry, and therefore does not send its name.
+    Both sides may measure a call. The caller's data names both services, but the callee's data may
+    not name the caller. The callee's spans never do. Nor can the callee's SDK, if the caller uses
+    only OpenTelemetry and so does not send its name.
 
-    Returns the named caller's tallies, keyed by the edge from the unknown caller.
+    The result maps an edge from an unknown caller to the tallies that count some of the same calls
+    under a caller's name.
     """
     named: dict[Pair, list[CallTally]] = {}
     for pair, tallies in pairs.items():

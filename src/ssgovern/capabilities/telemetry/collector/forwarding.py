@@ -239,7 +239,8 @@ class OtlpForwarder:
 
 def _rejected(signal: Signal, body: bytes) -> int:
     kind, field = RESPONSES[signal]
-    # Some receivers answer with JSON or text, from which no count of rejected items is read.
+    # Some receivers answer with JSON or text instead of protobuf. Assume that they rejected
+    # nothing.
     with suppress(DecodeError):
         return int(getattr(kind.FromString(body).partial_success, field))
     return 0

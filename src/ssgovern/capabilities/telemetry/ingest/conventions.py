@@ -78,7 +78,10 @@ class SpanCall(NamedTuple):
 
 
 def call_of(naming: bytes) -> SpanCall:
-    """Describe a call, given an encoded span that has only the attributes that name it."""
+    """Return the call that a span describes.
+
+    `naming` is the encoded span, reduced to the attributes that identify the call.
+    """
     return _cached_call_of(naming) if len(naming) <= _CACHED_BYTES_MAX else _call_of(naming)
 
 

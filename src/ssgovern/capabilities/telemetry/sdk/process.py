@@ -27,7 +27,10 @@ class ProcessSampler:
 
     def __init__(self) -> None:
         self._loops: dict[asyncio.AbstractEventLoop, float | None] = {}
-        """The application's loops, each with the time its pending probe was sent, or None."""
+        """The application's event loops, whose lag is measured by scheduling a callback on each.
+
+        A loop maps to the time at which its callback was scheduled, or to None if none is pending.
+        """
         self._lag_s: float | None = None
         self._since_s = self._cpu_s = self._pause_began_s = 0.0
         self._pauses_s = self._pause_s_max = 0.0

@@ -24,7 +24,7 @@ def own_service(name: CallName) -> str:
 
 
 class NameNumbers:
-    """The numbers assigned to names since `since_s`.
+    """Assigns a number to each name of a call or a sample; covers the time since `since_s`.
 
     New assignments collect in `new_calls` and `new_samples`. The caller must store the contents of
     these lists and then clear them.

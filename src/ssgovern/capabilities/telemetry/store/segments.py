@@ -55,7 +55,7 @@ create table if not exists logs (
 _EMITTER = 5
 """The column of the emitter's id, in spans and in logs."""
 _FILES = 48
-"""The number of files into which the retention time and the size limit are divided.
+"""How many files the store aims for. Each covers this fraction of the allowed time or size.
 
 Files should be small, because a search scans the whole newest file.
 """
@@ -75,7 +75,7 @@ class RecordFile:
     traces: TraceFilter | None = None
     """The filter that locates traces in this file; without it, searches scan the whole file.
 
-    The first maintenance run after the file is finished sets it.
+    It is set by the first maintenance run after writing to the file has ended.
     """
     needs_filter: bool = True
 
@@ -336,8 +336,8 @@ class DuckRecords:
         own.within(scope, "service")
         if query is not None:
             own.equal(service=query.service, instance=query.instance, version=query.version)
-        # When reading one trace, force the scan to filter only by the trace id. A trace has few
-        # rows, so the other conditions are cheaper to apply afterwards.
+        # When reading one trace, `materialized` makes DuckDB select the rows by trace id first. A
+        # trace has few rows, so the other conditions are cheaper to apply afterwards.
         hint = "materialized" if query is None else "not materialized"
         rows: list[Row] = []
         emitters: dict[int, Emitter] = {}
@@ -350,8 +350,9 @@ class DuckRecords:
                     continue
                 scans = [f"select {columns} from {file.alias}.{table} where {where}"]
                 if trace and file.traces:
-                    # Scan each range separately. DuckDB skips the irrelevant row groups only if a
-                    # scan has a single range of `rowid`.
+                    # The filter gives the ranges of rows that may hold the trace. Scan each
+                    # separately, because DuckDB skips the other row groups only if a scan has a
+                    # single range of `rowid`.
                     scans = [
                         f"{scans[0]} and rowid >= {each.start} and rowid < {each.stop}"
                         for each in file.traces.ranges_of(*trace)

@@ -62,9 +62,9 @@ _LATEST_MS = 9 * 10**12
 """The latest time that a query may name, because VictoriaLogs keeps nanoseconds in 63 bits."""
 
 _quoted: Callable[[str], str] = encode_basestring
-"""Quote text for LogsQL, which reads Go strings.
+"""Quotes text for LogsQL, the query language of VictoriaLogs, which uses Go's string syntax.
 
-A JSON string is a valid Go string unless it contains escaped surrogates.
+JSON's quoting is used: a JSON string is a valid Go string unless it contains escaped surrogates.
 """
 
 
@@ -133,8 +133,8 @@ class VictoriaRecords:
     def search_spans(self, scope: QueryScope, query: TracesQuery, limit: int) -> list[StoredSpan]:
         filters = _filters("span", scope, query) + _equal(name=query.name, peer=query.peer)
         if query.route:
-            # Match the route with and without its first word, because routes from `breakdown` begin
-            # with the HTTP method.
+            # The route may come from the `breakdown` query, which puts the HTTP method in front of
+            # it. So also match the route without its first word.
             routes = query.route, query.route.partition(" ")[2] or query.route
             filters.append(f"route:in({', '.join(map(_quoted, routes))})")
         if query.failed:
