@@ -90,8 +90,8 @@ class ReplicaProgress:
         self.commit_repeat_ticks = 0
         """The ticks until the commit position is sent again, or 0 if there is no need.
 
-        A commit position may be sent alone, in a run (a short append) without entries. The replica
-        does not acknowledge such a run, so the position is repeated in case it was lost.
+        A commit position may be sent on its own, in a message without entries. The replica does not
+        acknowledge such a message, so the position is repeated in case it was lost.
         """
         self.quiet_ticks = 0
         self.answered = False

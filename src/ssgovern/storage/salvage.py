@@ -1,10 +1,12 @@
 """Read as much as possible from a damaged WAL and snapshots, and find the affected shards.
 
-Read-only. Unlike recovery, salvage continues past damage. It resumes at the next record if the
-damaged one has a plausible length, and otherwise at the next segment. An unreadable range is a
-**hole**, in which any shard may have lost entries. A shard is intact if its first entry after the
-hole has the next revision, or if its snapshot covers the gap. In a cluster the epoch must match
-too, because records in the hole may have overwritten earlier entries.
+Nothing is written. Unlike recovery, salvage continues past damage. It resumes at the next record if
+the damaged one has a plausible length, and otherwise at the next segment.
+
+An unreadable range is a **hole**, in which any shard may have lost entries. A shard has lost
+nothing if its revisions continue without a gap after the hole, or if its snapshot covers the gap.
+In a cluster, the epoch must also be the same on both sides of the hole, because records in the hole
+may have overwritten earlier entries.
 
 A shard that lost entries keeps only its log before the hole. The caller decides what to do with it.
 """

@@ -51,7 +51,8 @@ class ProtocolContext:
     start: Callable[[Coroutine[None, None, None], str], object]
     """Runs a named task until the ports have closed. If it raises, the node stops."""
     responses: Counter[str] = field(default_factory=Counter)
-    """Responses by outcome, for the metrics. Use only a few distinct outcomes."""
+    """The number of responses with each outcome, for the metrics. Keep the set of outcomes small.
+    """
 
     def check_read(self, caller: Caller, key: ServiceKey) -> None:
         """Raise unless the caller may read a service."""

@@ -349,8 +349,9 @@ class Nodes:
                 )
             _logger.warning("%s now belongs to another cluster: starting over", address)
             self.map.start_over(hello.cluster_id)
-            # Do not believe any node that reports the session as resumed. A node restored from a
-            # backup knows the session, but may lack the registrations made after the backup.
+            # Do not trust a node's report that the session was resumed intact. The new cluster may
+            # have been restored from a backup. It then knows the session, but may lack the
+            # registrations made after the backup.
             for each in self.links.by_node.values():
                 each.unsure = True
         self.map.cluster_id = hello.cluster_id

@@ -43,10 +43,10 @@ from ssgovern.wire.pb import applied_pb2
 OnDelivery = Callable[[Delivery], None]
 
 CONFIRM_S = 1.0
-"""The longest time over which the nodes' confirmations of one delivery may be spread.
+"""All nodes must confirm a delivery within this time of each other for it to count as complete.
 
 A node remembers a disconnected subscriber only for the close grace period. If `CONFIRM_S` were
-longer, a subscriber that moves between two nodes could be missed by both.
+longer, a subscriber that moves from one node to another could be missed by both.
 """
 ROUND_S = 0.8
 """How long a node waits for its subscribers before it reports progress."""

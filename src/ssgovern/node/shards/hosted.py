@@ -1,11 +1,11 @@
 """The shards of this node and their roles.
 
-This module only holds that state and answers queries about it. `ShardHost` and its parts change the
-state.
+This module only holds that state and answers queries about it. `ShardHost` and its helpers change
+the state.
 
-Invariants: this node is never both primary and replica of a shard, though it may be between the two
-roles (`switching`); a shard keeps its log across role changes; its core receives no events during a
-role change or while a snapshot is being installed.
+Invariants: this node is never both primary and replica of a shard, but it may be changing from one
+role to the other (`switching`). A shard keeps its log across role changes. A shard's replication
+core receives no events during a role change or while a snapshot is being installed.
 """
 
 from __future__ import annotations

@@ -182,7 +182,7 @@ class _LogReplay:
     def missing_cuts(self) -> list[LogEntry]:
         """Return the truncation records that are missing from the WAL.
 
-        One is missing if the node crashed while it was installing a snapshot.
+        Installing a snapshot ends with writing such a record, so a crash in between leaves it out.
         """
         return [cut for replay in self._shards if (cut := replay.missing_cut()) is not None]
 

@@ -326,9 +326,10 @@ class ReplicaDriver:
 
 
 def _one_by_one(works: Iterable[_Work | _RunsWork]) -> Iterator[_Work]:
-    """Split rejected work into one item per shard.
+    """Split the work that waited for a rejected write into one `_Work` per shard.
 
-    An item that is made from a run keeps the entries to apply, but not the acknowledgement.
+    For a run of entries, the result still applies the entries that were due, but sends no
+    acknowledgement.
     """
     for work in works:
         if isinstance(work, _Work):

@@ -341,9 +341,9 @@ class Ledger:
     def __init__(self) -> None:
         self.shards = [ShardLedger() for _ in range(SHARDS)]
         self.branches: list[list[ShardLedger]] = [[] for _ in range(SHARDS)]
-        """For each shard, a copy of its ledger from just before each time that it lost data.
+        """For each shard, its earlier ledgers: one is saved whenever the shard loses entries.
 
-        Only the losses that the `durability` setting permits are kept here.
+        This covers only the losses that the `durability` setting permits.
         """
         self.losses = 0
         self._proposed: dict[tuple[int, int, int], bytes] = {}

@@ -1,7 +1,8 @@
 """The deterministic `ssgovern.runtime.Runtime` of a simulated process.
 
-Each incarnation has its own random streams, keyed by seed, process and incarnation, so extra draws
-in one process do not affect another.
+Each run of a process, from a start to its end, has its own random number generators. They are
+seeded from the simulation's seed, the process and the number of the run, so extra draws in one
+process do not affect another.
 """
 
 from __future__ import annotations

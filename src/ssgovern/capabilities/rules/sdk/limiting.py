@@ -143,7 +143,7 @@ class RateLimiter:
         self._room_s = (burst - 1 + _ROUNDING_CALLS) * interval_s
 
     def close(self) -> None:
-        """Do nothing: a delayed call needs no waking, because it goes on after its delay."""
+        """Do nothing. A delayed call need not be woken: it goes on by itself after its delay."""
 
 
 class BulkheadPlaces:

@@ -140,8 +140,8 @@ class TelemetryWriter:
             new.append(batch)
         if not new:
             return new
-        # Counts are small and are the most important data. So require only half of the usual free
-        # disk space for them.
+        # Counts are small and are the most important data, so they are still stored until the free
+        # disk space falls to half of the configured minimum.
         self._check_space(self._settings.free_bytes // 2)
         self._write_records(new, now_s)
         self._write_counts(new, now_s)

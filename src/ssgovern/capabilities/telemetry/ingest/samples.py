@@ -21,7 +21,8 @@ _OF_RUNTIMES = ("process.", "jvm.", "go.", "nodejs.", "v8js.", "dotnet.", "cpyth
 _OF_OLD_RUNTIMES = re.compile(r"runtime\.\w+\.")
 """Matches the older names of language runtime metrics, such as `runtime.go.goroutines`.
 
-It requires a second dot so as to exclude Envoy's `runtime.num_keys`, which is about feature flags.
+The second dot is required in order to exclude Envoy's `runtime.num_keys`, which is about feature
+flags and not about a language runtime.
 """
 _VALUE_MAX = 1e100
 """The limit on a sample's value: far above any real one, but low enough that sums stay finite."""
