@@ -8,8 +8,10 @@ under a second are unreliable.
 """
 
 import asyncio
+import gc
 import os
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -181,3 +183,18 @@ def _core_shares(before: CoreTimes, after: CoreTimes) -> tuple[float, float]:
     total = busy + idle + waiting
     # A tickless idle core may report nothing at all over a short interval.
     return (busy / total, waiting / total) if total > 0 else (0.0, 0.0)
+
+
+@contextmanager
+def frozen_heap() -> Iterator[None]:
+    """Keep the objects that exist now out of this process's garbage collections.
+
+    One process plays thousands of clients. A full collection of all their objects would pause
+    every client at once, which cannot happen to clients that are separate processes.
+    """
+    gc.collect()
+    gc.freeze()
+    try:
+        yield
+    finally:
+        gc.unfreeze()
