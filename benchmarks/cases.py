@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Callable
 from benchmarks import micro
 from benchmarks.bench import OURS, Bench, Case
 from benchmarks.contender import free_port, running
-from benchmarks.cpu import frozen_heap, process_cpu_s, resident_bytes
+from benchmarks.cpu import no_full_collections, process_cpu_s, resident_bytes
 from benchmarks.fsync import percentile
 from benchmarks.ours import OurNode, OurServer, service_key
 from benchmarks.report import Figure, Result
@@ -114,7 +114,7 @@ async def push_delays(
         # Spread over each second, as real clients send them, and also during a push.
         beating = asyncio.create_task(beat([*listeners, writer], math.inf))
         try:
-            with frozen_heap():
+            with no_full_collections():
                 for number in range(5 if bench.quick else 40):
                     await asyncio.sleep(0.5)
                     arrived.clear()

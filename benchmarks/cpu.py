@@ -186,15 +186,15 @@ def _core_shares(before: CoreTimes, after: CoreTimes) -> tuple[float, float]:
 
 
 @contextmanager
-def frozen_heap() -> Iterator[None]:
-    """Keep the objects that exist now out of this process's garbage collections.
+def no_full_collections() -> Iterator[None]:
+    """Skip this process's full garbage collections. Young objects are still collected.
 
     One process plays thousands of clients. A full collection of all their objects would pause
     every client at once, which cannot happen to clients that are separate processes.
     """
-    gc.collect()
-    gc.freeze()
+    young, middle, old = gc.get_threshold()
+    gc.set_threshold(young, middle, 1_000_000)
     try:
         yield
     finally:
-        gc.unfreeze()
+        gc.set_threshold(young, middle, old)

@@ -9,7 +9,7 @@ from functools import partial
 import ssgovern
 from benchmarks.bench import OURS, Bench, Case
 from benchmarks.cases import node, until
-from benchmarks.cpu import frozen_heap
+from benchmarks.cpu import no_full_collections
 from benchmarks.fsync import percentile
 from benchmarks.report import Figure, Result
 from ssgovern.capabilities.rules.checking.documents import check_text
@@ -54,7 +54,7 @@ async def followers(bench: Bench) -> list[Result]:
         store = RuleStore(operator)
         await store.publish(check_text(_SWITCH))
         callers = [await _caller(stack, address) for _ in range(count)]
-        stack.enter_context(frozen_heap())
+        stack.enter_context(no_full_collections())
         for _ in range(5 if bench.quick else 100):
             await asyncio.sleep(0.3)
             is_on, began = not is_on, time.perf_counter()
