@@ -982,8 +982,8 @@ BULKHEAD_WAITING_MAX = 1_000
 METHOD_BREAKERS_MAX = 1_000
 """How many methods can have their own breaker under one breaker rule.
 
-At the limit, the breakers are discarded to make room. Only those that opened most recently are
-kept, up to half of the limit.
+At the limit, room is made by keeping only the breakers that opened most recently, up to half of the
+limit.
 """
 CALL_SERIES_MAX = 10_000
 CALL_SERIES_PER_CALLEE_MAX = 1_000

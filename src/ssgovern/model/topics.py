@@ -1,10 +1,10 @@
 """Topics: services and other objects that clients can subscribe to.
 
-A service's topic is its key. Other capabilities prefix the group with their name, as in
-`config@@default`. Groups cannot contain `@@`, so topics never collide, even on nodes without the
-capability.
+A service's topic is its key. A capability other than the registry prefixes the group with its own
+name, as in `config@@default`. No node accepts `@@` in a service's group, so topics never collide,
+even on a node that lacks the capability.
 
-Two naming rules place a topic of another capability in the same shard as a related topic:
+Two rules about its name place a topic in the same shard as a related topic:
 - `@SERVICE/...` is in the shard of that service in the same namespace and group, so subscribers of
   both see revisions of one log. SERVICE ends at the last slash.
 - `NAME.schema.json` is in the shard of NAME, so a node that holds an item also holds its schema.

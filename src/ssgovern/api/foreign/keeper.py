@@ -176,9 +176,9 @@ class Keeper:
             if name.holder:
                 return False
             raise
-        # Normally, later reads wait until they see the removal. But if `name` has a holder, only
-        # that one owner was removed, and others may remain. The instance list then does not change,
-        # so reads would wait in vain.
+        # Make later reads wait until they see the removal. Skip that if only one owner of the
+        # instance (`name.holder`) was removed: with other owners left, the list does not change,
+        # and reads would wait in vain.
         if response.removed and not name.holder:
             self._catalogue.note_write(name.key, response.revision)
         if response.removed and self.document_of(response.before) is None:

@@ -60,9 +60,9 @@ class HeartbeatSchedule:
     def __init__(self, hello: native_pb2.HelloResponse) -> None:
         interval_ms = max(hello.heartbeat_interval_ms, _INTERVAL_MS_MIN)
         self.interval_s = interval_ms / 1000.0
-        # Compute how many beats may pass between two requests. The time to live must cover three
-        # things: those beats, the unanswered requests that reveal a silent node, and one interval
-        # for reconnecting.
+        # Only some beats are requests, which the node answers. Compute how many beats may pass
+        # between two requests. The time to live must cover three things: those beats, the
+        # unanswered requests that reveal a silent node, and one interval for reconnecting.
         fitting = hello.session_ttl_ms // interval_ms - SILENT_BEATS_MAX - 1
         most = _BEATS_PER_REQUEST_MAX if hello.one_way_heartbeats else 1
         self._beats_per_request = max(1, min(fitting, most))

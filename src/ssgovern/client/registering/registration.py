@@ -1,9 +1,9 @@
-"""The caller's handle on a registered instance, background registration, and value checks.
+"""Registrations: the caller's handle, registering in the background, and checks of values.
 
 A background registration lets a program start before the registry is up. A task retries the
 registration until a node accepts it or rejects it permanently. Invariants: an instance has its
-final id before a request is sent; a registration for which no request was sent is cancelled without
-contacting a node.
+final id before a request is sent; cancelling a registration contacts no node if no request has been
+sent for it.
 """
 
 from __future__ import annotations

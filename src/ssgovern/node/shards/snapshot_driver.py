@@ -109,8 +109,8 @@ class SnapshotDriver:
                     await self._log.begin_segment()
                 await self.snapshot_all()
             except DiskFullError as error:
-                # Count the whole log as new, so that the next check retries even if the log does
-                # not grow further.
+                # Count the whole log as growth since the last snapshots, so that the next check
+                # retries even if the log does not grow further.
                 self._left_bytes = 0
                 log.error("not all snapshots taken, the log keeps growing: %s", error)
                 await asyncio.sleep(_AFTER_FULL_S)

@@ -13,7 +13,7 @@ After every record:
 - an in-sync copy is dropped only when all other copies are in sync.
 
 Once stable: every shard has a primary unless no node qualifies; shards have as many copies and
-zones as possible, each copy on another machine; the numbers of copies, and of primaries, differ by
+zones as possible, no two copies on one machine; the numbers of copies, and of primaries, differ by
 at most one between nodes; and few moves were needed.
 
 `controller_mutants` holds planted bugs, each of which the walk has to find.

@@ -5,7 +5,7 @@ with unsynced writes, and sometimes lose synced ones. The controller fences any 
 even twice in a row, and its messages arrive late or twice. After healing, all replicas must be
 equal and in sync, and the shard must accept writes.
 
-`replication_model` holds the checks; `replication_mutants` planted bugs, each of which these
+`replication_model` holds the checks. `replication_mutants` holds planted bugs, each of which these
 walks have to find.
 
     python -m ssgovern.sim.cores.replication_walk --walks 1000 [--seed 0] [--mutant NAME]

@@ -1,4 +1,4 @@
-"""The report, the search over seeds and the command line that all random walks share.
+"""The common parts of all random walks: running many seeds, reporting, and the command line.
 
 A walk is a function of a seed and an optional planted bug.
 """

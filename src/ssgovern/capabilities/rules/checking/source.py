@@ -1,7 +1,7 @@
-"""Reads the YAML of rules into plain data that remembers where each value stands. Pure.
+"""Reads the YAML of rules into plain data with the place of each value in the text. Pure.
 
 YAML 1.1 reads `on` as true, `1:30` as 90 and `1.10` as 1.1. Here a plain scalar becomes a boolean
-or a number only if that loses nothing of its spelling. The data is built from the parser's events,
+or a number only if that converts back to the same text. The data is built from the parser's events,
 so that depth and size are checked before memory is spent.
 """
 

@@ -291,7 +291,7 @@ class SwitchRule(Rule):
 class AlarmCondition:
     """A threshold on a metric. Exactly one of `above` and `below` is set.
 
-    Depending on the metric, the threshold is in seconds, a share or a count.
+    Depending on the metric, the threshold is a number of seconds, a fraction or a count.
     """
 
     metric: str

@@ -94,8 +94,8 @@ def _named_elsewhere(
     """Find the calls that appear twice: once from an unknown caller, and once from a named one.
 
     Both sides may measure a call. The caller's data names both services, but the callee's data may
-    not name the caller. The callee's spans never do. Nor can the callee's SDK, if the caller uses
-    only OpenTelemetry and so does not send its name.
+    lack the caller's name. Spans always lack it. Counts from the callee's SDK lack it if the caller
+    uses only OpenTelemetry, and so does not send its name.
 
     The result maps an edge from an unknown caller to the tallies that count some of the same calls
     under a caller's name.

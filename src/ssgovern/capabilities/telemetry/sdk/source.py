@@ -178,8 +178,8 @@ class ReportSource:
     def collect(self, now_s: float, wall_s: float, process: Iterable[Measurement] | None) -> None:
         """End the current reporting interval, and queue what was measured in it for sending.
 
-        `process` holds the measurements of this process. If it is None, the interval's calls are
-        still queued, but no samples of any kind are.
+        `process` holds the measurements of this process. If it is None, only the interval's calls
+        are queued.
         """
         period_s, self._collected_s = max(now_s - self._collected_s, 1e-3), now_s
         # Give the interval the timestamp of its midpoint. The collector groups data into fixed time
