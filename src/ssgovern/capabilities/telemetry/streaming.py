@@ -12,7 +12,12 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from typing import Any
 
 from ssgovern import limits
-from ssgovern.errors import DeadlineExceededError, InvalidArgumentError, LimitExceededError
+from ssgovern.errors import (
+    DeadlineExceededError,
+    InvalidArgumentError,
+    LimitExceededError,
+    UnsupportedTypeError,
+)
 
 Document = dict[str, Any]
 
@@ -61,6 +66,8 @@ async def search_pages(
                 raise
             limit //= 2
             continue
+        if page["more"] and not page.get("next_until_ms"):
+            raise UnsupportedTypeError("this collector cannot continue a search: upgrade it")
         next_ms = page["next_until_ms"] if page["more"] else start_ms
         if next_ms >= until_ms:
             # One millisecond has more results than fit on a page. A time range cannot be split any

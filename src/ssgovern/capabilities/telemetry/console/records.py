@@ -53,7 +53,7 @@ async def fill_traces(visit: PageVisit) -> None:
     rows, older = found.traces, ""
     if order == "newest":
         rows = sorted(rows, key=lambda each: -each.start_us)
-        if found.more:
+        if found.more and found.next_until_ms:
             # The next page, of older traces, must end at least 1 ms before this page ends.
             # Otherwise paging would get stuck if all traces on this page began in one millisecond.
             older = at.but(before=min(found.next_until_ms, found.until_ms - 1))
