@@ -151,6 +151,10 @@ class NativeRequest(Generic[R]):
         """The subscriptions of this node's clients."""
         return self._connection.host.push.subscriptions
 
+    def keep_unparked(self) -> None:
+        """Read this client's later requests without delay, even after it has been idle."""
+        self._connection.may_park = False
+
     # --- answering -------------------------------------------------------------------------
 
     def reply(self, response: Message, *, long: bool = False) -> None:

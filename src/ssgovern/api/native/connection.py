@@ -215,6 +215,7 @@ class NativeConnection(FrameConnection):
         "host",
         "idle_reads",
         "in_flight",
+        "may_park",
         "nonce",
         "parked_after_reads",
         "principal",
@@ -233,6 +234,8 @@ class NativeConnection(FrameConnection):
         """
         self.idle_reads = 0
         """How many reads in a row contained only heartbeats and applied positions."""
+        self.may_park = True
+        """False once the client has sent a kind of request that cannot wait for a poll."""
         self.parked_after_reads = limits.PARKED_AFTER_READS
         """The connection counts as idle, and can be parked, once `idle_reads` reaches this."""
         self._output: list[bytes] = []

@@ -23,6 +23,8 @@ def _share(side: LimitSide, call: NativeRequest[quota_pb2.SharesRequest]) -> Non
 
 
 def _take(side: LimitSide, call: NativeRequest[quota_pb2.TakeRequest]) -> None:
+    # The client's call waits for this answer, and gives up sooner than a parked socket is read.
+    call.keep_unparked()
     service: QuotaService = call.service
     call.reply(service.take(side, call.session_id, call.request, call.now_ms / 1000.0))
 

@@ -218,7 +218,7 @@ class SharedLimits:
             if error.retry is Retry.NEVER:
                 self._paused_until_s = max(self._paused_until_s, self.now_s() + _REJECTED_S)
             if not self._fault and not isinstance(error, ClosedError):
-                _logger.warning("shared limits of %s follow 'alone': %s", self.service, error)
+                _logger.warning("no primary shares the limits of %s: %s", self.service, error)
             self._fault = error.message
             return None
         if self._fault:
@@ -386,7 +386,7 @@ class SharedLimits:
             now_s = self.now_s()
             estimate = self._address(question, node, now_s)
             request.stand_in, request.taken = True, 0
-            if not self._may_stand_in(question.estimates, now_s):
+            if not node or not self._may_stand_in(question.estimates, now_s):
                 estimate.on_decided_alone(question.alone)
                 return question.alone
             self._stand_in_silence.on_sent(now_s)

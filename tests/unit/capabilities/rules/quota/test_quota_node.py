@@ -56,6 +56,24 @@ async def passes(found: SharedLimiter, key: str = "") -> bool:
     return verdict is None
 
 
+def test_a_client_that_asks_is_never_parked(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A parked socket is read later than a call waits for its verdict."""
+
+    async def body(served: Served) -> None:
+        server, parked = served.node.server, []
+        async with limiter(served.registry, rate=Rate(3, 86_400.0)) as found:
+            assert await passes(found)
+        monkeypatch.setattr(server.parking, "maybe_park", parked.append)
+        (asking,) = (each for each in server._connections if not each.may_park)
+        for _ in range(limits.PARKED_AFTER_READS_MAX):
+            server.count_idle_read(asking)
+        assert asking not in parked
+
+    with_protocols(tmp_path, "", body)
+
+
 def test_clients_share_the_counter_of_each_key(tmp_path: Path) -> None:
     """Calls from any thread count together, rules can change, and the metrics show it."""
 
@@ -143,8 +161,8 @@ def test_a_node_without_the_operations_leaves_clients_alone(
                 caplog.clear()
                 async with limiter(served.registry, rate=rate, alone=alone) as found:
                     await passes(found)
-                    await until(lambda: "follow 'alone'" in caplog.text)
+                    await until(lambda: "no primary shares" in caplog.text)
                     assert sum([await passes(found) for _ in range(5)]) == expected
-                assert (len(asked), caplog.text.count("follow 'alone'")) == (1, 1)
+                assert (len(asked), caplog.text.count("no primary shares")) == (1, 1)
 
     with_protocols(tmp_path, "", body)
