@@ -19,7 +19,7 @@ from benchmarks.load import LoadError
 SPANS, SENDERS, WANTED = 512, 16, 50_000
 """A request has OpenTelemetry's default batch size."""
 SLICE_S = 1.5
-_PACE = 1.3 * WANTED
+_PACE = 1.18 * WANTED
 """Higher than the wanted rate, because a slice also waits for its last answers."""
 _EXPORT = (
     f"POST /v1/traces HTTP/1.1\r\nhost: {HOST}\r\ncontent-type: application/x-protobuf\r\n"
