@@ -16,7 +16,7 @@ from ssgovern.model import ServiceKey
 
 
 class ConsoleExtension(NamedTuple):
-    """What one capability adds to the console.
+    """The additions of one capability to the console.
 
     The names of its text keys, templates and macros should start with the capability's name.
     """

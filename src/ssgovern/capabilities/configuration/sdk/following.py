@@ -57,7 +57,7 @@ returns None.
 
 
 class ItemSource(NamedTuple):
-    """What a follower needs from the client: the means to read items, and the program's identity,
+    """The parts of the client that a follower needs: item reads, and the program's identity,
     which decides whether it is in a trial's audience.
     """
 

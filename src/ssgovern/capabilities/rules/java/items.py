@@ -14,7 +14,7 @@ class JavaName(NamedTuple):
     """The parts of an item's name."""
 
     subject: str
-    """What the item's rules are for: an application name, or a Dubbo interface in the form
+    """The subject of the item's rules: an application name, or a Dubbo interface in the form
     `INTERFACE:VERSION:GROUP`.
     """
     suffix: str

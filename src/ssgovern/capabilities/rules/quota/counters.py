@@ -95,7 +95,7 @@ class Reading(NamedTuple):
 
 
 class CounterClaim(NamedTuple):
-    """What a client tells the node along with a request to count a call.
+    """The state that a client sends along with its request to count a call.
 
     `reading` is the client's estimate of the counter, and `share` is its own part of the rate.
     """

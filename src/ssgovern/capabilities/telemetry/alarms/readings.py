@@ -34,7 +34,7 @@ ADDS_UP = ("cpu", "load")
 """The metrics that measure work shared among instances, and so fall when instances are added."""
 
 Subject = tuple[str, str]
-"""What a reading is about: a service or `*`, and an instance or machine ("" for none)."""
+"""The subject of a reading: a service or `*`, and an instance or machine ("" for none)."""
 
 
 class AlarmReading(NamedTuple):
