@@ -291,8 +291,11 @@ def test_grpc_servers_apply_limits_context_and_counts(
     async def talk(channel: grpc.aio.Channel) -> None:
         get = channel.unary_unary("/shop.Orders/Get")
         assert await get(b"", timeout=50.0) == b"gray"
+        # A status can reach the client before its handler has ended and freed the only place.
+        await until(lambda: in_use(governor) == 0)
         missing = channel.unary_unary("/shop.Orders/Missing")(b"")
         assert await missing.code() is grpc.StatusCode.NOT_FOUND
+        await until(lambda: in_use(governor) == 0)
         for is_cancelled in (False, True):
             chat = channel.stream_stream("/shop.Orders/Chat")(timeout=50.0)
             await chat.write(b"a-")
