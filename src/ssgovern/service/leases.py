@@ -203,8 +203,8 @@ class Leases:
         """Handle the outcome of a registration under a lease."""
         if isinstance(outcome.error, OutcomeUnknownError):
             # The next primary may still commit the registration, so keep counting it as in flight.
-            # That has two effects. This node remembers the lease until the shard moves or the lease
-            # expires. And the end of the lease is logged after the registration, not before.
+            # This node then remembers the lease until the shard moves or the lease expires, and it
+            # logs the end of the lease after the registration, not before.
             return
         lease.in_flight -= 1
         if outcome.error is not None:

@@ -1,7 +1,7 @@
 """Eureka's REST routes.
 
 Invariant: whenever we need a client to send its registration again, we answer its renewal with 404.
-That is the only way to make a Eureka client register again.
+No other response makes a Eureka client register again.
 """
 
 from __future__ import annotations

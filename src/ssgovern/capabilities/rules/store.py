@@ -3,9 +3,9 @@
 The operations use the ordinary calls of the configuration centre, so rights, approval and audit
 apply to rules as they do to any item.
 
-That does not protect a request that a node makes through its gateway, because the gateway has all
-rights. A handler that uses the gateway must therefore check that its caller may read the service,
-and tell `RuleStore` which items the caller may publish.
+These rights do not protect a request that a node makes through its gateway, because the gateway has
+all rights. A handler that uses the gateway must therefore check that its caller may read the
+service, and tell `RuleStore` which items the caller may publish.
 """
 
 from __future__ import annotations

@@ -140,8 +140,9 @@ class SnapshotDriver:
                 await self._list()
                 freed_bytes = await self._log.release(self._covered())
                 freed_bytes += await self._release_held()
-            # Measure the log's future growth from what is left of its size before this pass. Bytes
-            # appended during the pass count as growth, because the new snapshots cover few of them.
+            # Measure future growth from the log's size before this pass, less the freed bytes.
+            # Bytes appended during the pass count as growth, because the new snapshots cover few of
+            # them.
             self._left_bytes = max(0, min(self._log.wal_size[0], before_bytes - freed_bytes))
             log.info("%d snapshots taken, %d bytes of log removed", taken, freed_bytes)
             if refused is not None:

@@ -48,7 +48,7 @@ _LEADER_WITHIN_S: Final = 4.0
 _CALM_S: Final = 14.0
 """How long a run continues after the faults end.
 
-That is long enough for links to reconnect, a leader to be elected and appends to commit.
+In this time, links reconnect, a leader is elected and appends commit.
 """
 
 

@@ -249,8 +249,8 @@ def _route_conflict(earlier: Expression[RouteRule, _Condition], rule: RouteRule,
     if earlier.translation is None:
         return "which is left out"
     # Dubbo applies both rules: the later rule filters the providers that the earlier rule chose.
-    # That is harmless if the filter keeps all these providers. It is also harmless if the filter
-    # keeps none and the later rule tells Dubbo to ignore an empty result.
+    # The filter is harmless if it keeps all these providers. It is also harmless if it keeps none
+    # and the later rule tells Dubbo to ignore an empty result.
     harmless = all(
         {*later} <= {*chosen} or (rule.otherwise == "any" and are_disjoint(chosen, later))
         for chosen in _targets(earlier.rule)
