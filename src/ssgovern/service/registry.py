@@ -185,39 +185,64 @@ class RegistryService:
         networks.
         """
         sent = request.registrations
-        checks.batch(len(sent))
-        # Copy to a list for speed. Every loop over a protobuf container ends by raising an
-        # IndexError internally, which is slow.
-        registrations = sent[:]
-        owner = NO_SESSION if session is None else session.id
+        if len(sent) != 1:
+            return self._register_batch(session, sent[:], waiter, lease_ms, sender)
+        # Nearly every request holds one registration, which needs none of the batch's lists.
+        registration = sent[0]
+        instance = registration.instance
+        record = self._record_of(session, registration, instance, self._wall_ms(), lease_ms, sender)
+        shard = self._admit(record, instance.host)
+        self._proposer.check_room(1, len(record.instance))
+        return [self._propose_registration(session, shard, record, waiter)]
+
+    def _register_batch(
+        self,
+        session: ServerSession | None,
+        registrations: list[native_pb2.Registration],
+        waiter: Waiter,
+        lease_ms: int,
+        sender: Sender | None,
+    ) -> list[Proposal]:
+        checks.batch(len(registrations))
         time_ms = self._wall_ms()
-        rules = self.placement.rules
-        by_client = session is not None and not lease_ms
         records = [
-            checks.registered(
-                checks.service_key(registration.service),
-                registration.instance,
-                owner,
-                time_ms,
-                lease_ms,
-                checks.condition(registration, by_client=by_client)
-                if registration.HasField("condition")
-                else None,
-                rules,
-                self._admit_checks,
-                sender,
-            )
-            for registration in registrations
+            self._record_of(session, each, each.instance, time_ms, lease_ms, sender)
+            for each in registrations
         ]
-        if len(records) > 1:
-            checks.distinct(records)
-        size_bytes = 0
-        placed = []
-        for index, record in enumerate(records):
-            placed.append((self._admit(record, registrations[index].instance.host), record))
-            size_bytes += len(record.instance)
-        self._proposer.check_room(len(records), size_bytes)
+        checks.distinct(records)
+        placed = [
+            (self._admit(record, registration.instance.host), record)
+            for record, registration in zip(records, registrations, strict=True)
+        ]
+        self._proposer.check_room(len(records), sum(len(record.instance) for record in records))
         return [self._propose_registration(session, *each, waiter) for each in placed]
+
+    def _record_of(
+        self,
+        session: ServerSession | None,
+        registration: native_pb2.Registration,
+        instance: model_pb2.Instance,
+        time_ms: int,
+        lease_ms: int,
+        sender: Sender | None,
+    ) -> InstanceToRegister:
+        """Validate a registration. The caller passes its instance, which is slow to look up."""
+        key = checks.service_key(registration.service)
+        condition = None
+        if registration.HasField("condition"):
+            by_client = session is not None and not lease_ms
+            condition = checks.condition(registration, by_client=by_client)
+        return checks.registered(
+            key,
+            instance,
+            NO_SESSION if session is None else session.id,
+            time_ms,
+            lease_ms,
+            condition,
+            self.placement.rules,
+            self._admit_checks,
+            sender,
+        )
 
     def register_one(
         self,
@@ -258,7 +283,8 @@ class RegistryService:
         if session is not None:
             if self._pending_ends.by_shard:
                 self._end_first(session.id, shard)
-            self.sessions.claim(session, 1 << shard)
+            if not session.shards >> shard & 1:
+                self.sessions.claim(session, 1 << shard)
         self.registrations += 1
         return self._proposer.propose(shard, record, waiter)
 

@@ -17,10 +17,10 @@ _NAMES = """
     NativeConnection.send_push NativeConnection.take_slot Outcome.__init__ Part.update_companion
     part_record Proposal.__init__ Proposal.answer pushed_version PushService.deliver
     RecentEvents.note register_response registered registered_instance registered_record
-    RegistryService._admit RegistryService._propose_registration RegistryService.register
-    ReplicatedPrimary.propose service_key ShardLog.append ShardState._own ShardState._put
-    ShardState._registered ShardState.part StoredInstance.__init__ TopicChange.__init__
-    TopicChange.note Topics.note unpack varint why_uncallable without_brackets
+    RegistryService._admit RegistryService._propose_registration RegistryService._record_of
+    RegistryService.register ReplicatedPrimary.propose service_key ShardLog.append ShardState._own
+    ShardState._put ShardState._registered ShardState.part StoredInstance.__init__
+    TopicChange.__init__ TopicChange.note Topics.note unpack varint why_uncallable without_brackets
 """
 BYPASSED = frozenset(_NAMES.split())
 """The qualified names of the bypassed functions, without their modules."""
