@@ -397,7 +397,7 @@ class PeerLinks:
                     silent = 0 if is_draining else silent + 1
             if silent >= limits.PEER_SILENT_PINGS_MAX or unanswered >= _UNANSWERED_PINGS_MAX:
                 raise UnavailableError(f"{channel.peer} left {unanswered} pings unanswered")
-            if await channel.wait_lost(max(0.0, due - loop.time())):
+            if await channel.wait_lost(max(0.0, _ping_time(due) - loop.time())):
                 raise channel.cause or UnavailableError(f"connection to {channel.peer} lost")
 
     # --- status and logging ----------------------------------------------------------------
@@ -437,6 +437,14 @@ def _deadline_in(ms: float, deadline: float = math.inf) -> float:
 
 def _refuse_push(type_: int, _request_id: int, _body: bytes) -> None:
     raise RemoteProtocolError(f"unexpected push of type {type_} on an outgoing link")
+
+
+def _ping_time(due_s: float) -> float:
+    """Round a time down to a multiple of the ping interval, so that all links ping in one wake-up.
+
+    The margin keeps a timer that fires slightly early from causing an extra ping.
+    """
+    return (due_s + _PING_S / 50) // _PING_S * _PING_S
 
 
 def _is_cancelled() -> bool:
