@@ -65,8 +65,12 @@ class IdleCost:
 
 async def idle_clients(bench: Bench) -> list[Result]:
     """Measure the processor time and memory that an idle client costs, at two cluster sizes."""
-    few = await _idle_cost(bench, NODES)
-    many = await _idle_cost(bench, NODES + 1 if bench.quick else _MANY_NODES)
+    small: list[IdleCost] = []
+    large: list[IdleCost] = []
+    for _ in range(bench.rounds):
+        small.append(await _idle_cost(bench, NODES))
+        large.append(await _idle_cost(bench, NODES + 1 if bench.quick else _MANY_NODES))
+    (few, few_figure), (many, many_figure) = _median(small), _median(large)
     ratio = many.per_client_s / few.per_client_s
     what = "processor time of all nodes per idle client (1 registered, 10 followed) and second"
     per_client_bytes = few.grown_bytes / few.clients
@@ -74,14 +78,14 @@ async def idle_clients(bench: Bench) -> list[Result]:
     return [
         Result(
             f"{few.nodes} nodes: {what}",
-            {OURS: Figure(few.per_client_s, "s")},
+            {OURS: few_figure},
             wanted="≤ 80 µs",
             met=few.per_client_s <= 80e-6,
             notes=[str(few)],
         ),
         Result(
             f"{many.nodes} nodes: the same",
-            {OURS: Figure(many.per_client_s, "s")},
+            {OURS: many_figure},
             wanted=f"≤ 1.3 × that of {few.nodes} nodes",
             met=ratio <= 1.3 if few.is_clear and many.is_clear else None,
             notes=[f"{ratio:.2f} × that of {few.nodes} nodes", str(many)],
@@ -106,6 +110,14 @@ async def idle_clients(bench: Bench) -> list[Result]:
             notes=[f"{humane(replica_bytes, 'bytes')} at each node that only copies its instance"],
         ),
     ]
+
+
+def _median(rounds: list[IdleCost]) -> tuple[IdleCost, Figure]:
+    """Return the round with the median cost, and that cost with the range of all rounds."""
+    ordered = sorted(rounds, key=lambda cost: cost.per_client_s)
+    middle = ordered[len(ordered) // 2]
+    low, high = ordered[0].per_client_s, ordered[-1].per_client_s
+    return middle, Figure(middle.per_client_s, "s", low, high)
 
 
 async def _bytes_by_role(bench: Bench, count: int) -> tuple[float, float]:
