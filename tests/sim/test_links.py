@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections import Counter
+from collections.abc import Callable
 
 import pytest
 from linked_nodes import ONE, PORT, THREE, TWO, Nodes
@@ -20,8 +22,11 @@ from ssgovern.errors import (
     UnavailableError,
 )
 from ssgovern.model import NodeId
+from ssgovern.sim.taps import Taps
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World
+from ssgovern.transport.channel import Channel
+from ssgovern.wire.frames import MessageType
 
 
 def test_two_nodes_that_dial_each_other_have_two_links() -> None:
@@ -38,6 +43,30 @@ def test_two_nodes_that_dial_each_other_have_two_links() -> None:
         assert (hello.node_id, hello.name, hello.directory_id) == (TWO, "node-2", b"directory-2")
         assert one.story == ["link 2"]
         assert not world.errors
+
+
+def test_links_that_opened_at_different_times_ping_together() -> None:
+    """An idle node wakes once per interval to ping, however many peers it has."""
+    pinged_at: list[float] = []
+
+    def recording(send: Callable[..., object]) -> Callable[..., object]:
+        def send_request(channel: Channel, type_: int, body: bytes, deadline: float) -> object:
+            if type_ == MessageType.PEER_PING:
+                pinged_at.append(round(asyncio.get_running_loop().time(), 2))
+            return send(channel, type_, body, deadline)
+
+        return send_request
+
+    with World(1) as world, Taps() as taps:
+        taps.replace(Channel, "send_request", recording)
+        nodes = Nodes(world)
+        nodes.add(1, {number: f"n{number}:{PORT}" for number in (2, 3, 4)})
+        for number in (2, 3, 4):
+            nodes.add(number, {})
+            nodes.run(0.7)
+        pinged_at.clear()
+        nodes.run(5.0)
+        assert list(Counter(pinged_at).values()) == [3] * 10
 
 
 def test_a_receiver_is_notified_when_an_inbound_link_ends() -> None:
