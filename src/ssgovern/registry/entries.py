@@ -62,6 +62,11 @@ class StoredInstance:
     def __repr__(self) -> str:
         return f"<StoredInstance {self.key} {self.id}>"
 
+    @property
+    def is_abandoned(self) -> bool:
+        """Whether the instance has no owner and is out of traffic, as after its owner's end."""
+        return not (self.session_id or self.available)
+
 
 class CheckedInstance(StoredInstance):
     """An instance that has health checks.

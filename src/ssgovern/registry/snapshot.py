@@ -171,7 +171,7 @@ def restore_chunk(state: ShardState, chunk: log_pb2.SnapshotChunk) -> None:
             if entry.definitions:
                 state.checked[key, entry.id] = entry
             if has_lost_owner(model_pb2.Instance.FromString(item.instance)):
-                state.lost[key, entry.id] = entry
+                state.lost_in[key] = None
             service.available += entry.available
             state.instances += 1
             if item.older or item.newer:

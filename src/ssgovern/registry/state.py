@@ -57,7 +57,7 @@ class ShardState(Topics[Service]):
         "epoch_starts",
         "events",
         "instances",
-        "lost",
+        "lost_in",
         "owned",
         "parts",
         "position",
@@ -77,8 +77,11 @@ class ShardState(Topics[Service]):
         self.owned: dict[SessionId, dict[StoredInstance, None]] = {}
         self.emptied: dict[SessionId, None] = {}
         """Live sessions that lost their last instance in this shard since `take_changes` ran."""
-        self.lost: dict[tuple[ServiceKey, str], StoredInstance] = {}
-        """Persistent instances whose last owner is gone."""
+        self.lost_in: dict[ServiceKey, None] = {}
+        """The services that may have persistent instances whose last owner is gone.
+
+        An index of the instances themselves would add a fifth to their memory.
+        """
         self.checked: dict[tuple[ServiceKey, str], StoredInstance] = {}
         """Instances with checks."""
         self.rechecked: dict[tuple[ServiceKey, str], None] = {}
@@ -392,7 +395,7 @@ class ShardState(Topics[Service]):
                 instance.revision = revision
                 after = entry_of(entry.key, instance, NO_SESSION, entry.definitions)
                 self._put(service, after, revision, entry)
-                self.lost[service.key, after.id] = after
+                self.lost_in[service.key] = None
             else:
                 self._remove(entry, revision, time_ms)
             if self.events is not None:
@@ -416,6 +419,15 @@ class ShardState(Topics[Service]):
         if self.events is not None and shown.encoded is not entry.encoded:
             self.events.note(time_ms, self.position, entry, shown, session_id, cause)
 
+    def abandoned(self, key: ServiceKey) -> list[StoredInstance]:
+        """Return a service's abandoned instances. If there are none, drop it from `lost_in`."""
+        if key not in self.lost_in:
+            return []
+        found = [each for each in self.services[key].instances.values() if each.is_abandoned]
+        if not found:
+            del self.lost_in[key]
+        return found
+
     # --- changing one instance -------------------------------------------------------------
 
     def _find(self, key: model_pb2.ServiceKey, instance_id: str) -> StoredInstance | None:
@@ -434,8 +446,6 @@ class ShardState(Topics[Service]):
             self._disown(old)
             for other in service.owners.pop(old.id, ()) if service.owners else ():
                 self._disown(other)
-        if self.lost:
-            self.lost.pop((service.key, entry.id), None)
         if entry.definitions or self.checked:
             self._index_checks(entry, entry)
         service.available += entry.available
@@ -495,8 +505,6 @@ class ShardState(Topics[Service]):
             service.owners[old.id] = after
         service.available += shown.available - old.available
         service.instances[old.id] = shown
-        if (service.key, old.id) in self.lost:
-            self.lost[service.key, old.id] = shown
         return shown
 
     def _remove(self, entry: StoredInstance, revision: int, time_ms: int) -> None:
@@ -509,7 +517,8 @@ class ShardState(Topics[Service]):
         self.instances -= 1
         for each in service.owners.pop(entry.id, (entry,)):
             self._disown(each)
-        self.lost.pop((entry.key, entry.id), None)
+        if not service.instances:
+            self.lost_in.pop(entry.key, None)
         if entry.definitions:
             self._index_checks(entry, None)
         if self._rules and entry.id in service.decisions:
@@ -656,9 +665,10 @@ class ShardState(Topics[Service]):
         assert count == self.instances, self
         checked = {(each.key, each.id): each for each in self.entries() if each.definitions}
         assert self.checked == checked, self
-        for (key, instance_id), entry in self.lost.items():
-            assert self.services[key].instances[instance_id] is entry, entry
-            assert not entry.session_id, f"{entry!r} is lost and has an owner"
+        assert all(self.services[key].instances for key in self.lost_in), self
+        for entry in self.entries():
+            if entry.is_abandoned and has_lost_owner(model_pb2.Instance.FromString(entry.encoded)):
+                assert entry.key in self.lost_in, f"{entry!r} would never be removed"
         for session_id, owned in self.owned.items():
             assert owned, f"session {session_id.hex()} owns nothing but was not removed"
             for entry in owned:

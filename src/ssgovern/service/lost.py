@@ -116,13 +116,11 @@ class LostInstances:
         return (instance.unhealthy_since_ms or self._began_ms) + keep_ms
 
 
-def _unhealthy(state: ShardState) -> list[StoredInstance]:
-    """Return the persistent instances that have lost their owner or may be failing a check."""
-    found = list(state.lost.values())
-    for place, entry in state.checked.items():
-        if entry.persistent and not entry.available and place not in state.lost:
-            found.append(entry)
-    return found
+def _unhealthy(state: ShardState) -> Iterator[StoredInstance]:
+    """Yield the persistent instances that may have lost their owner or be failing a check."""
+    for key in list(state.lost_in):
+        yield from [entry for entry in state.abandoned(key) if not entry.definitions]
+    yield from [each for each in state.checked.values() if each.persistent and not each.available]
 
 
 def _removal(entry: StoredInstance) -> native_pb2.DeregisterRequest:

@@ -27,10 +27,7 @@ def shard() -> Iterator[Shard]:
     restore(copy, shard.state.position, encode_chunks(capture(shard.state)))
     copy.validate()
     assert digest_chunks(copy) == digest_chunks(shard.state)
-    assert (list(copy.lost), list(copy.checked)) == (
-        list(shard.state.lost),
-        list(shard.state.checked),
-    )
+    assert list(copy.checked) == list(shard.state.checked)
 
 
 def checked(session: str, *, persistent: bool = False, **fields: Any) -> log_pb2.Record:
@@ -89,14 +86,14 @@ def test_a_failing_instance_keeps_its_owners(shard: Shard) -> None:
     shard.apply(result(CHECK_STATE_PASSING), ended("two"), checked("three"))
     assert (told(shard).unhealthy, told(shard).revision) == (False, 3)
     shard.apply(result(CHECK_STATE_CRITICAL, time_ms=7), updated("one", "a", weight=1.0))
-    assert (told(shard).unhealthy_since_ms, shard.state.lost) == (7, {})
+    assert (told(shard).unhealthy_since_ms, shard.state.lost_in) == (7, {})
 
 
 def test_a_passing_check_does_not_replace_a_lost_owner(shard: Shard) -> None:
     """A persistent instance whose session ended stays unhealthy until it is registered again."""
     shard.apply(checked("s", persistent=True), ended("s"), result(CHECK_STATE_PASSING))
     assert (told(shard).unhealthy, told(shard).unhealthy_since_ms) == (True, 1000)
-    assert shard.state.lost
+    assert shard.state.lost_in
     shard.apply(checked("t", persistent=True))
     assert not told(shard).unhealthy
 

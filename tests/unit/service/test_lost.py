@@ -62,6 +62,21 @@ def test_one_that_comes_back_stays(rig: Rig) -> None:
     assert rig.ids(ORDERS) == ["a"]
 
 
+def test_a_service_is_scanned_only_while_it_has_lost_instances(rig: Rig) -> None:
+    """A service leaves the index when its lost instance returns, and re-enters with the next."""
+    lost = LostInstances(rig.registry, parse_keeping("*=1s"), rig.wall_ms)
+    register(rig, "a")
+    register(rig, "b")
+    end(rig, "a")
+    register(rig, "a")
+    assert lost.remove(rig.states, rig.wall_ms + HOUR_MS) == 0
+    assert not any(state.lost_in for state in rig.states)
+    end(rig, "b")
+    assert lost.remove(rig.states, rig.wall_ms + HOUR_MS) == 1
+    rig.commit()
+    assert rig.ids(ORDERS) == ["a"]
+
+
 def test_a_long_scan_continues_in_later_calls(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     """Each call checks a few instances, and one that returns before its turn is kept."""
     monkeypatch.setattr(limits, "LOST_CHECKS_MAX", 2)

@@ -76,7 +76,7 @@ static bool own(PyObject *owned_by_session, PyObject *entry) {
     return PyDict_SetItem(owned, entry, Py_None) == 0;
 }
 
-// `_put`. A new instance is in neither `lost` nor `checked`, which list existing ones.
+// `_put`. A new instance without health checks changes neither `lost_in` nor `checked`.
 static bool put(PyObject *state, PyObject *service, PyObject *revision, PyObject *entry) {
     PyObject *id = get(entry, StoredInstance.id), *encoded = get(entry, StoredInstance.encoded);
     bool is_available = get(entry, StoredInstance.available) == Py_True;
