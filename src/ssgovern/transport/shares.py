@@ -10,7 +10,6 @@ enough capacity. Memory is proportional to the slots in use.
 
 from __future__ import annotations
 
-from collections import Counter
 from typing import Generic, TypeVar
 
 from ssgovern import limits
@@ -25,7 +24,7 @@ class Shares(Generic[K]):
     def __init__(self, room: int) -> None:
         self.room = room
         self._taken = 0
-        self._of: Counter[K] = Counter()
+        self._of: dict[K, int] = {}
 
     def __repr__(self) -> str:
         return f"<Shares {self._taken} of {self.room} by {len(self._of)}>"
@@ -35,18 +34,19 @@ class Shares(Generic[K]):
 
     def of(self, client: K) -> int:
         """Return the number of slots that a client holds."""
-        return self._of[client]
+        return self._of.get(client, 0)
 
     def may_acquire(self, client: K, spare: int = 0) -> bool:
         """Whether a client may acquire another slot. `spare` adds extra slots to the capacity."""
-        return self._of[client] < limits.SHARE_TIMES_LEFT * (self.room + spare - self._taken)
+        held = self._of.get(client, 0)
+        return held < limits.SHARE_TIMES_LEFT * (self.room + spare - self._taken)
 
     def is_fair(self, client: K, room: int) -> bool:
         """Whether a client that has just acquired a slot is still within its fair share.
 
         This applies the test of `may_acquire` after the fact, and to a total of `room` slots.
         """
-        return self._of[client] - 1 < limits.SHARE_TIMES_LEFT * (room - self._taken + 1)
+        return self.of(client) - 1 < limits.SHARE_TIMES_LEFT * (room - self._taken + 1)
 
     def check(self, client: K, what: str) -> None:
         """Raise OverloadedError unless a client may acquire another slot.
@@ -56,7 +56,7 @@ class Shares(Generic[K]):
         """
         if self.may_acquire(client):
             return
-        mine = self._of[client]
+        mine = self.of(client)
         whose = f", {mine} of them yours: let some of these end" if mine else ": try again later"
         raise OverloadedError(
             f"{self._taken} {what}, and there is room for {self.room}{whose}, or ask another node",
@@ -65,12 +65,12 @@ class Shares(Generic[K]):
 
     def acquire(self, client: K) -> None:
         """Acquire a slot for a client."""
-        self._of[client] += 1
+        self._of[client] = self._of.get(client, 0) + 1
         self._taken += 1
 
     def release(self, client: K) -> None:
         """Release one of a client's slots."""
-        self._of[client] -= 1
+        held = self._of.pop(client)
         self._taken -= 1
-        if not self._of[client]:
-            del self._of[client]
+        if held > 1:
+            self._of[client] = held - 1

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Literal, TypeVar, get_args, get_origin
+from functools import cache
+from typing import Literal, TypeVar, cast, get_args, get_origin
 from urllib.parse import parse_qsl, unquote
 
 from pydantic import BaseModel, ValidationError
@@ -123,6 +124,16 @@ def _decoded(name: str, part: str) -> str:
 
 def query_of(kind: type[M], text: str) -> M:
     """Return the parameters of a request. Raises InvalidArgumentError, LimitExceededError."""
+    return _parsed_query(kind, text) if text else cast("M", _empty_query(kind))
+
+
+@cache
+def _empty_query(kind: type[BaseModel]) -> BaseModel:
+    """Return the default parameters. Requests can share them, because queries are frozen."""
+    return _parsed_query(kind, "")
+
+
+def _parsed_query(kind: type[M], text: str) -> M:
     try:
         pairs = parse_qsl(
             text,

@@ -14,7 +14,7 @@ import json
 import logging
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
-from functools import cache
+from functools import cache, lru_cache
 from typing import TypeAlias
 
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
@@ -55,9 +55,9 @@ Page: TypeAlias = "Callable[[Headers], Awaitable[tuple[int, Headers, bytes]]]"
 """The handler of a read-only route that is not an API operation, such as `/metrics`."""
 
 _ON_EVERY_ANSWER = {
-    "x-content-type-options": "nosniff",
-    "content-security-policy": "default-src 'none'; frame-ancestors 'none'",
-    "referrer-policy": "same-origin",
+    b"x-content-type-options": b"nosniff",
+    b"content-security-policy": b"default-src 'none'; frame-ancestors 'none'",
+    b"referrer-policy": b"same-origin",
 }
 """Default headers, which a response may override."""
 _NO_STORE = {"cache-control": "no-store"}
@@ -139,13 +139,13 @@ class HttpApp:
                 self.answers[status // 100] += 1
             await send(message)
 
-        if scope["client"] is not None:
-            forwarded_for = reading.headers_of(scope["headers"]).get("x-forwarded-for", "")
-            scope["client"] = self._outside.client(scope["client"], forwarded_for)
+        headers = reading.headers_of(scope["headers"])
+        if scope["client"] is not None and "x-forwarded-for" in headers:
+            scope["client"] = self._outside.client(scope["client"], headers["x-forwarded-for"])
         raw_path = scope["raw_path"].decode("ascii")
         failure: SsGovernError | None = None
         try:
-            await self._answer(scope, raw_path, receive, sending)
+            await self._answer(scope, raw_path, headers, receive, sending)
         except RefusedError as refused:
             failure = refused.error
             await _refuse(
@@ -163,7 +163,7 @@ class HttpApp:
             if status:
                 raise
             await _send(sending, 500, {"content-type": PROBLEM_MEDIA_TYPE}, _OUR_FAULT)
-        if self._gate is not None:
+        if self._gate is not None and (failure is not None or scope["method"] not in _READING):
             self._gate.note(scope, raw_path, status, failure, reading.noted(scope))
         if log.isEnabledFor(logging.DEBUG):
             spent_ms = (asyncio.get_running_loop().time() - began_s) * 1000.0
@@ -172,8 +172,9 @@ class HttpApp:
                 "%s %s %.200s %d in %.1f ms", client[0], scope["method"], raw_path, status, spent_ms
             )
 
-    async def _answer(self, scope: Scope, raw_path: str, receive: Receive, send: Send) -> None:
-        headers = reading.headers_of(scope["headers"])
+    async def _answer(
+        self, scope: Scope, raw_path: str, headers: Headers, receive: Receive, send: Send
+    ) -> None:
         self._check_host(headers)
         gate = self._gate
         if gate is not None and raw_path in (LOGIN_PATH, LOGOUT_PATH):
@@ -326,11 +327,10 @@ class HttpApp:
 
     async def _live(self, _headers: Headers) -> tuple[int, Headers, bytes]:
         """Report liveness unconditionally, even during a long recovery."""
-        return _health(Health(status="ok", detail=""))
+        return _health("")
 
     async def _ready(self, _headers: Headers) -> tuple[int, Headers, bytes]:
-        why_not = self._backend.not_ready()
-        return _health(Health(status="not ready" if why_not else "ok", detail=why_not))
+        return _health(self._backend.not_ready())
 
     async def _metrics(self, headers: Headers) -> tuple[int, Headers, bytes]:
         body, media_type = self._backend.metrics(headers.get("accept", ""))
@@ -362,12 +362,10 @@ def _wants_events(headers: Mapping[str, str]) -> bool:
 
 
 def _start(status: int, headers: Mapping[str, str]) -> Message:
-    together = {**_ON_EVERY_ANSWER, **headers}
-    return {
-        "type": "http.response.start",
-        "status": status,
-        "headers": [(name.encode(), value.encode("latin-1")) for name, value in together.items()],
-    }
+    encoded = _ON_EVERY_ANSWER.copy()
+    for name, value in headers.items():
+        encoded[name.encode()] = value.encode("latin-1")
+    return {"type": "http.response.start", "status": status, "headers": list(encoded.items())}
 
 
 async def _send(send: Send, status: int, headers: Mapping[str, str], body: bytes) -> None:
@@ -421,9 +419,10 @@ _OUR_FAULT = (
 )
 
 
-def _health(health: Health) -> tuple[int, Headers, bytes]:
-    code = 200 if health.status == "ok" else 503
-    return code, {**_NO_STORE, **_JSON}, health.model_dump_json().encode()
+@lru_cache(maxsize=4)
+def _health(why_not: str) -> tuple[int, Headers, bytes]:
+    health = Health(status="not ready" if why_not else "ok", detail=why_not)
+    return 503 if why_not else 200, {**_NO_STORE, **_JSON}, health.model_dump_json().encode()
 
 
 def _without_port(named: str) -> str:

@@ -7,6 +7,8 @@ precedence over a capture.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from functools import lru_cache
 from typing import Generic, NamedTuple, TypeVar
 
 T = TypeVar("T")
@@ -16,13 +18,15 @@ _ANY = ""
 
 It cannot collide, since literal segments are never empty.
 """
+_CACHED_PATHS_MAX = 1024
+_CACHED_PATH_CHARS_MAX = 256
 
 
 class RouteMatch(NamedTuple, Generic[T]):
     """A matched route."""
 
-    by_method: dict[str, T]
-    names: dict[str, str]
+    by_method: Mapping[str, T]
+    names: Mapping[str, str]
     """The captured segments, still encoded."""
 
 
@@ -40,6 +44,7 @@ class Routes(Generic[T]):
 
     def __init__(self) -> None:
         self._root: _Place[T] = _Place()
+        self._cached_match = lru_cache(_CACHED_PATHS_MAX)(self._match)
 
     def add(self, method: str, pattern: str, target: T) -> None:
         """Add a route. Patterns of the same shape must use the same capture names."""
@@ -54,9 +59,15 @@ class Routes(Generic[T]):
         assert place.names in ((), tuple(names)), f"{pattern}: other names than {place.names}"
         place.names = tuple(names)
         place.by_method[method] = target
+        self._cached_match.cache_clear()
 
     def find(self, raw_path: str) -> RouteMatch[T] | None:
         """Return the route that matches a path, or None."""
+        if len(raw_path) > _CACHED_PATH_CHARS_MAX:
+            return self._match(raw_path)
+        return self._cached_match(raw_path)
+
+    def _match(self, raw_path: str) -> RouteMatch[T] | None:
         place = self._root
         values = []
         for part in raw_path.split("/")[1:]:
