@@ -28,6 +28,8 @@ from ssgovern.wire.pb import model_pb2, native_pb2
 
 _PASS_GAP_MS_MIN = 500
 """The shortest pause between two scans for instances to remove, even if one is due sooner."""
+_REMOVE_AFTER_TAG = model_pb2.Instance(remove_after_ms=1).SerializeToString()[:-1]
+"""An encoded instance without these bytes has no `remove_after_ms`, and needs no decoding."""
 
 
 class RetentionRule(NamedTuple):
@@ -105,6 +107,8 @@ class LostInstances:
 
     def _removal_ms(self, entry: StoredInstance) -> float:
         """Return the time at which an instance is removed, or infinity if it is kept."""
+        if not self._rules and _REMOVE_AFTER_TAG not in entry.encoded:
+            return math.inf
         instance = model_pb2.Instance.FromString(entry.encoded)
         if not instance.unhealthy or (instance.failing and not instance.remove_after_ms):
             return math.inf
