@@ -152,7 +152,9 @@ async def _idle_cost(bench: Bench, size: int) -> IdleCost:
         empty_bytes, empty_sessions = _resident(nodes), await _sessions(nodes)
         bench.say(f"    {size} nodes use {empty_share:.1%} of a core; starting {count:,} clients")
         async with idling(nodes[1].address, count):
-            await asyncio.sleep(window_s / 4)
+            # Wait for one heartbeat on every connection. The first one after parking still wakes
+            # the node, because libuv stops watching a paused socket only at its next event.
+            await asyncio.sleep(window_s + 2.0)
             bench.say(f"    the clients have subscribed; measuring for {window_s:.0f} s")
             probes, load_s = keepalive_probes(), process_cpu_s(os.getpid())
             loaded_share = await _cores_used(nodes, window_s)

@@ -7,7 +7,9 @@ it by process id, and removes the directory.
 
 import asyncio
 import contextlib
+import itertools
 import os
+import random
 import shutil
 import socket
 import subprocess
@@ -23,6 +25,8 @@ HOST = "127.0.0.1"
 Address = tuple[str, int]
 START_S_MAX = 60.0
 STOP_S_MAX = 20.0
+_ports = itertools.cycle(random.sample(range(10_000, 20_000), 1_000))
+"""Below the kernel's ephemeral ports, which any outgoing connection can occupy."""
 
 
 class StartError(RuntimeError):
@@ -92,10 +96,11 @@ class Contender(Protocol):
 
 def free_port() -> int:
     """Return a loopback port nobody listens on; another process may still take it first."""
-    with socket.socket() as probe:
-        probe.bind((HOST, 0))
-        port: int = probe.getsockname()[1]
-        return port
+    while True:
+        port = next(_ports)
+        with socket.socket() as probe, contextlib.suppress(OSError):
+            probe.bind((HOST, port))
+            return port
 
 
 @contextlib.contextmanager
