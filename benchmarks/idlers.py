@@ -17,11 +17,11 @@ from benchmarks.contender import HOST, Address
 from benchmarks.load import LoadError
 from benchmarks.nodes import GROUP, NAMESPACE
 from ssgovern.client.connecting import addresses
-from ssgovern.client.connecting.heartbeats import Beat, HeartbeatSchedule
+from ssgovern.client.connecting.heartbeats import QUIET_BEATS_PER_REQUEST, Beat, HeartbeatSchedule
 from ssgovern.client.connecting.shard_map import ClientMap
 from ssgovern.client.connecting.spread import Spread
 from ssgovern.client.registering.holdings import registration
-from ssgovern.model import Instance, NodeId, ServiceKey, session_id_of, shard_of
+from ssgovern.model import Instance, NodeId, ServiceKey, instance_id, session_id_of, shard_of
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.transport.keepalive import start_keepalive
 from ssgovern.wire.codec import key_to_wire
@@ -78,7 +78,11 @@ class _IdleLink(asyncio.Protocol):
         )
         answer = await self.request(MessageType.HELLO, hello.SerializeToString())
         self.transport.write(encode_frame(Kind.PUSH, MessageType.APPLIED, 0, b""))
-        self._beats = HeartbeatSchedule(native_pb2.HelloResponse.FromString(answer))
+        # A direct connection sends every fifth quiet heartbeat as a request, but none within the
+        # measured time. To get the same mix, a fifth of the connections act as if behind a proxy.
+        is_direct = random.random() >= 1 / QUIET_BEATS_PER_REQUEST
+        local_address = instance_id(*self.transport.get_extra_info("sockname")) if is_direct else ""
+        self._beats = HeartbeatSchedule(native_pb2.HelloResponse.FromString(answer), local_address)
         start_keepalive(self.transport, self._beats.keepalive_s)
 
     async def request(self, type_: int, body: bytes) -> bytes:

@@ -180,6 +180,21 @@ def test_a_broken_quiet_path_is_noticed_in_3_5_s(rig: Rig, direction: str) -> No
         rig.all_within(3.5, lambda caller: caller.link(sources[caller]).open is None)
 
 
+def test_one_way_beats_keep_a_quiet_session_and_its_detection(rig: Rig) -> None:
+    """A direct quiet connection outlives its TTL without responses, and still notices a cut."""
+    sources = rig.quiet_at()
+    channels = {caller: caller.link(node).ready for caller, node in sources.items()}
+    received = [channel.messages_received for channel in channels.values() if channel]
+    # The cut comes at about the time of the second one-way beat.
+    rig.world.run(rig.world.now + 36.0)
+    assert rig.quiet_at() == sources
+    assert [channel.messages_received for channel in channels.values() if channel] == received
+    assert all(channel and channel.is_open for channel in channels.values())
+    for caller, node in sources.items():
+        rig.cut(caller, node)
+    rig.all_within(3.5, lambda caller: caller.link(sources[caller]).ready is not channels[caller])
+
+
 def test_a_drain_waits_at_most_5_s_for_a_lost_subscriber(rig: Rig) -> None:
     """A drain stops waiting for a quiet subscriber, but only once its list is marked stale."""
     for caller in rig.callers:

@@ -128,6 +128,12 @@ class Channel(FrameConnection):
         name = None if self.transport is None else self.transport.get_extra_info("sockname")
         return str(name[0]) if name else ""
 
+    @property
+    def local_address(self) -> str:
+        """The local host and port, in the form in which the other end has them as `peer`."""
+        name = None if self.transport is None else self.transport.get_extra_info("sockname")
+        return instance_id(str(name[0]), name[1]) if name else ""
+
     # --- requests --------------------------------------------------------------------------
 
     async def request(self, type_: int, body: bytes, deadline: float) -> bytes:

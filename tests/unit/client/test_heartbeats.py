@@ -7,16 +7,20 @@ import pytest
 from ssgovern.client.connecting.heartbeats import Beat, HeartbeatSchedule
 from ssgovern.wire.pb import native_pb2
 
+LOCAL = "10.0.0.7:40000"
 PLAIN = native_pb2.HeartbeatResponse()
 QUIET = native_pb2.HeartbeatResponse(quiet_ms=20_000)
 
 
-def schedule(ttl_ms: int = 5000, *, one_way: bool = True) -> HeartbeatSchedule:
+def schedule(ttl_ms: int = 5000, *, one_way: bool = True, seen_as: str = "") -> HeartbeatSchedule:
     """Return the schedule of a connection whose first request is pending."""
     hello = native_pb2.HelloResponse(
-        session_ttl_ms=ttl_ms, heartbeat_interval_ms=1000, one_way_heartbeats=one_way
+        session_ttl_ms=ttl_ms,
+        heartbeat_interval_ms=1000,
+        one_way_heartbeats=one_way,
+        client_address=seen_as,
     )
-    beats = HeartbeatSchedule(hello)
+    beats = HeartbeatSchedule(hello, LOCAL)
     assert beats.next_beat(0.0, only_follows=False) is Beat.REQUEST
     return beats
 
@@ -65,9 +69,28 @@ def test_other_messages_show_that_the_node_lives() -> None:
         assert beats.next_beat(second, only_follows=False) is Beat.REQUEST
 
 
-def test_a_quiet_connection_sends_one_request_per_grant() -> None:
-    """Nothing is sent between two requests while the node permits it."""
-    assert answered(schedule(), 40, only_follows=True) == ([Beat.NOTHING] * 19 + [Beat.REQUEST]) * 2
+@pytest.mark.parametrize("seen_as", ["", "127.0.0.6:51000", "10.0.0.7:51000"])
+def test_a_quiet_connection_sends_one_request_per_grant(seen_as: str) -> None:
+    """If a proxy may be in between, every quiet heartbeat is answered."""
+    sent = answered(schedule(seen_as=seen_as), 40, only_follows=True)
+    assert sent == ([Beat.NOTHING] * 19 + [Beat.REQUEST]) * 2
+
+
+def test_a_direct_quiet_connection_sends_mostly_one_way() -> None:
+    """Without a proxy, heartbeats are as frequent, but only every fifth is answered."""
+    sent = answered(schedule(seen_as=LOCAL), 200, only_follows=True)
+    assert sent[19::20] == ([Beat.ONE_WAY] * 4 + [Beat.REQUEST]) * 2
+    assert sent.count(Beat.NOTHING) == 190
+
+
+@pytest.mark.parametrize("last_packet_s", [0.0, 2.5])
+def test_a_direct_connection_probes_with_a_request(last_packet_s: float) -> None:
+    """After a withdrawn grant or a missing acknowledgement, a one-way beat would prove nothing."""
+    beats = schedule(seen_as=LOCAL)
+    beats.on_response(0.0, QUIET)
+    if not last_packet_s:
+        beats.probe()
+    assert beats.next_beat(20.0, only_follows=True, last_packet_s=last_packet_s) is Beat.REQUEST
 
 
 def test_a_follower_is_not_quiet_without_permission() -> None:

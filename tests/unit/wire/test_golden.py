@@ -293,6 +293,10 @@ def _cases() -> dict[str, tuple[Message, bytes]]:
         cases[f"request-{name}"] = message, encode_frame(Kind.REQUEST, type_, 7, encode(message))
     others = {
         "hello-one-way": (MessageType.HELLO, native_pb2.HelloResponse(one_way_heartbeats=True)),
+        "hello-client-address": (
+            MessageType.HELLO,
+            native_pb2.HelloResponse(client_address="10.0.0.7:40000"),
+        ),
         "heartbeat-quiet": (MessageType.HEARTBEAT, native_pb2.HeartbeatResponse(quiet_ms=20_000)),
         **access_messages.OTHER_RESPONSES,
         **applied_messages.OTHER_RESPONSES,

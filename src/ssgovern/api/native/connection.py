@@ -601,6 +601,7 @@ class NativeConnection(FrameConnection):
         response = self.host.describe()
         response.version = version
         response.resumed = resumed
+        response.client_address = self.peer
         response.principal = "" if self.principal is None else self.principal.name
         self.reply(MessageType.HELLO, request_id, response.SerializeToString())
 

@@ -2,11 +2,11 @@
 
 Pure. `next_beat` is called once per heartbeat interval. Most beats are one-way, because writing a
 response costs a node more than reading the beat. A connection that carries only subscriptions may
-be *quiet*: with the node's permission it sends one request per `quiet_ms` and nothing in between.
+be *quiet*: with the node's permission it sends one heartbeat per `quiet_ms` and nothing in between.
 
 Between requests, TCP acknowledgements show that the node is still reachable. `last_packet_s` is the
 time since the last packet from the node's machine; TCP keepalive keeps that time short while the
-network works.
+network works. A proxy acknowledges packets itself, so behind one all quiet beats are requests.
 
 Invariants: a silent node is detected early enough to reconnect before the session expires, if the
 time to live allows it; a connection is quiet only while the node's latest response permits it, and
@@ -27,6 +27,8 @@ SILENT_BEATS_MAX = 2
 Any message from the node resets the count.
 """
 _BEATS_PER_REQUEST_MAX = 5
+QUIET_BEATS_PER_REQUEST = 5
+"""Applies to direct connections. Some requests remain, for proxies that keep the client's port."""
 _INTERVAL_MS_MIN = 10
 _ACKNOWLEDGEMENT_S = 0.5
 """The time allowed for the acknowledgement of a keepalive probe."""
@@ -50,14 +52,18 @@ class HeartbeatSchedule:
 
     __slots__ = (
         "_beats_per_request",
+        "_is_direct",
         "_one_way_left",
+        "_quiet_one_way_left",
+        "_quiet_s",
         "_quiet_until_s",
         "interval_s",
         "keepalive_s",
         "silent",
     )
 
-    def __init__(self, hello: native_pb2.HelloResponse) -> None:
+    def __init__(self, hello: native_pb2.HelloResponse, local_address: str = "") -> None:
+        self._is_direct = bool(local_address) and hello.client_address == local_address
         interval_ms = max(hello.heartbeat_interval_ms, _INTERVAL_MS_MIN)
         self.interval_s = interval_ms / 1000.0
         # Only some beats are requests, which the node answers. Compute how many beats may pass
@@ -77,11 +83,12 @@ class HeartbeatSchedule:
         It is 0 if the time to live leaves no room for a probe. The connection must then never be
         quiet.
         """
-        self._one_way_left = 0
+        self._one_way_left = self._quiet_one_way_left = 0
+        self._quiet_s = 0.0
         self._quiet_until_s: float | None = None
-        """When the next request is due, or None if the connection is not quiet.
+        """When the next heartbeat is due, or None if the connection is not quiet.
 
-        `probe` sets it to minus infinity, which makes the request due at once.
+        `probe` sets it to minus infinity, which makes a request due at once.
         """
         self.silent = 0
         """How many requests in a row have timed out without any message from the node."""
@@ -104,6 +111,10 @@ class HeartbeatSchedule:
         if self._quiet_until_s is not None:
             if only_follows and now_s < self._quiet_until_s:
                 return Beat.NOTHING
+            if only_follows and self._quiet_one_way_left:
+                self._quiet_one_way_left -= 1
+                self._quiet_until_s = now_s + self._quiet_s
+                return Beat.ONE_WAY
         elif self._one_way_left:
             self._one_way_left -= 1
             return Beat.ONE_WAY
@@ -116,7 +127,7 @@ class HeartbeatSchedule:
 
         On a quiet connection, the pause ends early when a keepalive acknowledgement is due.
         """
-        if beat is not Beat.NOTHING:
+        if beat is Beat.REQUEST or self._quiet_until_s is None:
             return self.interval_s
         overdue_s = max(self._until_overdue_s(last_packet_s), _INTERVAL_MS_MIN / 1000.0)
         return min(self.interval_s, overdue_s)
@@ -128,7 +139,9 @@ class HeartbeatSchedule:
         """Handle the response to the request sent at `sent_s`."""
         self.silent = 0
         if response.quiet_ms and self._quiet_until_s is None:
-            self._quiet_until_s = sent_s + response.quiet_ms / 1000.0
+            self._quiet_s = response.quiet_ms / 1000.0
+            self._quiet_until_s = sent_s + self._quiet_s
+            self._quiet_one_way_left = QUIET_BEATS_PER_REQUEST - 1 if self._is_direct else 0
 
     def on_timeout(self, *, received: bool, last_packet_s: float = 0.0) -> None:
         """Handle an unanswered request; `received` is whether the node sent anything else."""
@@ -147,3 +160,4 @@ class HeartbeatSchedule:
         quiet.
         """
         self._quiet_until_s = -math.inf
+        self._quiet_one_way_left = 0

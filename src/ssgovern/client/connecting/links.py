@@ -437,7 +437,7 @@ class NodeLinks:
                 # Announce that this client reports applied positions. Do so before subscribing,
                 # because a node waits for a subscriber's reports only after this announcement.
                 channel.send(link.feeder.applied.begin())
-            beats = link.beats = HeartbeatSchedule(hello)
+            beats = link.beats = HeartbeatSchedule(hello, channel.local_address)
             async with TaskGroup() as group:
                 group.create_task(self._keep_alive(link, channel, beats))
                 group.create_task(self._work(link, channel, hello))

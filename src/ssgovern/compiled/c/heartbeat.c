@@ -49,7 +49,7 @@ static int keeps_interval(PyObject *connection, Span body) {
 int find_usual_heartbeat(PyObject *connection, Span received, Frame *frame) {
     if (!is_lone_heartbeat(connection, received, frame)) return 0;
     if (!has_session(connection) || !is_answered_at_once(connection)) return 0;
-    int is_kept = keeps_interval(connection, frame->body);
+    int is_kept = frame->kind == KIND_PUSH ? 1 : keeps_interval(connection, frame->body);
     if (is_kept <= 0) return is_kept;
     OWNED transport = Py_NewRef(get(connection, NativeConnection.transport));
     OWNED is_closing = CALL(transport, names.is_closing);

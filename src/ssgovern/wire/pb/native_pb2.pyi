@@ -132,7 +132,7 @@ class ChallengeResponse(_message.Message):
     def __init__(self, nonce: _Optional[bytes] = ..., node_id: _Optional[int] = ...) -> None: ...
 
 class HelloResponse(_message.Message):
-    __slots__ = ("version", "cluster_id", "node_id", "node_name", "resumed", "session_ttl_ms", "heartbeat_interval_ms", "map_version", "principal", "wants_applied", "one_way_heartbeats")
+    __slots__ = ("version", "cluster_id", "node_id", "node_name", "resumed", "session_ttl_ms", "heartbeat_interval_ms", "map_version", "principal", "wants_applied", "one_way_heartbeats", "client_address")
     VERSION_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
@@ -144,6 +144,7 @@ class HelloResponse(_message.Message):
     PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
     WANTS_APPLIED_FIELD_NUMBER: _ClassVar[int]
     ONE_WAY_HEARTBEATS_FIELD_NUMBER: _ClassVar[int]
+    CLIENT_ADDRESS_FIELD_NUMBER: _ClassVar[int]
     version: int
     cluster_id: bytes
     node_id: int
@@ -155,7 +156,8 @@ class HelloResponse(_message.Message):
     principal: str
     wants_applied: bool
     one_way_heartbeats: bool
-    def __init__(self, version: _Optional[int] = ..., cluster_id: _Optional[bytes] = ..., node_id: _Optional[int] = ..., node_name: _Optional[str] = ..., resumed: _Optional[bool] = ..., session_ttl_ms: _Optional[int] = ..., heartbeat_interval_ms: _Optional[int] = ..., map_version: _Optional[int] = ..., principal: _Optional[str] = ..., wants_applied: _Optional[bool] = ..., one_way_heartbeats: _Optional[bool] = ...) -> None: ...
+    client_address: str
+    def __init__(self, version: _Optional[int] = ..., cluster_id: _Optional[bytes] = ..., node_id: _Optional[int] = ..., node_name: _Optional[str] = ..., resumed: _Optional[bool] = ..., session_ttl_ms: _Optional[int] = ..., heartbeat_interval_ms: _Optional[int] = ..., map_version: _Optional[int] = ..., principal: _Optional[str] = ..., wants_applied: _Optional[bool] = ..., one_way_heartbeats: _Optional[bool] = ..., client_address: _Optional[str] = ...) -> None: ...
 
 class HeartbeatRequest(_message.Message):
     __slots__ = ("only_follows",)
