@@ -255,16 +255,22 @@ def test_shares_follow_a_jump_of_demand() -> None:
 
 @pytest.mark.parametrize("seed", WORLD_SEEDS)
 @pytest.mark.parametrize(
-    ("rate", "instances", "times"), [(400, 16, 2.0), (200, 8, 3.0), (100, 8, 3.0), (50, 8, 3.0)]
+    ("rate", "instances", "times"), [(400, 16, 2.0), (200, 8, 3.0), (100, 8, 3.0)]
 )
 def test_a_limit_that_asks_holds_in_every_second_of_a_failover(
     rate: int, instances: int, times: float, seed: int
 ) -> None:
     """Between 95 and 102 % are admitted, and no call waits longer than 20 ms."""
     least, most = asked_in_failover(seed, rate, instances, times)
-    # At 50/s one call is 2 %, so docs/shared-limits.md states wider bounds.
-    low, high = (92, 104) if rate == 50 else (95, 102)
-    assert low * rate <= 100 * least <= 100 * most <= high * rate
+    assert 95 * rate <= 100 * least <= 100 * most <= 102 * rate
+
+
+@pytest.mark.parametrize("seed", WORLD_SEEDS)
+@pytest.mark.parametrize(("rate", "ceiling"), [(50, 51), (20, 20), (5, 5)])
+def test_a_low_limit_keeps_its_ceiling_in_a_failover(rate: int, ceiling: int, seed: int) -> None:
+    """No second exceeds 102 %, and pauses between arrivals cost at most three calls."""
+    least, most = asked_in_failover(seed, rate)
+    assert rate - 3 <= least <= most <= ceiling
 
 
 @pytest.mark.parametrize("seed", WORLD_SEEDS)
@@ -382,7 +388,14 @@ def test_a_counter_that_restarts_empty_is_found(monkeypatch: pytest.MonkeyPatch)
         "on_take",
         lambda self, *given: on_take(self, *given[:3], CounterClaim(), given[4]),
     )
+    monkeypatch.setattr(CounterTable, "on_record", lambda *_: None)
     assert asked_in_failover(0, 50)[1] > 55
+
+
+def test_replicas_that_ignore_records_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Planted bug: a node that takes over knows only the clients' estimates."""
+    monkeypatch.setattr(CounterTable, "on_record", lambda *_: None)
+    assert asked_in_failover(1, 10)[1] > 10
 
 
 def test_instances_that_decide_alone_are_found(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -29,4 +29,6 @@ PARTS = {
     "quota-take-at-stand-in": quota_pb2.TakeRequest(
         stand_in=True, moved=True, full=True, ceiling=6
     ),
+    "quota-take-after-silence": quota_pb2.TakeRequest(stand_in=True, silent_s=0.25),
+    "quota-take-response-in-overload": quota_pb2.TakeResponse(overloaded=True, declined=True),
 }

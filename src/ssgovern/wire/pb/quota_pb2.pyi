@@ -56,7 +56,7 @@ class SharesResponse(_message.Message):
     def __init__(self, grants: _Optional[_Iterable[_Union[ShareGrant, _Mapping]]] = ...) -> None: ...
 
 class TakeRequest(_message.Message):
-    __slots__ = ("service", "counter", "calls_per_s", "burst", "wait_s", "used", "asked", "share", "cold_calls", "cold_s", "taken", "stand_in", "moved", "full", "ceiling")
+    __slots__ = ("service", "counter", "calls_per_s", "burst", "wait_s", "used", "asked", "share", "cold_calls", "cold_s", "taken", "stand_in", "moved", "full", "ceiling", "silent_s")
     SERVICE_FIELD_NUMBER: _ClassVar[int]
     COUNTER_FIELD_NUMBER: _ClassVar[int]
     CALLS_PER_S_FIELD_NUMBER: _ClassVar[int]
@@ -72,6 +72,7 @@ class TakeRequest(_message.Message):
     MOVED_FIELD_NUMBER: _ClassVar[int]
     FULL_FIELD_NUMBER: _ClassVar[int]
     CEILING_FIELD_NUMBER: _ClassVar[int]
+    SILENT_S_FIELD_NUMBER: _ClassVar[int]
     service: _model_pb2.ServiceKey
     counter: bytes
     calls_per_s: float
@@ -87,14 +88,19 @@ class TakeRequest(_message.Message):
     moved: bool
     full: bool
     ceiling: int
-    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., counter: _Optional[bytes] = ..., calls_per_s: _Optional[float] = ..., burst: _Optional[float] = ..., wait_s: _Optional[float] = ..., used: _Optional[float] = ..., asked: _Optional[float] = ..., share: _Optional[float] = ..., cold_calls: _Optional[float] = ..., cold_s: _Optional[float] = ..., taken: _Optional[int] = ..., stand_in: _Optional[bool] = ..., moved: _Optional[bool] = ..., full: _Optional[bool] = ..., ceiling: _Optional[int] = ...) -> None: ...
+    silent_s: float
+    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., counter: _Optional[bytes] = ..., calls_per_s: _Optional[float] = ..., burst: _Optional[float] = ..., wait_s: _Optional[float] = ..., used: _Optional[float] = ..., asked: _Optional[float] = ..., share: _Optional[float] = ..., cold_calls: _Optional[float] = ..., cold_s: _Optional[float] = ..., taken: _Optional[int] = ..., stand_in: _Optional[bool] = ..., moved: _Optional[bool] = ..., full: _Optional[bool] = ..., ceiling: _Optional[int] = ..., silent_s: _Optional[float] = ...) -> None: ...
 
 class TakeResponse(_message.Message):
-    __slots__ = ("admitted", "used", "asked")
+    __slots__ = ("admitted", "used", "asked", "overloaded", "declined")
     ADMITTED_FIELD_NUMBER: _ClassVar[int]
     USED_FIELD_NUMBER: _ClassVar[int]
     ASKED_FIELD_NUMBER: _ClassVar[int]
+    OVERLOADED_FIELD_NUMBER: _ClassVar[int]
+    DECLINED_FIELD_NUMBER: _ClassVar[int]
     admitted: bool
     used: float
     asked: float
-    def __init__(self, admitted: _Optional[bool] = ..., used: _Optional[float] = ..., asked: _Optional[float] = ...) -> None: ...
+    overloaded: bool
+    declined: bool
+    def __init__(self, admitted: _Optional[bool] = ..., used: _Optional[float] = ..., asked: _Optional[float] = ..., overloaded: _Optional[bool] = ..., declined: _Optional[bool] = ...) -> None: ...

@@ -9,6 +9,9 @@ estimate, so that a failover does not give every key a new burst.
 For a while after such a start, some clients may be *absent*: they have not contacted this node, and
 their calls are still admitted elsewhere. To keep the total within the limit, the node uses only the
 part of the rate that belongs to the clients that have contacted it.
+
+An estimate is too coarse for the ceiling of a low rate. While such a counter is overloaded, clients
+therefore *record* each admitted call at the shard's other nodes, which can then continue exactly.
 """
 
 from __future__ import annotations
@@ -37,7 +40,16 @@ it reserves the rest of the rate for the other clients. The value is below 1 bec
 only estimates.
 """
 _NEARLY_FULL_S = 0.1
-"""A counter is nearly used up if its room is less than this many seconds' worth of calls."""
+"""A counter becomes overloaded when its room falls below the calls of this time, or one call."""
+_RELIEVED_PART = 0.9
+"""An overload ends when the room reaches this part of the burst, or of one second's calls."""
+_PACED_CALLS = 1.5
+"""The room that a counter keeps when a ceiling without any margin over the rate rejects a call.
+
+More room would admit calls in clusters, and each cluster would return a second later.
+"""
+_RECORD_DELAY_S = 0.1
+"""The longest expected time between an admission and the arrival of its record."""
 _CEILING_S = 1.002
 """The length of the time window in which at most `Bucket.ceiling` calls are admitted.
 
@@ -63,7 +75,8 @@ class Bucket(NamedTuple):
     ceiling: int = 0
     """The most calls that are admitted in any one second; 0 for no cap.
 
-    The cap applies only while the burst is nearly used up.
+    The cap applies only while the counter is overloaded. Even then calls pause by chance, and the
+    next second would admit the room gained in a pause on top of the rate.
     """
 
     def has_room(self, used: float) -> bool:
@@ -87,11 +100,12 @@ class Reading(NamedTuple):
     """The state of a counter.
 
     `used` is how much of the burst is used now. `asked` counts the recent requests of all clients,
-    with exponential decay.
+    with exponential decay. `overloaded` is set while the counter's ceiling applies.
     """
 
     used: float = 0.0
     asked: float = 0.0
+    overloaded: bool = False
 
 
 class CounterClaim(NamedTuple):
@@ -136,6 +150,21 @@ class _Recovery:
         present = sum(self.shares.values())
         seconds = min(to_s, self.until_s) - max(from_s, self.since_s)
         return 0.0 if present >= _ALL_SHARES else (1.0 - present) * max(0.0, seconds)
+
+
+@dataclass(slots=True)
+class _Overload:
+    """The recent admissions of a counter whose ceiling applies."""
+
+    admitted_s: deque[float]
+    recorded_s: float = -math.inf
+    """When a client last recorded a call that another node had admitted."""
+    primary_recorded_s: float = -math.inf
+    """The same, but only for calls that the primary had admitted."""
+
+    def is_at_ceiling(self, now_s: float) -> bool:
+        times = self.admitted_s
+        return len(times) == times.maxlen and now_s - times[0] < _CEILING_S
 
 
 class _Counter(NamedTuple):
@@ -183,11 +212,8 @@ class CounterTable:
         self._owners: OrderedDict[Hashable, OrderedDict[bytes, _Counter]] = OrderedDict()
         """Owners and their counters; the least recently used come first."""
         self._largest: Hashable = None
-        self._admitted_s: OrderedDict[tuple[Hashable, bytes], deque[float]] = OrderedDict()
-        """When recent calls were admitted, for each counter that has a per-second cap.
-
-        Only the most recently used of those counters are kept here.
-        """
+        self._overloads: OrderedDict[tuple[Hashable, bytes], _Overload] = OrderedDict()
+        """The overloaded counters that have a ceiling; the least recently used come first."""
         self.counters = 0
         self.evicted = 0
         """The number of counters that were dropped for lack of room."""
@@ -202,20 +228,13 @@ class CounterTable:
 
         Return whether the call was admitted, and the counter's new state.
         """
-        self._drop_unneeded(owner, now_s)
-        self._drop_unneeded(next(iter(self._owners), None), now_s)
-        counters = self._owners.get(owner)
-        if counters is None:
-            counters = self._owners[owner] = OrderedDict()
-        self._owners.move_to_end(owner)
-        counter = counters.pop(name, None)
-        self.counters += counter is None
+        key, counter = (owner, name), self._pop(owner, name, now_s)
         recovered_s = now_s + limits.QUOTA_RECOVERY_MS / 1000.0
-        if claim.moved and (counter is None or now_s - counter.at_s > _MOVING_S):
+        if claim.moved and self._is_outdated(key, counter, now_s):
             used, asked = _continued(counter, bucket, claim, now_s), claim.reading.asked
             recovery: _Recovery | None = _Recovery(now_s + _MOVING_S, recovered_s, {})
             cold_until_s = now_s
-            self._admitted_s.pop((owner, name), None)
+            self._overloads.pop(key, None)
         elif counter is None or (bucket.cold_s and _has_cooled(counter, bucket, now_s)):
             used, asked = min(claim.reading.used, bucket.burst), claim.reading.asked
             recovery = _Recovery(now_s, recovered_s, {}) if used else None
@@ -247,10 +266,92 @@ class CounterTable:
                 recovery = None
         if recovery is None:
             used = max(used, min(used + claim.taken, bucket.burst))
-        admitted = bucket.has_room(used) and self._fits_ceiling((owner, name), bucket, used, now_s)
-        reading = Reading(used + admitted, asked + 1.0)
-        unneeded_s = max(now_s, cold_until_s) + max(_MEMORY_S, reading.used / bucket.calls_per_s)
-        counters[name] = _Counter(*reading, now_s, unneeded_s, recovery, cold_until_s)
+        admitted, overload = bucket.has_room(used), self._maybe_overload(key, bucket, used)
+        if admitted and overload is not None:
+            admitted = not overload.is_at_ceiling(now_s)
+            if admitted:
+                overload.admitted_s.append(now_s)
+            elif bucket.ceiling <= bucket.calls_per_s:
+                used = max(used, bucket.burst - _PACED_CALLS)
+        used, asked = used + admitted, asked + 1.0
+        unneeded_s = max(now_s, cold_until_s) + max(_MEMORY_S, used / bucket.calls_per_s)
+        self._put(owner, name, _Counter(used, asked, now_s, unneeded_s, recovery, cold_until_s))
+        return admitted, Reading(max(0.0, used), asked, overload is not None)
+
+    def on_record(
+        self, owner: Hashable, name: bytes, bucket: Bucket, claim: CounterClaim, now_s: float
+    ) -> None:
+        """Count a call that another node has admitted under overload.
+
+        `claim.reading` is that node's answer.
+        """
+        counter, used = self._pop(owner, name, now_s), claim.reading.used
+        if counter is not None:
+            used = max(used, bucket.drained(counter.used, now_s - counter.at_s))
+        used = min(used, bucket.burst)
+        unneeded_s = now_s + max(_MEMORY_S, used / bucket.calls_per_s)
+        self._put(owner, name, _Counter(used, claim.reading.asked, now_s, unneeded_s, None, now_s))
+        overload = self._overload((owner, name), bucket)
+        overload.admitted_s.append(now_s)
+        overload.recorded_s = now_s
+        if not claim.stand_in:
+            overload.primary_recorded_s = now_s
+
+    def is_counted_by_primary(
+        self, owner: Hashable, name: bytes, silent_s: float, now_s: float
+    ) -> bool:
+        """Whether the primary still admits calls, although a client lost it `silent_s` ago."""
+        overload = self._overloads.get((owner, name))
+        since_s = now_s - min(silent_s - _RECORD_DELAY_S, _CEILING_S)
+        return overload is not None and overload.primary_recorded_s > since_s
+
+    def _is_outdated(
+        self, key: tuple[Hashable, bytes], counter: _Counter | None, now_s: float
+    ) -> bool:
+        """Whether another node may have admitted calls that this node has not counted."""
+        if counter is None:
+            return True
+        overload = self._overloads.get(key)
+        is_recorded = overload is not None and now_s - overload.recorded_s < _MEMORY_S
+        return not is_recorded and now_s - counter.at_s > _MOVING_S
+
+    def _maybe_overload(
+        self, key: tuple[Hashable, bytes], bucket: Bucket, used: float
+    ) -> _Overload | None:
+        """Begin, continue or end a counter's overload, depending on its level before a call."""
+        if not bucket.ceiling:
+            return None
+        room = bucket.burst - used
+        if room >= _RELIEVED_PART * min(bucket.burst, bucket.calls_per_s):
+            self._overloads.pop(key, None)
+        elif key in self._overloads or room - 1.0 < max(1.0, _NEARLY_FULL_S * bucket.calls_per_s):
+            return self._overload(key, bucket)
+        return None
+
+    def _overload(self, key: tuple[Hashable, bytes], bucket: Bucket) -> _Overload:
+        overload = self._overloads.pop(key, None)
+        if overload is None or overload.admitted_s.maxlen != bucket.ceiling:
+            overload = _Overload(deque(maxlen=bucket.ceiling))
+        self._overloads[key] = overload
+        if len(self._overloads) > limits.QUOTA_CEILINGS_MAX:
+            self._overloads.popitem(last=False)
+        return overload
+
+    def _pop(self, owner: Hashable, name: bytes, now_s: float) -> _Counter | None:
+        """Remove and return a counter, which the caller must then `_put` back."""
+        self._drop_unneeded(owner, now_s)
+        self._drop_unneeded(next(iter(self._owners), None), now_s)
+        counters = self._owners.get(owner)
+        if counters is None:
+            counters = self._owners[owner] = OrderedDict()
+        self._owners.move_to_end(owner)
+        counter = counters.pop(name, None)
+        self.counters += counter is None
+        return counter
+
+    def _put(self, owner: Hashable, name: bytes, counter: _Counter) -> None:
+        counters = self._owners[owner]
+        counters[name] = counter
         if len(counters) >= len(self._owners.get(self._largest, ())):
             self._largest = owner
         if self.counters > limits.QUOTA_COUNTERS_MAX:
@@ -258,30 +359,6 @@ class CounterTable:
             # does not reset the counters of another.
             self._drop_oldest(self._largest)
             self.evicted += 1
-        return admitted, reading._replace(used=max(0.0, reading.used))
-
-    def _fits_ceiling(
-        self, key: tuple[Hashable, bytes], bucket: Bucket, used: float, now_s: float
-    ) -> bool:
-        """Return whether a call stays within the per-second cap, and record the call if it does.
-
-        The cap is `bucket.ceiling`. It is needed because even under overload, calls sometimes pause
-        by chance, and the counter regains room during the pause. Without the cap, the next second
-        would admit that room on top of the usual rate, and so exceed the limit.
-        """
-        if not bucket.ceiling:
-            return True
-        times = self._admitted_s.pop(key, None)
-        if times is None or times.maxlen != bucket.ceiling:
-            times = deque(maxlen=bucket.ceiling)
-        self._admitted_s[key] = times
-        if len(self._admitted_s) > limits.QUOTA_CEILINGS_MAX:
-            self._admitted_s.popitem(last=False)
-        is_reached = len(times) == bucket.ceiling and now_s - times[0] < _CEILING_S
-        if is_reached and bucket.burst - used < _NEARLY_FULL_S * bucket.calls_per_s:
-            return False
-        times.append(now_s)
-        return True
 
     def _drop_unneeded(self, owner: Hashable, now_s: float) -> None:
         """Drop up to two drained counters, so that the table shrinks as it is used."""

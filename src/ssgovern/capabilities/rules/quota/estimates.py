@@ -10,6 +10,7 @@ Pure, and not thread-safe.
 
 from __future__ import annotations
 
+import math
 from collections import OrderedDict
 from dataclasses import dataclass
 
@@ -58,6 +59,8 @@ class Estimate:
     """
     full_until_s: float = 0.0
     """Until this time, the counter is probably still used up by other clients' calls."""
+    is_recorded: bool = False
+    """Whether clients record the counter's admitted calls at the shard's other nodes."""
 
     def on_decided_alone(self, verdict: CallVerdict) -> None:
         """Record a call that no node has counted."""
@@ -94,8 +97,10 @@ class Estimates:
             self.bucket = Bucket(rate, calls, rule.wait_s)
         else:
             self.bucket = Bucket(rate, calls, 0.0, calls, min(per_s, COLD_S))
-        if self.bucket.cold_s and not rule.by and rate * _EXCESS >= 1.0:
-            self.bucket = self.bucket._replace(ceiling=int(rate + rate * _EXCESS))
+        # A low rate that is stated per minute or longer promises nothing about single seconds.
+        if self.bucket.cold_s and not rule.by and (rate * _EXCESS >= 1.0 or per_s <= 1.0):
+            ceiling = max(math.ceil(rate), int(rate + rate * _EXCESS))
+            self.bucket = self.bucket._replace(ceiling=ceiling)
         for each in self._known.values():
             each.used = min(each.used, self.bucket.burst)
             each.used_alone = min(each.used_alone, self.bucket.burst)
@@ -140,6 +145,10 @@ class Estimates:
         """Record the state of a counter as a node has reported it."""
         estimate = self.of(counter, now_s)
         estimate.node = node
+        # A divided limit has too many calls to record, and its ceiling has a wider margin.
+        estimate.is_recorded = (
+            reading.overloaded and self.alone == "last-share" and not self._is_divided
+        )
         estimate.used = estimate.used_alone = reading.used
         estimate.asked = max(reading.asked, 1.0)
         # Compute the share from the earlier requests only. The current request is always this

@@ -29,6 +29,13 @@ def _take(side: LimitSide, call: NativeRequest[quota_pb2.TakeRequest]) -> None:
     call.reply(service.take(side, call.session_id, call.request, call.now_ms / 1000.0))
 
 
+def _record(side: LimitSide, call: NativeRequest[quota_pb2.TakeRequest]) -> None:
+    # A record that is read late would count against the wrong second.
+    call.keep_unparked()
+    service: QuotaService = call.service
+    call.reply(service.record(side, call.session_id, call.request, call.now_ms / 1000.0))
+
+
 OPERATIONS: dict[str, NativeOperation[Any]] = {
     f"{verb}-at-{side}": NativeOperation(
         request, partial(answer, side), right, lambda request: request.service
@@ -37,5 +44,6 @@ OPERATIONS: dict[str, NativeOperation[Any]] = {
     for verb, request, answer in (
         ("share", quota_pb2.SharesRequest, _share),
         ("take", quota_pb2.TakeRequest, _take),
+        ("record", quota_pb2.TakeRequest, _record),
     )
 }

@@ -71,25 +71,25 @@ class QuotaService:
     ) -> quota_pb2.TakeResponse:
         """Decide on one call."""
         key = self._led(request.service, replica_too=request.stand_in)
-        _check_digest("counter", request.counter)
-        bucket = Bucket(
-            _number("calls_per_s", request.calls_per_s, 1.0 / _NUMBER_MAX),
-            _number("burst", request.burst, 1.0),
-            _number("wait_s", request.wait_s, 0.0),
-            _number("cold_calls", request.cold_calls, 0.0),
-            _number("cold_s", request.cold_s, 0.0),
-            request.ceiling if request.ceiling <= limits.QUOTA_CEILING_CALLS_MAX else 0,
-        )
-        estimate = Reading(_number("used", request.used, 0.0), _number("asked", request.asked, 0.0))
-        share = _number("share", request.share, 0.0)
-        claim = CounterClaim(
-            session, estimate, share, request.taken, request.stand_in, request.moved, request.full
-        )
+        bucket, claim = _parsed(session, request)
+        silent_s = _number("silent_s", request.silent_s, 0.0)
+        if self.counters.is_counted_by_primary((key, side), request.counter, silent_s, now_s):
+            # The primary's clients fill this counter, so this client must use its own part.
+            return quota_pb2.TakeResponse(declined=True)
         admitted, reading = self.counters.on_take(
             (key, side), request.counter, bucket, claim, now_s
         )
         self.answers["admitted" if admitted else "rejected"] += 1
-        return quota_pb2.TakeResponse(admitted=admitted, used=reading.used, asked=reading.asked)
+        return quota_pb2.TakeResponse(admitted=admitted, **reading._asdict())
+
+    def record(
+        self, side: LimitSide, session: bytes, request: quota_pb2.TakeRequest, now_s: float
+    ) -> quota_pb2.TakeResponse:
+        """Count a call that another node has admitted."""
+        key = self._led(request.service, replica_too=True)
+        bucket, claim = _parsed(session, request)
+        self.counters.on_record((key, side), request.counter, bucket, claim, now_s)
+        return quota_pb2.TakeResponse()
 
     def _led(self, service: model_pb2.ServiceKey, *, replica_too: bool = False) -> ServiceKey:
         key = checks.service_key(service)
@@ -101,6 +101,23 @@ class QuotaService:
         claimed_ms = self._registry.claimed_ms.get(state.shard)
         # In a shard's first epoch there was no earlier primary, so no client holds old shares.
         return None if claimed_ms is None or state.position.epoch <= 1 else claimed_ms / 1000.0
+
+
+def _parsed(session: bytes, request: quota_pb2.TakeRequest) -> tuple[Bucket, CounterClaim]:
+    _check_digest("counter", request.counter)
+    bucket = Bucket(
+        _number("calls_per_s", request.calls_per_s, 1.0 / _NUMBER_MAX),
+        _number("burst", request.burst, 1.0),
+        _number("wait_s", request.wait_s, 0.0),
+        _number("cold_calls", request.cold_calls, 0.0),
+        _number("cold_s", request.cold_s, 0.0),
+        request.ceiling if request.ceiling <= limits.QUOTA_CEILING_CALLS_MAX else 0,
+    )
+    estimate = Reading(_number("used", request.used, 0.0), _number("asked", request.asked, 0.0))
+    share = _number("share", request.share, 0.0)
+    return bucket, CounterClaim(
+        session, estimate, share, request.taken, request.stand_in, request.moved, request.full
+    )
 
 
 def _check_digest(field: str, digest: bytes) -> None:

@@ -9,7 +9,8 @@ at most `ASKED_PER_S_MAX`: the clients ask the primary about each call, and use 
 when no node answers.
 
 While the primary does not answer, the client asks a *stand-in* instead: the first other node with a
-copy of the shard. The algorithms are in `quota/`.
+copy of the shard. While a small limit is overloaded, the client also records each admitted call at
+the shard's other nodes, so that any of them can continue the count. The algorithms are in `quota/`.
 
 `take` and `give_back` may run in any thread; everything else runs on the registry's loop.
 Invariant: a client whose limits see no calls sends nothing and has no task.
@@ -23,6 +24,7 @@ import threading
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from contextvars import Context
+from functools import partial
 from hashlib import blake2b
 from math import ceil, inf
 from typing import NamedTuple, TypeVar
@@ -119,6 +121,11 @@ class _Silence:
     def __init__(self) -> None:
         self._unanswered = 0
         self._since_s = inf
+        self._first_sent_s = inf
+
+    def seconds(self, now_s: float) -> float:
+        """Return the time since the first request that followed the node's last answer."""
+        return max(0.0, now_s - self._first_sent_s)
 
     def is_long(self, now_s: float) -> bool:
         """Whether calls should stop waiting for the node."""
@@ -128,6 +135,7 @@ class _Silence:
         """Record a request."""
         self._unanswered += 1
         self._since_s = min(self._since_s, now_s)
+        self._first_sent_s = min(self._first_sent_s, now_s)
 
     def on_ended(self, now_s: float, *, is_silent: bool) -> None:
         """Record the end of a request. `is_silent` means that it got no answer.
@@ -136,6 +144,8 @@ class _Silence:
         """
         self._unanswered -= 1
         self._since_s = -inf if is_silent else now_s if self._unanswered else inf
+        if not is_silent:
+            self._first_sent_s = self._since_s
 
 
 class SharedLimits:
@@ -166,6 +176,9 @@ class SharedLimits:
         instead of asking another node.
         """
         self._no_stand_in_until_s = 0.0
+        self._records = 0
+        self._no_records_until_s: dict[NodeId, float] = {}
+        """The shard's nodes that failed to record a call, and when to try each of them again."""
         self._paused_until_s = 0.0
         self._fault = ""
 
@@ -352,10 +365,14 @@ class SharedLimits:
         Returns None if the primary is silent, and the stand-in (see `_stand_in`) should be asked
         instead.
         """
-        node = self._last_asked = self._client.primary_of(self._home)
+        previous, node = self._last_asked, self._client.primary_of(self._home)
+        self._last_asked = node
         with self.lock:
             now_s = self.now_s()
             estimate = self._address(question, node, now_s)
+            if estimate.is_recorded and node != previous:
+                # The new primary has counted these calls already, as a replica.
+                estimate.taken = 0
             question.request.taken = min(estimate.taken, ceil(question.request.burst))
             estimate.taken = 0
             self._primary_silence.on_sent(now_s)
@@ -363,8 +380,8 @@ class SharedLimits:
                 now_s >= self._patient_until_s
                 # Asking another node is worthwhile only if the limit admits at least one call
                 # during `_ASK_S`, the time that a call waits for the primary. With a lower limit,
-                # nothing is lost by waiting.
-                and question.request.calls_per_s * _ASK_S >= 1.0
+                # nothing is lost by waiting, unless the other node knows the exact count.
+                and (question.request.calls_per_s * _ASK_S >= 1.0 or estimate.is_recorded)
                 and self._may_stand_in(question.estimates, now_s)
                 and bool(self._stand_in())
             )
@@ -386,6 +403,7 @@ class SharedLimits:
             now_s = self.now_s()
             estimate = self._address(question, node, now_s)
             request.stand_in, request.taken = True, 0
+            request.silent_s = self._primary_silence.seconds(now_s)
             if not node or not self._may_stand_in(question.estimates, now_s):
                 estimate.on_decided_alone(question.alone)
                 return question.alone
@@ -398,7 +416,7 @@ class SharedLimits:
             _logger.debug("no node stands in for the limits of %s: %s", self.service, error)
         with self.lock:
             self._stand_in_silence.on_ended(self.now_s(), is_silent=False)
-            if response is None:
+            if response is None or response.declined:
                 self._no_stand_in_until_s = self.now_s() + _REQUEST_S
                 estimate.on_decided_alone(question.alone)
                 return question.alone
@@ -421,9 +439,37 @@ class SharedLimits:
     def _verdict(
         self, question: _Question, node: NodeId, response: quota_pb2.TakeResponse
     ) -> CallVerdict:
-        reading = Reading(response.used, response.asked)
-        question.estimates.on_answer(question.request.counter, reading, self.now_s(), node)
-        return CallVerdict(response.admitted, question.estimates.bucket.delay_s(response.used))
+        estimates, request, now_s = question.estimates, question.request, self.now_s()
+        reading = Reading(response.used, response.asked, response.overloaded)
+        estimates.on_answer(request.counter, reading, now_s, node)
+        if response.admitted and estimates.of(request.counter, now_s).is_recorded:
+            request.used, request.asked = response.used, response.asked
+            self._record_elsewhere(node, request, now_s)
+        return CallVerdict(response.admitted, estimates.bucket.delay_s(response.used))
+
+    def _record_elsewhere(self, node: NodeId, request: quota_pb2.TakeRequest, now_s: float) -> None:
+        """Record a call that `node` has admitted at the shard's other nodes."""
+        failed = {each: at_s for each, at_s in self._no_records_until_s.items() if now_s < at_s}
+        self._no_records_until_s = failed
+        # Skip a silent primary, which would count the records too late if it resumed.
+        skipped = (node, self._last_asked, *failed)
+        for other in self._client.copies_of(self._home):
+            if other not in skipped and self._records < limits.QUOTA_CLIENT_REQUESTS_MAX:
+                self._records += 1
+                self._start(partial(self._record, other, request))
+
+    async def _record(self, node: NodeId, request: quota_pb2.TakeRequest) -> None:
+        operation = f"record-at-{self._side}"
+        try:
+            await self._client.ask_node(
+                node, operation, request, quota_pb2.TakeResponse, timeout=_REQUEST_S
+            )
+        except SsGovernError as error:
+            _logger.debug("node %d does not record the calls of %s: %s", node, self.service, error)
+            pause_s = _REJECTED_S if error.retry is Retry.NEVER else _REQUEST_S
+            self._no_records_until_s[node] = self.now_s() + pause_s
+        finally:
+            self._records -= 1
 
     async def _probe(self) -> None:
         """Find out whether a silent primary answers again, by sending it an empty report."""

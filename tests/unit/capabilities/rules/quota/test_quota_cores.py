@@ -205,6 +205,39 @@ def test_the_ceiling_removes_the_peaks_of_random_overload(ceiling: int, most: ra
     assert sum(10 <= at < 20 for at in times) == pytest.approx(500, abs=2)
 
 
+@pytest.mark.parametrize("rate", [5, 10, 20, 50])
+def test_a_node_with_records_decides_like_its_predecessor(rate: int) -> None:
+    """No second exceeds 102 %, although another node takes over every 3 s."""
+    nodes, rng = [CounterTable(), CounterTable()], random.Random(0)
+    bucket, claim = Estimates(rule(rate)).bucket, CounterClaim(moved=True)
+    times = []
+    for at in accumulate(rng.expovariate(3.0 * rate) for _ in range(90 * rate)):
+        turn = int(at / 3) % 2
+        is_admitted, reading = nodes[turn].on_take("o", b"k", bucket, claim, at)
+        times += [at] * is_admitted
+        if is_admitted and reading.overloaded:
+            nodes[1 - turn].on_record("o", b"k", bucket, CounterClaim(reading=reading), at)
+    steady = times[bisect_left(times, 3.0) :]
+    assert max(bisect_left(steady, at + 1) - n for n, at in enumerate(steady)) == int(1.02 * rate)
+    assert len(steady) / (steady[-1] - steady[0]) > rate - 0.75
+
+
+def test_the_ceiling_spares_calls_within_the_limit() -> None:
+    """Batches that let the counter drain pass, although they are less than a second apart."""
+    table, bucket = CounterTable(), Estimates(rule(10)).bucket._replace(cold_s=0.0)
+    times = [batch * 0.9 for batch in range(10) for _ in range(9)]
+    assert all(table.on_take("o", b"k", bucket, CounterClaim(), at)[0] for at in times)
+
+
+def test_a_stand_in_declines_only_while_the_primary_admits_calls() -> None:
+    """Records from before the client's silence, from a stand-in or from long ago do not count."""
+    table, bucket = CounterTable(), Estimates(rule(10)).bucket
+    table.on_record("o", b"k", bucket, CounterClaim(reading=Reading(10.0)), 5.0)
+    table.on_record("o", b"k", bucket, CounterClaim(reading=Reading(10.0), stand_in=True), 5.4)
+    asked = [(1.0, 5.5), (0.5, 5.5), (3.0, 6.1)]
+    assert [table.is_counted_by_primary("o", b"k", *each) for each in asked] == [True, False, False]
+
+
 def _worst_second_of_a_jump(rate: int, clients: int) -> float:
     """Move 1.2 times the limit from one half of the clients to the other half."""
     table, rng, half = ShareTable(), random.Random(0), clients // 2

@@ -120,13 +120,15 @@ def test_requests_need_rights_and_valid_numbers(tmp_path: Path) -> None:
             assert (await ask("take-at-caller", pb.TakeRequest(**TAKE), pb.TakeResponse)).admitted
             with pytest.raises(PermissionDeniedError, match="register"):
                 await ask("take-at-callee", pb.TakeRequest(**TAKE), pb.TakeResponse)
+            with pytest.raises(PermissionDeniedError, match="register"):
+                await ask("record-at-callee", pb.TakeRequest(**TAKE), pb.TakeResponse)
             other = pb.SharesRequest(service=key_to_wire(ORDERS._replace(service="payments")))
             with pytest.raises(PermissionDeniedError):
                 await ask("share-at-caller", other, pb.SharesResponse)
         ask = served.registry.capability("rules").ask
         assert (await ask("take-at-callee", pb.TakeRequest(**TAKE), pb.TakeResponse)).admitted
         wrong: list[tuple[str, object]] = [("counter", b""), ("counter", bytes(33))]
-        for name in ("calls_per_s", "burst", "wait_s", "used", "asked", "share"):
+        for name in ("calls_per_s", "burst", "wait_s", "used", "asked", "share", "silent_s"):
             wrong += [(name, value) for value in (math.nan, math.inf, -1.0)]
         for name, value in [*wrong, ("calls_per_s", 0.0)]:
             with pytest.raises(InvalidArgumentError, match=name):
