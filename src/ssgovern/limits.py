@@ -1236,7 +1236,7 @@ At most this many counters on a node do so.
 
 Beyond it, the least recently used counter forgets these times.
 """
-QUOTA_CEILING_CALLS_MAX = 1_024
+QUOTA_CEILING_CALLS_MAX = 4_096
 """How many times of recent calls one counter remembers in order to enforce a ceiling on the number
 of calls. A higher ceiling than this is not enforced.
 """

@@ -273,6 +273,16 @@ def test_a_low_limit_keeps_its_ceiling_in_a_failover(rate: int, ceiling: int, se
     assert rate - 3 <= least <= most <= ceiling
 
 
+def test_many_instances_get_a_high_limit_under_slight_overload() -> None:
+    """Between 95 and 102 % are admitted, because their calls ask the primary."""
+    with told(0, "rate: 1100/s", 32) as story:
+        since = story.begin(lambda _: 1.3 * 1100 / 32, 1.5)
+        story.wait(1.2)
+        least, most = story.extremes(since)
+        assert story.waits
+        assert 0.95 * 1100 <= least <= most <= 1.02 * 1100
+
+
 @pytest.mark.parametrize("seed", WORLD_SEEDS)
 def test_a_limit_that_asks_follows_a_jump_of_demand(seed: int) -> None:
     """At least 80 % are admitted in the worst second."""

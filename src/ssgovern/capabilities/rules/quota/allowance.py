@@ -31,6 +31,16 @@ CROWDED_PER_S = 50.0
 
 With so few calls, random variation makes the clients' shares inexact.
 """
+ASKED_PER_S_MAX = 1000.0
+"""Up to this rate, the clients of a crowded limit always ask the primary about each call."""
+ASKED_DEMAND_PER_S_MAX = 4000.0
+"""Above `ASKED_PER_S_MAX`, clients ask only under overload, and only up to this total demand.
+
+More requests would overload the primary. Shares are also more exact under heavy overload, because
+clients then rarely leave a token unused.
+"""
+_ASKING_S = 1.0
+"""How long clients go on asking after the demand has left that range, so that they do not flap."""
 COLD_PART = 0.9
 """The fraction of the limit that is admitted during a cold start.
 
@@ -154,6 +164,7 @@ class Allowance:
         """How many calls this client could have admitted since the last report, given its share."""
         self._meter = _DemandMeter()
         self._is_cut_off = self._is_contended = False
+        self._granted_s = self._asking_until_s = 0.0
         self._cold_until_s = self._cold_calls = 0.0
         """`_cold_calls` is how many more calls this client may admit during a cold start.
 
@@ -195,6 +206,13 @@ class Allowance:
         Shares of such a limit are inexact; see `CROWDED_PER_S`.
         """
         return self._held is not None and self._calls_per_s < CROWDED_PER_S * self._holders
+
+    @property
+    def is_asking(self) -> bool:
+        """Whether a node should decide each call, with the share only as a fallback."""
+        return self.is_crowded and (
+            self._calls_per_s <= ASKED_PER_S_MAX or self._granted_s < self._asking_until_s
+        )
 
     @property
     def is_overloaded(self) -> bool:
@@ -328,6 +346,10 @@ class Allowance:
         self._holders = max(self._holders if grant.recovering else 1, grant.holders)
         self._is_contended = grant.contended
         self._due = min(grant.due, WHOLE) / WHOLE
+        self._granted_s = now_s
+        # Under contention, the due share is this client's part of the total demand.
+        if grant.contended and 0.0 < self._meter.per_s <= ASKED_DEMAND_PER_S_MAX * self._due:
+            self._asking_until_s = now_s + _ASKING_S
         self._peak = max(self.share, self._peak)
         extra = grant.extra_us / 1e6 * self._calls_per_s
         self._extra = max(self._extra, min(extra, _SPARE_CALLS))

@@ -52,6 +52,8 @@ class Estimate:
     """The fraction of the counter's recent requests that came from this client."""
     taken: int = 0
     """The calls that this client has admitted since its last request to the primary."""
+    primary: int | None = None
+    """The primary that received that request."""
     node: int = 0
     """The node that last reported the counter's state.
 
@@ -66,6 +68,15 @@ class Estimate:
         """Record a call that no node has counted."""
         self.taken += verdict.admitted
         self.node = 0
+
+    def pop_taken(self, primary: int) -> int:
+        """Return the admitted calls that `primary` must add to its counter.
+
+        A new primary adds none, because it has them from records or from the clients' estimates.
+        """
+        taken = self.taken if self.primary in (None, primary) else 0
+        self.taken, self.primary = 0, primary
+        return taken
 
 
 class Estimates:

@@ -4,9 +4,9 @@ A limit is *divided* if its rate is at least `DIVIDED_PER_S` and it has no `by`:
 share, and its calls do not wait for a node. Any other limit is *small*: the client asks the primary
 about each call, and waits at most `QUOTA_ASK_MS` for the answer.
 
-If a divided limit has too many clients, it is treated like a small one, provided that its rate is
-at most `ASKED_PER_S_MAX`: the clients ask the primary about each call, and use their shares only
-when no node answers.
+If a divided limit has too many clients, it is treated like a small one, provided that the primary
+can bear the requests (`Allowance.is_asking`): the clients ask the primary about each call, and use
+their shares only when no node answers.
 
 While the primary does not answer, the client asks a *stand-in* instead: the first other node with a
 copy of the shard. While a small limit is overloaded, the client also records each admitted call at
@@ -33,7 +33,11 @@ from google.protobuf.message import Message
 
 from ssgovern import limits
 from ssgovern.capabilities.rules.language.model import LimitRule
-from ssgovern.capabilities.rules.quota.allowance import Allowance, CallVerdict
+from ssgovern.capabilities.rules.quota.allowance import (
+    ASKED_DEMAND_PER_S_MAX,
+    Allowance,
+    CallVerdict,
+)
 from ssgovern.capabilities.rules.quota.counters import Reading
 from ssgovern.capabilities.rules.quota.estimates import Estimate, Estimates
 from ssgovern.capabilities.rules.quota.shares import GrantedShare
@@ -54,10 +58,6 @@ M = TypeVar("M", bound=Message)
 DIVIDED_PER_S = 100.0
 """The lowest rate at which a limit is divided into shares for the clients. At a lower rate, too few
 calls are made between two reports to measure a client's demand.
-"""
-ASKED_PER_S_MAX = 1000.0
-"""The highest rate at which a client may ask the primary about every single call. At a higher rate,
-these requests would overload the primary.
 """
 _ASK_S = limits.QUOTA_ASK_MS / 1000.0
 _SWITCH_S = limits.QUOTA_SWITCH_MS / 1000.0
@@ -365,16 +365,11 @@ class SharedLimits:
         Returns None if the primary is silent, and the stand-in (see `_stand_in`) should be asked
         instead.
         """
-        previous, node = self._last_asked, self._client.primary_of(self._home)
-        self._last_asked = node
+        node = self._last_asked = self._client.primary_of(self._home)
         with self.lock:
             now_s = self.now_s()
             estimate = self._address(question, node, now_s)
-            if estimate.is_recorded and node != previous:
-                # The new primary has counted these calls already, as a replica.
-                estimate.taken = 0
-            question.request.taken = min(estimate.taken, ceil(question.request.burst))
-            estimate.taken = 0
+            question.request.taken = min(estimate.pop_taken(node), ceil(question.request.burst))
             self._primary_silence.on_sent(now_s)
             may_switch = (
                 now_s >= self._patient_until_s
@@ -528,7 +523,7 @@ def _crowd_estimates(rule: LimitRule, state: object) -> Estimates | None:
     """
     assert rule.rate is not None, "only rate limits are shared"
     calls, per_s = rule.rate
-    if isinstance(state, Allowance) and calls <= ASKED_PER_S_MAX * per_s:
+    if isinstance(state, Allowance) and calls < ASKED_DEMAND_PER_S_MAX * per_s:
         return Estimates(rule, is_divided=True)
     return None
 
@@ -578,8 +573,12 @@ class SharedLimiter:
         verdict, estimates = allowance.take(now_s), self._estimates
         if estimates is None:
             return verdict
-        if not allowance.is_crowded:
-            estimates.of(self._name, now_s).on_decided_alone(verdict)
+        if not allowance.is_asking:
+            estimate = estimates.of(self._name, now_s)
+            estimate.on_decided_alone(verdict)
+            if allowance.is_crowded and not allowance.is_cold:
+                # The other clients use their shares too, so no counter lacks these calls.
+                estimate.taken = 0
             return verdict
         return self._shared.ask(estimates, self._name, _Crowd(allowance, verdict))
 

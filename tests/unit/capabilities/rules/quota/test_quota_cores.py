@@ -238,6 +238,32 @@ def test_a_stand_in_declines_only_while_the_primary_admits_calls() -> None:
     assert [table.is_counted_by_primary("o", b"k", *each) for each in asked] == [True, False, False]
 
 
+@pytest.mark.parametrize(
+    ("holders", "calls", "contended", "asks"),
+    [(100, 3, True, True), (100, 5, True, False), (100, 1, False, False), (10, 20, True, False)],
+)
+def test_a_crowded_high_limit_asks_only_under_slight_overload(
+    holders: int, calls: int, contended: bool, asks: bool
+) -> None:
+    """Calls wait for a node only while shares are inexact and the total demand is bearable."""
+    allowance, share = Allowance(rule(1100)), WHOLE // holders
+    admitted(allowance, calls, 0.0)
+    allowance.report(0.1)
+    allowance.on_grant(GrantedShare(share, share, holders, contended), 0.1, 0.1)
+    assert allowance.is_asking == asks
+    allowance.on_grant(GrantedShare(share, share, holders, contended=False), 1.2, 1.2)
+    assert not allowance.is_asking
+
+
+def test_a_new_primary_is_not_charged_for_the_calls_of_the_failover() -> None:
+    """Hundreds of clients would otherwise keep its counter full for half a second."""
+    estimate, charged = Estimates(rule(50)).of(b"k", 0.0), []
+    for primary in (1, 1, 2, 2):
+        estimate.taken += 3
+        charged.append(estimate.pop_taken(primary))
+    assert charged == [3, 3, 0, 3]
+
+
 def _worst_second_of_a_jump(rate: int, clients: int) -> float:
     """Move 1.2 times the limit from one half of the clients to the other half."""
     table, rng, half = ShareTable(), random.Random(0), clients // 2
