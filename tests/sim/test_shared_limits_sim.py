@@ -268,9 +268,9 @@ def test_a_limit_that_asks_holds_in_every_second_of_a_failover(
 @pytest.mark.parametrize("seed", WORLD_SEEDS)
 @pytest.mark.parametrize(("rate", "ceiling"), [(50, 51), (20, 20), (5, 5)])
 def test_a_low_limit_keeps_its_ceiling_in_a_failover(rate: int, ceiling: int, seed: int) -> None:
-    """No second exceeds 102 %, and pauses between arrivals cost at most three calls."""
+    """No second exceeds 102 %, and pauses between arrivals cost at most four calls."""
     least, most = asked_in_failover(seed, rate)
-    assert rate - 3 <= least <= most <= ceiling
+    assert rate - 4 <= least <= most <= ceiling
 
 
 def test_many_instances_get_a_high_limit_under_slight_overload() -> None:

@@ -28,6 +28,8 @@ from ssgovern.capabilities.rules.quota.shares import COLD_S
 
 _EXCESS = 0.02
 """Under steady overload, the calls of one second may exceed the rate by this fraction."""
+_RECORDED_PER_S_MAX = 200.0
+"""Above this rate, `_EXCESS` covers the few calls by which an estimate misses in a failover."""
 _FULL_S = 1.0
 """How long a counter is assumed to stay used up, if other clients are using it too."""
 _FULL_PART = 0.9
@@ -156,9 +158,10 @@ class Estimates:
         """Record the state of a counter as a node has reported it."""
         estimate = self.of(counter, now_s)
         estimate.node = node
-        # A divided limit has too many calls to record, and its ceiling has a wider margin.
         estimate.is_recorded = (
-            reading.overloaded and self.alone == "last-share" and not self._is_divided
+            reading.overloaded
+            and self.alone == "last-share"
+            and self.bucket.calls_per_s <= _RECORDED_PER_S_MAX
         )
         estimate.used = estimate.used_alone = reading.used
         estimate.asked = max(reading.asked, 1.0)

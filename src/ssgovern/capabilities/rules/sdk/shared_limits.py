@@ -9,7 +9,7 @@ can bear the requests (`Allowance.is_asking`): the clients ask the primary about
 their shares only when no node answers.
 
 While the primary does not answer, the client asks a *stand-in* instead: the first other node with a
-copy of the shard. While a small limit is overloaded, the client also records each admitted call at
+copy of the shard. While a low limit is overloaded, the client also records each admitted call at
 the shard's other nodes, so that any of them can continue the count. The algorithms are in `quota/`.
 
 `take` and `give_back` may run in any thread; everything else runs on the registry's loop.
