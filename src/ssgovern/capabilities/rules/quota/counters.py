@@ -46,7 +46,8 @@ _RELIEVED_PART = 0.9
 _PACED_CALLS = 1.5
 """The room that a counter keeps when a ceiling without any margin over the rate rejects a call.
 
-More room would admit calls in clusters, and each cluster would return a second later.
+More room would admit calls in clusters, and each cluster would return a second later. Once the
+demand is below the rate, the counter keeps all its room, so that the overload ends.
 """
 _RECORD_DELAY_S = 0.1
 """The longest expected time between an admission and the arrival of its record."""
@@ -93,7 +94,15 @@ class Bucket(NamedTuple):
 
     def faded(self, asked: float, seconds: float) -> float:
         """Return a count of recent requests, reduced exponentially for the time that has passed."""
-        return asked * math.exp(-seconds / max(_MEMORY_S, _MEMORY_CALLS / self.calls_per_s))
+        return asked * math.exp(-seconds / self._memory_s)
+
+    def is_exceeded_by(self, asked: float) -> bool:
+        """Whether a count of recent requests is more than the rate allows."""
+        return asked > self._memory_s * self.calls_per_s
+
+    @property
+    def _memory_s(self) -> float:
+        return max(_MEMORY_S, _MEMORY_CALLS / self.calls_per_s)
 
 
 class Reading(NamedTuple):
@@ -271,7 +280,7 @@ class CounterTable:
             admitted = not overload.is_at_ceiling(now_s)
             if admitted:
                 overload.admitted_s.append(now_s)
-            elif bucket.ceiling <= bucket.calls_per_s:
+            elif bucket.ceiling <= bucket.calls_per_s and bucket.is_exceeded_by(asked):
                 used = max(used, bucket.burst - _PACED_CALLS)
         used, asked = used + admitted, asked + 1.0
         unneeded_s = max(now_s, cold_until_s) + max(_MEMORY_S, used / bucket.calls_per_s)

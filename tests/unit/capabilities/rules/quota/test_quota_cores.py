@@ -229,6 +229,14 @@ def test_the_ceiling_spares_calls_within_the_limit() -> None:
     assert all(table.on_take("o", b"k", bucket, CounterClaim(), at)[0] for at in times)
 
 
+def test_the_ceiling_ends_after_an_overload() -> None:
+    """Random calls at 85 % of the limit pass again, although some seconds exceed the ceiling."""
+    table, bucket, rng = CounterTable(), Estimates(rule(20)).bucket, random.Random(0)
+    times = accumulate(rng.expovariate(60.0 if call < 300 else 17.0) for call in range(1300))
+    verdicts = [table.on_take("o", b"k", bucket, CounterClaim(), at)[0] for at in times]
+    assert verdicts[-600:].count(False) <= 6
+
+
 def test_a_stand_in_declines_only_while_the_primary_admits_calls() -> None:
     """Records from before the client's silence, from a stand-in or from long ago do not count."""
     table, bucket = CounterTable(), Estimates(rule(10)).bucket
