@@ -115,7 +115,7 @@ async def push_delays(
         beating = asyncio.create_task(beat([*listeners, writer], math.inf))
         try:
             with no_full_collections():
-                for number in range(5 if bench.quick else 40):
+                for number in range(5 if bench.quick else 40 * bench.rounds):
                     await asyncio.sleep(0.5)
                     arrived.clear()
                     began = time.perf_counter()
