@@ -53,12 +53,21 @@ def skewed(times: float) -> Load:
     return lambda rank: times * LIMIT / (rank + 1) / total
 
 
+def poisson(rng: random.Random, mean: float) -> int:
+    count = 0
+    while (mean := mean - rng.expovariate(1.0)) > 0:
+        count += 1
+    return count
+
+
 class Story:
     """Three nodes, and instances of a service that has one shared limit."""
 
     def __init__(self, world: World, rule: str, instances: int) -> None:
         self.world = world
         self.load: Load = even(0)
+        self.is_paced = False
+        """Whether each instance's calls arrive at regular intervals, instead of at random."""
         self.admitted: list[float] = []
         self.rejected: list[float] = []
         self.waits: list[float] = []
@@ -102,10 +111,12 @@ class Story:
             while not guard.limits:
                 await asyncio.sleep(0.1 * rng.random())
             self._ready += 1
+            owed = random.Random(f"{self.world.seed} {number}").random()
             while True:
                 await asyncio.sleep(TICK_S)
-                left = self.load(number) * TICK_S
-                while (left := left - rng.expovariate(1.0)) > 0:
+                mean = self.load(number) * TICK_S
+                paced, owed = divmod(owed + mean, 1.0)
+                for _ in range(int(paced) if self.is_paced else poisson(rng, mean)):
                     admission = guard.admit(PlainRequest(), {})
                     if admission.ticket is None:
                         self._record(admission)
@@ -206,10 +217,11 @@ def after_losing_instances(seed: int) -> tuple[int, int]:
 
 
 def asked_in_failover(
-    seed: int, rate: int, instances: int = INSTANCES, times: float = 3.0
+    seed: int, rate: int, instances: int = INSTANCES, times: float = 3.0, *, is_paced: bool = False
 ) -> tuple[int, int]:
     """Overload a limit whose calls ask the primary. Odd seeds cut the primary's power."""
     with told(seed, f"rate: {rate}/s", instances) as story:
+        story.is_paced = is_paced
         since = story.begin(lambda _: times * rate / instances, 2.0)
         story.wait(1.0)
         story.fail_over(power=bool(seed % 2), then_s=THEN_S)
@@ -271,6 +283,13 @@ def test_a_low_limit_keeps_its_ceiling_in_a_failover(rate: int, ceiling: int, se
     """No second exceeds 102 %, and pauses between arrivals cost at most four calls."""
     least, most = asked_in_failover(seed, rate)
     assert rate - 4 <= least <= most <= ceiling
+
+
+@pytest.mark.parametrize("seed", WORLD_SEEDS)
+def test_a_low_limit_holds_under_regular_calls(seed: int) -> None:
+    """Without random pauses, a limit of 50/s admits 95 to 102 % in every second of a failover."""
+    least, most = asked_in_failover(seed, 50, is_paced=True)
+    assert 48 <= least <= most <= 51
 
 
 def test_many_instances_get_a_high_limit_under_slight_overload() -> None:
