@@ -23,6 +23,7 @@ from nodes import (
 from ssgovern.api.native.access import GUARDS, guarded
 from ssgovern.api.native.server import NativeServer
 from ssgovern.client.operating.access import TokenUses, merged_uses
+from ssgovern.controller.access import AccessState
 from ssgovern.errors import ErrorCode
 from ssgovern.model import ServiceKey
 from ssgovern.service.access import token_hash
@@ -84,6 +85,31 @@ def test_the_first_token_enables_access_control() -> None:
         assert await refused(late.get()) is ErrorCode.HELLO_REQUIRED
 
     simulate(body)
+
+
+def test_an_early_token_counts_as_soon_as_access_control_starts() -> None:
+    """A client that reached a joining node before the cluster's tokens did is never rejected."""
+    issued: list[tuple[AccessState, str, str]] = []
+
+    async def issue(stage: Stage) -> None:
+        admin, token = await set_up(stage)
+        await command(admin, role=SHOP)
+        shop_token = await new_token(admin, "shop")
+        issued.append((stage.node.server.access.state, token, shop_token))
+
+    async def join(stage: Stage) -> None:
+        [(state, token, shop_token)] = issued
+        admin = await who(stage, token, "admin")
+        shop = await who(stage, shop_token, "shop")
+        stranger = await who(stage, token[:-4], "stranger")
+        await shop.subscribe()
+        stage.node.server.access.replace(state)
+        await admin.get()
+        assert await refused(stranger.get()) is ErrorCode.UNAUTHENTICATED
+        assert await shop.closed() is ErrorCode.PERMISSION_DENIED
+
+    simulate(issue)
+    simulate(join)
 
 
 def test_the_hello_reply_names_the_principal() -> None:

@@ -8,6 +8,7 @@ a type missing from `GUARDS` requires admin rights, so a new type is never left 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 
 from ssgovern.api.native import audit
 from ssgovern.api.native.connection import Handler, NativeConnection
@@ -210,6 +211,25 @@ GUARDS: dict[int, Guard] = {
 
 
 # --- open connections after a change of rights --------------------------------------------------
+
+
+def authenticate_early(access: Access, connections: Iterable[NativeConnection]) -> list[Principal]:
+    """Authenticate the connections opened while access control was off; return their principals.
+
+    Without this, a client with a valid token would be rejected until `recheck_connections` runs.
+    """
+    found = []
+    for connection in connections:
+        if connection.session is None or not connection.token:
+            continue
+        # `recheck_connections` meets the same error, and closes the connection with it.
+        with suppress(SsGovernError):
+            connection.principal = access.authenticate(
+                connection.token, connection.session.id, connection.nonce
+            )
+        if connection.principal is not None:
+            found.append(connection.principal)
+    return found
 
 
 def recheck_connections(

@@ -289,6 +289,8 @@ class NativeServer:
         Connections are closed only in the next sweep, so that the client that made the change gets
         its response first.
         """
+        if self.access.enforced and self.handlers is type(self).handlers:
+            changed = [*changed, *rights.authenticate_early(self.access, self._connections)]
         self._guard()
         self._rights_changed.update(dict.fromkeys(changed))
         self._rights_due = True
