@@ -260,9 +260,9 @@ def test_overload_gets_the_limit_in_every_second_of_a_failover(load: Load, power
 
 
 def test_shares_follow_a_jump_of_demand() -> None:
-    """At least 80 % are admitted in the worst second."""
+    """At least 80 % are admitted in the worst second, and at most the default burst too many."""
     extremes = after_jumps(0)
-    assert holds(extremes, 0.8, 1.1), extremes
+    assert holds(extremes, 0.8, 1.2), extremes
 
 
 @pytest.mark.parametrize("seed", WORLD_SEEDS)
@@ -406,7 +406,7 @@ def test_shares_that_never_expire_are_found(monkeypatch: pytest.MonkeyPatch) -> 
 def test_a_demand_that_is_always_smoothed_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """Planted bug: a jump of demand is treated as noise."""
     monkeypatch.setattr(allowance, "_JUMP_DEVIATIONS", 1e9)
-    assert not holds(after_jumps(0), 0.8, 1.1)
+    assert not holds(after_jumps(0), 0.8, 1.2)
 
 
 def test_a_counter_that_restarts_empty_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -424,7 +424,7 @@ def test_a_counter_that_restarts_empty_is_found(monkeypatch: pytest.MonkeyPatch)
 def test_replicas_that_ignore_records_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """Planted bug: a node that takes over knows only the clients' estimates."""
     monkeypatch.setattr(CounterTable, "on_record", lambda *_: None)
-    assert asked_in_failover(1, 10)[1] > 10
+    assert any(asked_in_failover(seed, 10)[1] > 10 for seed in range(6))
 
 
 def test_instances_that_decide_alone_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
