@@ -338,7 +338,9 @@ class ClusterRun:
         gone = {watch.plan.address for watch in self._watches if watch.plan.number in state.retired}
         if gone.intersection(self._stage.addresses):
             stay = tuple(each for each in self._stage.addresses if each not in gone)
-            self._stage.addresses = stay or self._stage.addresses
+            # If every seed has left, an operator would give clients the nodes that joined later.
+            joined = (each.plan for each in self._watches if each.plan.number in state.nodes)
+            self._stage.addresses = stay or tuple(plan.address for plan in joined)
 
     def _settle(self) -> bool:
         """Check that once the faults are healed, every shard is served and fully replicated within
