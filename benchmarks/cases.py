@@ -120,12 +120,19 @@ async def push_delays(
                     arrived.clear()
                     began = time.perf_counter()
                     writer.send(change(number))
-                    await until(all_received, None)
+                    await _poll_until(all_received)
                     delays.append(arrived[-1] - began)
         finally:
             beating.cancel()
         close_all([*listeners, writer])
     return sorted(delays)
+
+
+async def _poll_until(reached: Callable[[], bool]) -> None:
+    """Wait without sleeping. On loopback, the node's `send` would pay for waking this process."""
+    async with asyncio.timeout(30):
+        while not reached():
+            await asyncio.sleep(0)
 
 
 async def until(reached: Callable[[], bool], keep: list[Listener] | None) -> None:
