@@ -18,6 +18,7 @@ REGRESSIONS = {
     602538: "a new node that knew the controller by number alone passed over its address",
     520006: "a client that two of its tasks connected to one address at once stopped for good",
     400038: "an idle shard did not take back a replica that was cut off and has another session",
+    804: "a raw client had no address left after the only founding node had left",
 }
 
 
