@@ -310,9 +310,11 @@ def test_threads_may_look_and_close_while_another_closes(served: NodeThread) -> 
 def test_a_callback_cannot_close_its_own_client(served: NodeThread) -> None:
     """Closing from a callback is rejected, and the client can still be closed normally."""
     heard: list[object] = []
-    told = threading.Event()
+    connected, told = threading.Event(), threading.Event()
 
     def on_connection(state: ssgovern.ConnectionState) -> None:
+        # The first call may come before `connect` has returned and `registry` has a value.
+        connected.wait(TIMEOUT_S)
         try:
             registry.close()
         except RuntimeError as error:
@@ -320,6 +322,7 @@ def test_a_callback_cannot_close_its_own_client(served: NodeThread) -> None:
         told.set()
 
     with connect(served, on_connection=on_connection) as registry:
+        connected.set()
         assert told.wait(TIMEOUT_S)
         assert registry.get("orders") == ()
     assert "wait for itself" in str(heard[0])
