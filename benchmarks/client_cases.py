@@ -5,7 +5,9 @@ import os
 import signal
 import statistics
 import time
-from dataclasses import dataclass
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, field
 
 from benchmarks.bench import OURS, Bench, Case
 from benchmarks.contender import HOST
@@ -18,8 +20,8 @@ from benchmarks.report import Figure, Result, humane
 from ssgovern import Instance, Registry, connect
 from ssgovern.node.config.keys import SessionConfig
 
-_CLIENTS = 3_500
-"""With five connections each, they fit into 20,000 file descriptors."""
+_CLIENTS = 3_200
+"""For each cluster. With six connections to the two together, they fit into 20,000 descriptors."""
 _MANY_NODES = 16
 _BALANCE_S_MAX = 600.0
 _MOVES_AT_ONCE = 64
@@ -28,67 +30,81 @@ _QUIET_S = SessionConfig().follower_interval_ms / 1000.0
 _LIST_BATCH = 1_000
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class IdleCost:
-    """The cost of idle clients to all nodes of one cluster together."""
+    """The cost of idle clients to all nodes of one cluster together.
 
-    nodes: int
+    Nodes use processor time without any client, and that time varies with the machine's speed by
+    as much as the clients add. So the time of a *control*, an equal cluster without clients, is
+    measured in the same seconds and subtracted.
+    """
+
+    loaded: Nodes
+    control: Nodes
     clients: int
-    empty_shares: tuple[float, float]
-    """Cores used before and after the clients ran."""
-    loaded_share: float
-    grown_bytes: int
-    connections: int
-    probes_per_s: float
-    """TCP keepalive probes. The kernel answers them, outside the nodes' processor time."""
-    load_share: float
+    empty_shares: tuple[float, float] = (0.0, 0.0)
+    """The cores that the two clusters used before the clients came."""
+    rounds: list[tuple[float, float]] = field(default_factory=list)
+    """The same for each round with clients."""
+    grown_bytes: int = 0
+    connections: int = 0
 
     @property
-    def per_client_s(self) -> float:
-        return (self.loaded_share - statistics.mean(self.empty_shares)) / self.clients
+    def nodes(self) -> int:
+        return len(self.loaded.all())
+
+    @property
+    def figure(self) -> Figure:
+        """The processor time per client and second: the median and the range of the rounds."""
+        costs = [(loaded - control) / self.clients for loaded, control in self.rounds]
+        return Figure(statistics.median(costs), "s", min(costs), max(costs))
 
     @property
     def is_clear(self) -> bool:
-        """Whether the clients' cost is well above the drift of the cost that is subtracted."""
-        before, after = self.empty_shares
-        return self.per_client_s * self.clients > 4 * abs(after - before)
+        """Whether the clients' cost is well above the difference between two empty clusters."""
+        loaded, control = self.empty_shares
+        return self.figure.value * self.clients > 4 * abs(loaded - control)
+
+    async def shares(self, seconds: float) -> tuple[float, float]:
+        """Measure how many cores the cluster and its control use."""
+        return await asyncio.gather(
+            _cores_used(self.loaded, seconds), _cores_used(self.control, seconds)
+        )
 
     def __str__(self) -> str:
+        loaded, control = map(statistics.mean, zip(*self.rounds, strict=True))
         return (
             f"{self.clients:,} clients with {self.connections / self.clients:.2f} connections each;"
-            f" the nodes used {self.loaded_share:.1%} of a core; subtracted is the mean of"
-            f" {self.empty_shares[0]:.1%} before and {self.empty_shares[1]:.1%} after the clients;"
-            f" the clients used {self.load_share:.0%} of a core, and the kernel answered"
-            f" {self.probes_per_s / self.clients:.2f} keepalive probes per client and second"
+            f" the nodes used {loaded:.1%} of a core and the control {control:.1%};"
+            f" before the clients, {self.empty_shares[0]:.1%} and {self.empty_shares[1]:.1%}"
         )
 
 
 async def idle_clients(bench: Bench) -> list[Result]:
     """Measure the processor time and memory that an idle client costs, at two cluster sizes."""
-    small: list[IdleCost] = []
-    large: list[IdleCost] = []
-    for _ in range(bench.rounds):
-        small.append(await _idle_cost(bench, NODES))
-        large.append(await _idle_cost(bench, NODES + 1 if bench.quick else _MANY_NODES))
-    (few, few_figure), (many, many_figure) = _median(small), _median(large)
-    ratio = many.per_client_s / few.per_client_s
+    async with (
+        _with_control(bench, NODES) as few,
+        _with_control(bench, NODES + 1 if bench.quick else _MANY_NODES) as many,
+    ):
+        load = await _measure_together(bench, few, many)
+    ratio = many.figure.value / few.figure.value
     what = "processor time of all nodes per idle client (1 registered, 10 followed) and second"
     per_client_bytes = few.grown_bytes / few.clients
     home_bytes, replica_bytes = await _bytes_by_role(bench, few.clients)
     return [
         Result(
             f"{few.nodes} nodes: {what}",
-            {OURS: few_figure},
+            {OURS: few.figure},
             wanted="≤ 80 µs",
-            met=few.per_client_s <= 80e-6,
+            met=few.figure.value <= 80e-6,
             notes=[str(few)],
         ),
         Result(
             f"{many.nodes} nodes: the same",
-            {OURS: many_figure},
+            {OURS: many.figure},
             wanted=f"≤ 1.3 × that of {few.nodes} nodes",
             met=ratio <= 1.3 if few.is_clear and many.is_clear else None,
-            notes=[f"{ratio:.2f} × that of {few.nodes} nodes", str(many)],
+            notes=[f"{ratio:.2f} × that of {few.nodes} nodes", str(many), load],
         ),
         Result(
             f"{few.nodes} nodes: memory of all nodes per idle client, with its instance's copies",
@@ -112,14 +128,6 @@ async def idle_clients(bench: Bench) -> list[Result]:
     ]
 
 
-def _median(rounds: list[IdleCost]) -> tuple[IdleCost, Figure]:
-    """Return the round with the median cost, and that cost with the range of all rounds."""
-    ordered = sorted(rounds, key=lambda cost: cost.per_client_s)
-    middle = ordered[len(ordered) // 2]
-    low, high = ordered[0].per_client_s, ordered[-1].per_client_s
-    return middle, Figure(middle.per_client_s, "s", low, high)
-
-
 async def _bytes_by_role(bench: Bench, count: int) -> tuple[float, float]:
     """Return the memory per client at the node that all clients connect to, and at a replica."""
     # A new cluster, because a used node would put the clients into memory that it has freed.
@@ -134,11 +142,16 @@ async def _bytes_by_role(bench: Bench, count: int) -> tuple[float, float]:
     return home, statistics.mean(replicas)
 
 
-async def _idle_cost(bench: Bench, size: int) -> IdleCost:
-    count = 300 if bench.quick else _CLIENTS
-    # A whole follower interval, so that every quiet connection is counted once.
-    window_s = 4.0 if bench.quick else _QUIET_S
-    async with cluster(bench.place(OURS)) as nodes:
+@asynccontextmanager
+async def _with_control(bench: Bench, size: int) -> AsyncIterator[IdleCost]:
+    async with _grown(bench, "loaded", size) as loaded, _grown(bench, "control", size) as control:
+        yield IdleCost(loaded, control, 300 if bench.quick else _CLIENTS)
+
+
+@asynccontextmanager
+async def _grown(bench: Bench, role: str, size: int) -> AsyncIterator[Nodes]:
+    bench.say(f"    starting the {role} cluster of {size} nodes")
+    async with cluster(bench.place(f"{OURS}-{role}-{size}")) as nodes:
         await nodes.registry.cluster_settings(moves_max=_MOVES_AT_ONCE)
         for _ in range(size - NODES):
             nodes.join()
@@ -147,34 +160,47 @@ async def _idle_cost(bench: Bench, size: int) -> IdleCost:
             f"grown to {size} nodes",
             within_s=_BALANCE_S_MAX,
         )
-        await asyncio.sleep(window_s / 4)
-        empty_share = await _cores_used(nodes, window_s / 2)
-        empty_bytes, empty_sessions = _resident(nodes), await _sessions(nodes)
-        bench.say(f"    {size} nodes use {empty_share:.1%} of a core; starting {count:,} clients")
-        async with idling(nodes[1].address, count):
-            # Wait for one heartbeat on every connection. The first one after parking still wakes
-            # the node, because libuv stops watching a paused socket only at its next event.
-            await asyncio.sleep(window_s + 2.0)
-            bench.say(f"    the clients have subscribed; measuring for {window_s:.0f} s")
-            probes, load_s = keepalive_probes(), process_cpu_s(os.getpid())
-            loaded_share = await _cores_used(nodes, window_s)
-            probes_per_s = (keepalive_probes() - probes) / window_s
-            load_share = (process_cpu_s(os.getpid()) - load_s) / window_s
-            grown_bytes = _resident(nodes) - empty_bytes
-            connections = await _sessions(nodes) - empty_sessions
-            registered = sum(each.instances for each in await nodes.registry.services())
-        await asyncio.sleep(window_s / 4)
-        empty_shares = (empty_share, await _cores_used(nodes, window_s / 2))
+        yield nodes
         for node in nodes.all():
             # In an orderly stop, each of many nodes would spend seconds handing its shards over.
             await node.end(signal.SIGKILL)
-    if registered != count:
-        raise LoadError(f"{count} clients registered, but {registered} instances are left")
-    cost = IdleCost(
-        size, count, empty_shares, loaded_share, grown_bytes, connections, probes_per_s, load_share
+
+
+async def _measure_together(bench: Bench, few: IdleCost, many: IdleCost) -> str:
+    """Fill in both costs from the same seconds. Return a description of the load's own cost."""
+    # A whole follower interval, so that every quiet connection is counted once.
+    window_s = 4.0 if bench.quick else _QUIET_S
+    await asyncio.sleep(window_s / 4)
+    few.empty_shares, many.empty_shares = await asyncio.gather(
+        few.shares(window_s / 2), many.shares(window_s / 2)
     )
-    bench.say(f"    {humane(cost.per_client_s, 's')} per client: {cost}")
-    return cost
+    empty = [(cost, _resident(cost.loaded), await _sessions(cost.loaded)) for cost in (few, many)]
+    bench.say(f"    starting {few.clients:,} clients for each of the two loaded clusters")
+    async with (
+        idling(few.loaded[1].address, few.clients),
+        idling(many.loaded[1].address, many.clients),
+    ):
+        # Wait for one heartbeat on every connection. The first one after parking still wakes
+        # the node, because libuv stops watching a paused socket only at its next event.
+        await asyncio.sleep(window_s + 2.0)
+        seconds = bench.rounds * window_s
+        bench.say(f"    the clients have subscribed; measuring for {seconds:.0f} s")
+        probes, load_s = keepalive_probes(), process_cpu_s(os.getpid())
+        for _ in range(bench.rounds):
+            small, large = await asyncio.gather(few.shares(window_s), many.shares(window_s))
+            few.rounds.append(small)
+            many.rounds.append(large)
+        probes, load_s = keepalive_probes() - probes, process_cpu_s(os.getpid()) - load_s
+        for cost, empty_bytes, empty_sessions in empty:
+            cost.grown_bytes = _resident(cost.loaded) - empty_bytes
+            cost.connections = await _sessions(cost.loaded) - empty_sessions
+            left = sum(each.instances for each in await cost.loaded.registry.services())
+            if left != cost.clients:
+                raise LoadError(f"{cost.clients} clients registered, but {left} instances are left")
+    return (
+        f"the clients of both sizes used {load_s / seconds:.0%} of a core; outside the nodes' time,"
+        f" the kernel answered {probes / seconds:,.0f} keepalive probes per second"
+    )
 
 
 async def _cores_used(nodes: Nodes, seconds: float) -> float:
