@@ -36,8 +36,12 @@ ASKED_PER_S_MAX = 1000.0
 ASKED_DEMAND_PER_S_MAX = 4000.0
 """Above `ASKED_PER_S_MAX`, clients ask only under overload, and only up to this total demand.
 
-More requests would overload the primary. Shares are also more exact under heavy overload, because
-clients then rarely leave a token unused.
+More requests would overload the primary.
+"""
+_ASKED_EXCESS_PER_S_MAX = 10.0
+"""Nor do they ask if the demand exceeds the limit by more than this for each client.
+
+Shares are exact then, because clients rarely leave a token unused.
 """
 _ASKING_S = 1.0
 """How long clients go on asking after the demand has left that range, so that they do not flap."""
@@ -347,8 +351,10 @@ class Allowance:
         self._is_contended = grant.contended
         self._due = min(grant.due, WHOLE) / WHOLE
         self._granted_s = now_s
+        slight_per_s = self._calls_per_s + _ASKED_EXCESS_PER_S_MAX * self._holders
+        asked_per_s_max = min(slight_per_s, ASKED_DEMAND_PER_S_MAX)
         # Under contention, the due share is this client's part of the total demand.
-        if grant.contended and 0.0 < self._meter.per_s <= ASKED_DEMAND_PER_S_MAX * self._due:
+        if grant.contended and 0.0 < self._meter.per_s <= asked_per_s_max * self._due:
             self._asking_until_s = now_s + _ASKING_S
         self._peak = max(self.share, self._peak)
         extra = grant.extra_us / 1e6 * self._calls_per_s

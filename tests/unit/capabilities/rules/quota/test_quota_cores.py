@@ -248,7 +248,13 @@ def test_a_stand_in_declines_only_while_the_primary_admits_calls() -> None:
 
 @pytest.mark.parametrize(
     ("holders", "calls", "contended", "asks"),
-    [(100, 3, True, True), (100, 5, True, False), (100, 1, False, False), (10, 20, True, False)],
+    [
+        (100, 2, True, True),
+        (100, 3, True, False),
+        (500, 1, True, False),
+        (100, 1, False, False),
+        (10, 12, True, False),
+    ],
 )
 def test_a_crowded_high_limit_asks_only_under_slight_overload(
     holders: int, calls: int, contended: bool, asks: bool
