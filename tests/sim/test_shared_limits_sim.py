@@ -167,6 +167,13 @@ class Story:
         self.world.network.heal()
         self.wait(then_s)
 
+    def overload_and_fail_over(self, calls_per_s: float, settle_s: float = 2.0) -> tuple[int, int]:
+        """Kill the primary under an even load; return the `extremes`. Odd seeds cut its power."""
+        since = self.begin(lambda _: calls_per_s / len(self.instances), settle_s)
+        self.wait(1.0)
+        self.fail_over(power=bool(self.world.seed % 2), then_s=THEN_S)
+        return self.extremes(since)
+
     def extremes(self, since: float) -> tuple[int, int]:
         """Return the fewest and the most admitted calls in any second, in steps of 50 ms."""
         starts = (since + step / 20 for step in range(int((self.world.now - since - 1) * 20) + 1))
@@ -217,16 +224,13 @@ def after_losing_instances(seed: int) -> tuple[int, int]:
 
 
 def asked_in_failover(
-    seed: int, rate: int, instances: int = INSTANCES, times: float = 3.0, *, is_paced: bool = False
+    seed: int, rate: int, instances: int = INSTANCES, times: float = 3.0
 ) -> tuple[int, int]:
-    """Overload a limit whose calls ask the primary. Odd seeds cut the primary's power."""
+    """Overload a limit whose calls ask the primary, and kill the primary."""
     with told(seed, f"rate: {rate}/s", instances) as story:
-        story.is_paced = is_paced
-        since = story.begin(lambda _: times * rate / instances, 2.0)
-        story.wait(1.0)
-        story.fail_over(power=bool(seed % 2), then_s=THEN_S)
+        extremes = story.overload_and_fail_over(times * rate)
         assert 0 < max(story.waits) <= limits.QUOTA_ASK_MS / 1000 + 0.001
-        return story.extremes(since)
+        return extremes
 
 
 def asked_after_jumps(seed: int, rate: int, instances: int = INSTANCES) -> tuple[int, int]:
@@ -286,10 +290,25 @@ def test_a_low_limit_keeps_its_ceiling_in_a_failover(rate: int, ceiling: int, se
 
 
 @pytest.mark.parametrize("seed", WORLD_SEEDS)
-def test_a_low_limit_holds_under_regular_calls(seed: int) -> None:
-    """Without random pauses, a limit of 50/s admits 95 to 102 % in every second of a failover."""
-    least, most = asked_in_failover(seed, 50, is_paced=True)
-    assert 48 <= least <= most <= 51
+@pytest.mark.parametrize(("rate", "instances"), [(50, 8), (100, 2)])
+def test_a_low_limit_holds_under_regular_calls(rate: int, instances: int, seed: int) -> None:
+    """Without random pauses, 95 to 102 % are admitted in every second of a failover."""
+    with told(seed, f"rate: {rate}/s", instances) as story:
+        story.is_paced = True
+        least, most = story.overload_and_fail_over(3.0 * rate)
+    assert 95 * rate <= 100 * least <= 100 * most <= 102 * rate
+
+
+@pytest.mark.parametrize("seed", WORLD_SEEDS)
+@pytest.mark.parametrize("rate", [5, 20])
+def test_a_failover_keeps_the_queue_of_a_limit(rate: int, seed: int) -> None:
+    """Calls that may wait start at the rate, give or take one on the edge of a second.
+
+    Regression: the next node forgot the queued calls, and admitted as many again on top of them.
+    """
+    with told(seed, f"rate: {rate}/s, wait: 1s") as story:
+        least, most = story.overload_and_fail_over(3.0 * rate, settle_s=4.0)
+    assert rate - 1 <= least <= most <= rate + 1
 
 
 def test_many_instances_get_a_high_limit_under_slight_overload() -> None:

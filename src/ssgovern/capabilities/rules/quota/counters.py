@@ -10,8 +10,9 @@ For a while after such a start, some clients may be *absent*: they have not cont
 their calls are still admitted elsewhere. To keep the total within the limit, the node uses only the
 part of the rate that belongs to the clients that have contacted it.
 
-An estimate is too coarse for the ceiling of a low rate. While such a counter is overloaded, clients
-therefore *record* each admitted call at the shard's other nodes, which can then continue exactly.
+An estimate is too coarse for the ceiling or the queue of a low rate. While such a counter is
+overloaded, clients therefore *record* each admitted call at the shard's other nodes, which can then
+continue exactly.
 """
 
 from __future__ import annotations
@@ -80,9 +81,14 @@ class Bucket(NamedTuple):
     next second would admit the room gained in a pause on top of the rate.
     """
 
+    @property
+    def capacity(self) -> float:
+        """The highest level: the burst, and the calls that may queue for `wait_s`."""
+        return self.burst + self.wait_s * self.calls_per_s
+
     def has_room(self, used: float) -> bool:
         """Whether one more call is admitted, possibly after a delay."""
-        return used + 1.0 <= self.burst + self.wait_s * self.calls_per_s + _ROUNDING
+        return used + 1.0 <= self.capacity + _ROUNDING
 
     def delay_s(self, used: float) -> float:
         """Return how long a call must wait until the level `used` has drained to `burst`."""
@@ -163,9 +169,10 @@ class _Recovery:
 
 @dataclass(slots=True)
 class _Overload:
-    """The recent admissions of a counter whose ceiling applies."""
+    """The recent admissions of a counter whose ceiling applies, or whose calls queue."""
 
     admitted_s: deque[float]
+    """Empty if the counter has no ceiling."""
     recorded_s: float = -math.inf
     """When a client last recorded a call that another node had admitted."""
     primary_recorded_s: float = -math.inf
@@ -197,7 +204,7 @@ def _has_cooled(counter: _Counter, bucket: Bucket, now_s: float) -> bool:
 def _continued(old: _Counter | None, bucket: Bucket, claim: CounterClaim, now_s: float) -> float:
     """Return the initial `used` value of a counter that this node takes over from another."""
     used = 0.0 if old is None else bucket.drained(old.used, now_s - old.at_s)
-    used = min(max(used, claim.reading.used), bucket.burst)
+    used = min(max(used, claim.reading.used), bucket.capacity)
     if not claim.full:
         return used
     # The client saw the counter used up, so assume that the counter is still nearly used up.
@@ -207,7 +214,7 @@ def _continued(old: _Counter | None, bucket: Bucket, claim: CounterClaim, now_s:
     waited_s = limits.QUOTA_SWITCH_MS / 1000.0 if claim.stand_in else 0.0
     # Raise the level by a whole number of calls. Its fractional part then stays the same, so the
     # next call is admitted at the same moment as it would have been on the previous node.
-    return used + max(0, math.floor(bucket.burst - used - waited_s * bucket.calls_per_s))
+    return used + max(0, math.floor(bucket.capacity - used - waited_s * bucket.calls_per_s))
 
 
 class CounterTable:
@@ -222,7 +229,7 @@ class CounterTable:
         """Owners and their counters; the least recently used come first."""
         self._largest: Hashable = None
         self._overloads: OrderedDict[tuple[Hashable, bytes], _Overload] = OrderedDict()
-        """The overloaded counters that have a ceiling; the least recently used come first."""
+        """The overloaded counters with a ceiling or records; the least recently used come first."""
         self.counters = 0
         self.evicted = 0
         """The number of counters that were dropped for lack of room."""
@@ -245,7 +252,7 @@ class CounterTable:
             cold_until_s = now_s
             self._overloads.pop(key, None)
         elif counter is None or (bucket.cold_s and _has_cooled(counter, bucket, now_s)):
-            used, asked = min(claim.reading.used, bucket.burst), claim.reading.asked
+            used, asked = min(claim.reading.used, bucket.capacity), claim.reading.asked
             recovery = _Recovery(now_s, recovered_s, {}) if used else None
             cold_until_s = now_s
             if bucket.cold_s and not used:
@@ -258,14 +265,14 @@ class CounterTable:
             if now_s >= cold_until_s:
                 used = bucket.drained(used, seconds)
             # The rule may have been changed to a smaller burst.
-            used = min(used, bucket.burst + bucket.wait_s * bucket.calls_per_s)
+            used = min(used, bucket.capacity)
             asked = bucket.faded(counter.asked, now_s - counter.at_s)
         if recovery is not None:
             if claim.session not in recovery.shares:
                 recovery.shares[claim.session] = claim.share
                 # Take the highest estimate of any client. The first client to ask may be one with
                 # few calls, whose estimate is too low.
-                used = max(used, min(claim.reading.used, bucket.burst))
+                used = max(used, min(claim.reading.used, bucket.capacity))
             if claim.stand_in:
                 # This node is a replica that counts in place of the primary. The clients that have
                 # not contacted it may go on using the primary indefinitely, so keep reserving their
@@ -274,7 +281,7 @@ class CounterTable:
             if now_s >= recovery.until_s or len(recovery.shares) > _RECOVERING_CLIENTS_MAX:
                 recovery = None
         if recovery is None:
-            used = max(used, min(used + claim.taken, bucket.burst))
+            used = max(used, min(used + claim.taken, bucket.capacity))
         admitted, overload = bucket.has_room(used), self._maybe_overload(key, bucket, used)
         if admitted and overload is not None:
             admitted = not overload.is_at_ceiling(now_s)
@@ -297,7 +304,7 @@ class CounterTable:
         counter, used = self._pop(owner, name, now_s), claim.reading.used
         if counter is not None:
             used = max(used, bucket.drained(counter.used, now_s - counter.at_s))
-        used = min(used, bucket.burst)
+        used = min(used, bucket.capacity)
         unneeded_s = now_s + max(_MEMORY_S, used / bucket.calls_per_s)
         self._put(owner, name, _Counter(used, claim.reading.asked, now_s, unneeded_s, None, now_s))
         overload = self._overload((owner, name), bucket)

@@ -100,6 +100,8 @@ class Estimates:
         self.alone = rule.alone
         calls, per_s = rule.rate
         rate = calls / per_s
+        is_low = not rule.by and rate <= _RECORDED_PER_S_MAX
+        self._may_record = is_low and rule.alone == "last-share"
         if rule.burst is not None:
             self.bucket = Bucket(rate, rule.burst, rule.wait_s)
         elif self._is_divided:
@@ -115,8 +117,8 @@ class Estimates:
             ceiling = max(math.ceil(rate), int(rate + rate * _EXCESS))
             self.bucket = self.bucket._replace(ceiling=ceiling)
         for each in self._known.values():
-            each.used = min(each.used, self.bucket.burst)
-            each.used_alone = min(each.used_alone, self.bucket.burst)
+            each.used = min(each.used, self.bucket.capacity)
+            each.used_alone = min(each.used_alone, self.bucket.capacity)
 
     def of(self, counter: bytes, now_s: float) -> Estimate:
         """Return a counter's estimate, brought up to date."""
@@ -158,11 +160,8 @@ class Estimates:
         """Record the state of a counter as a node has reported it."""
         estimate = self.of(counter, now_s)
         estimate.node = node
-        estimate.is_recorded = (
-            reading.overloaded
-            and self.alone == "last-share"
-            and self.bucket.calls_per_s <= _RECORDED_PER_S_MAX
-        )
+        is_queued = reading.used > self.bucket.burst
+        estimate.is_recorded = self._may_record and (reading.overloaded or is_queued)
         estimate.used = estimate.used_alone = reading.used
         estimate.asked = max(reading.asked, 1.0)
         # Compute the share from the earlier requests only. The current request is always this
@@ -170,7 +169,7 @@ class Estimates:
         earlier = estimate.asked - 1.0
         estimate.share = min(1.0, max(estimate.asked_here, 0.5) / earlier) if earlier > 0.5 else 1.0
         estimate.asked_here += 1.0
-        is_full = estimate.share < _FULL_PART and reading.used > _FULL_PART * self.bucket.burst
+        is_full = estimate.share < _FULL_PART and reading.used > _FULL_PART * self.bucket.capacity
         estimate.full_until_s = now_s + _FULL_S if is_full else 0.0
 
     def _rejection(self, used: float) -> CallVerdict:

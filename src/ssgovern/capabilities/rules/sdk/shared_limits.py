@@ -508,7 +508,7 @@ def _request_for(
     if crowd is not None:
         allowance = crowd.allowance
         request.used, request.share = (
-            (bucket.burst, allowance.share) if allowance.is_overloaded else (0.0, 1.0)
+            (bucket.capacity, allowance.share) if allowance.is_overloaded else (0.0, 1.0)
         )
         if not allowance.is_cold:
             request.cold_s = 0.0
