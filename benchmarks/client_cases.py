@@ -34,8 +34,8 @@ _LIST_BATCH = 1_000
 class IdleCost:
     """The cost of idle clients to all nodes of one cluster together.
 
-    Nodes use processor time without any client, and that time varies with the machine's speed by
-    as much as the clients add. So the time of a *control*, an equal cluster without clients, is
+    Many nodes use more processor time by themselves than the clients add, and that time drifts
+    with the machine's speed. So the time of a *control*, an equal cluster without clients, is
     measured in the same seconds and subtracted.
     """
 
