@@ -1230,11 +1230,11 @@ QUOTA_COUNTERS_MAX = 200_000
 
 Beyond it, the service that has the most counters loses its oldest counter.
 """
-QUOTA_CEILINGS_MAX = 256
+QUOTA_CEILING_TIMES_MAX = 1_000_000
 """To enforce a ceiling on the number of calls, a counter must remember the times of recent calls.
-At most this many counters on a node do so.
+A node remembers at most this many in all, which takes about 32 MB.
 
-Beyond it, the least recently used counter forgets these times.
+Beyond it, the least recently used counter forgets its times.
 """
 QUOTA_CEILING_CALLS_MAX = 4_096
 """How many times of recent calls one counter remembers in order to enforce a ceiling on the number

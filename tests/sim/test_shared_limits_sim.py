@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import os
 import random
-from bisect import bisect_left
+from bisect import bisect_left, insort
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
+from typing import NamedTuple
 
 import pytest
 
@@ -16,8 +18,10 @@ import ssgovern
 from ssgovern import limits
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.language.request import PlainRequest
-from ssgovern.capabilities.rules.quota import allowance, shares
-from ssgovern.capabilities.rules.quota.counters import CounterClaim, CounterTable
+from ssgovern.capabilities.rules.quota import allowance, asking, demand, overloads, shares
+from ssgovern.capabilities.rules.quota.counters import CounterClaim, CounterTable, Reading
+from ssgovern.capabilities.rules.quota.estimates import Estimates
+from ssgovern.capabilities.rules.sdk import shared_limits
 from ssgovern.capabilities.rules.sdk.governor import Governor
 from ssgovern.capabilities.rules.sdk.guard import Admission
 from ssgovern.capabilities.rules.sdk.waiting import wait
@@ -119,7 +123,7 @@ class Story:
                 for _ in range(int(paced) if self.is_paced else poisson(rng, mean)):
                     admission = guard.admit(PlainRequest(), {})
                     if admission.ticket is None:
-                        self._record(admission)
+                        self._record(admission, self.world.now)
                     else:
                         tasks.create_task(self._wait(admission))
 
@@ -127,10 +131,13 @@ class Story:
         began = self.world.now
         await wait(admission)
         self.waits.append(self.world.now - began)
-        self._record(admission)
+        self._record(admission, began)
 
-    def _record(self, admission: Admission) -> None:
-        (self.admitted if admission.refusal is None else self.rejected).append(self.world.now)
+    def _record(self, admission: Admission, arrived: float) -> None:
+        if admission.refusal is None:
+            self.admitted.append(self.world.now)
+        else:
+            insort(self.rejected, arrived)
 
     @property
     def primary(self) -> Process | None:
@@ -181,12 +188,75 @@ class Story:
         counts = [at(start + 1.0) - at(start) for start in starts]
         return min(counts), max(counts)
 
+    def clock_seconds(self, since: float, rate: int) -> list[float]:
+        """Return the admitted calls in each second of the clock, as percentages of the rate.
+
+        In a second with fewer arrivals than the rate, they are a percentage of the arrivals.
+        """
+
+        def count(times: list[float], start: int) -> int:
+            return bisect_left(times, start + 1) - bisect_left(times, start)
+
+        starts = range(math.ceil(since), int(self.world.now))
+        seconds = [(count(self.admitted, at), count(self.rejected, at)) for at in starts]
+        return [100 * yes / min(rate, yes + no) for yes, no in seconds if yes + no]
+
 
 @contextmanager
 def told(seed: int, rule: str = f"rate: {LIMIT}/s", instances: int = INSTANCES) -> Iterator[Story]:
     with few_shards(8), World(seed) as world:
         yield Story(world, rule, instances)
         assert world.errors == []
+
+
+class Overloaded(NamedTuple):
+    """A limit, the instances that share it, and their demand as a multiple of the limit."""
+
+    rate: int
+    instances: int
+    times: float
+    more: str = ""
+    """Further fields of the rule."""
+
+    def __str__(self) -> str:
+        return f"{self.rate}/s, {self.instances} instances, {self.times} times {self.more}".strip()
+
+    def run(self, seed: int) -> tuple[list[float], tuple[int, int]]:
+        """Kill the primary; return `Story.clock_seconds` and `Story.extremes`."""
+        with told(seed, f"rate: {self.rate}/s, {self.more}", self.instances) as story:
+            # Vary the moment of the kill within its second.
+            story.wait(random.Random(seed).random())
+            # A node needs some calls to tell an overload from chance.
+            settle_s = max(3.0, 30 / (self.rate * (self.times - 1)))
+            since = story.begin(lambda _: self.times * self.rate / self.instances, settle_s)
+            story.wait(1.0)
+            story.fail_over(power=bool(seed % 2), then_s=THEN_S)
+            return story.clock_seconds(since, self.rate), story.extremes(since)
+
+
+CASES = [
+    Overloaded(1, 4, 3.0),
+    Overloaded(5, 8, 3.0, "by: ['header:x-user']"),
+    Overloaded(20, 8, 1.5),
+    Overloaded(100, 1, 1.3),
+    Overloaded(100, 2, 1.3),
+    Overloaded(500, 4, 1.3),
+    Overloaded(5, 8, 1.5),
+    Overloaded(10, 8, 2.0),
+    Overloaded(50, 8, 3.0),
+    Overloaded(100, 2, 2.0),
+    Overloaded(100, 8, 2.0),
+    Overloaded(200, 2, 1.3),
+    Overloaded(200, 4, 3.0),
+    Overloaded(400, 16, 1.2),
+    Overloaded(1000, 20, 1.3),
+    Overloaded(1000, 20, 3.0),
+    Overloaded(1100, 64, 1.3),
+    Overloaded(1100, 64, 1.7),
+    Overloaded(3200, 256, 1.3),
+    Overloaded(5000, 20, 1.3),
+]
+QUICK_CASES = 6
 
 
 def in_failover(seed: int, load: Load, *, power: bool) -> tuple[int, int]:
@@ -281,12 +351,22 @@ def test_a_limit_that_asks_holds_in_every_second_of_a_failover(
     assert 95 * rate <= 100 * least <= 100 * most <= 102 * rate
 
 
-@pytest.mark.parametrize("seed", WORLD_SEEDS)
-@pytest.mark.parametrize(("rate", "ceiling"), [(50, 51), (20, 20), (5, 5)])
-def test_a_low_limit_keeps_its_ceiling_in_a_failover(rate: int, ceiling: int, seed: int) -> None:
-    """No second exceeds 102 %, and pauses between arrivals cost at most four calls."""
-    least, most = asked_in_failover(seed, rate)
-    assert rate - 4 <= least <= most <= ceiling
+@pytest.mark.parametrize("case", CASES if len(WORLD_SEEDS) > 1 else CASES[:QUICK_CASES], ids=str)
+def test_every_second_of_the_clock_is_accurate(case: Overloaded) -> None:
+    """With random calls and a killed primary, 95 to 102 % are admitted.
+
+    With `LIMIT_SEEDS=20` and `-s`, this prints the accuracy table of docs/shared-limits.md.
+    """
+    seeds = WORLD_SEEDS if case.rate <= LIMIT else WORLD_SEEDS[:4]
+    runs = [case.run(seed) for seed in seeds]
+    seconds = [each for clock, _ in runs for each in clock]
+    missed = [each for each in seconds if not 95 <= each <= 102]
+    least, most = min(each[0] for _, each in runs), max(each[1] for _, each in runs)
+    print(
+        f"\n{case}: clock {min(seconds):.1f}-{max(seconds):.1f} %, missed {len(missed)} of "
+        f"{len(seconds)}; any second {100 * least / case.rate:.1f}-{100 * most / case.rate:.1f} %"
+    )
+    assert not missed
 
 
 @pytest.mark.parametrize("seed", WORLD_SEEDS)
@@ -311,14 +391,63 @@ def test_a_failover_keeps_the_queue_of_a_limit(rate: int, seed: int) -> None:
     assert rate - 1 <= least <= most <= rate + 1
 
 
+def test_a_stand_in_counts_the_calls_that_waited_for_the_primary(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Clients that wait for a dead primary admit calls by themselves for the first 100 ms.
+
+    Regression: the stand-in admitted as many again, 10 % too many in that second.
+    """
+    monkeypatch.setattr(shared_limits, "_PATIENT_S", 60.0)
+    with told(0, "rate: 200/s") as story:
+        story.begin(lambda _: 50.0, 1.0)
+        # One late answer makes a client patient with the primary.
+        primary = story.primary
+        assert primary is not None
+        primary.pause()
+        story.wait(0.05)
+        primary.resume()
+        assert story.overload_and_fail_over(400.0)[1] <= 208
+
+
+def test_a_lone_instance_reports_the_calls_that_it_rejects_itself(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """The node receives few of the calls, but its counter knows the whole demand."""
+    readings: list[Reading] = []
+    on_answer = Estimates.on_answer
+    monkeypatch.setattr(
+        Estimates, "on_answer", lambda *given: readings.append(given[2]) or on_answer(*given)
+    )
+    with told(0, "rate: 1/s", 1) as story:
+        story.begin(lambda _: 20.0, 4.0)
+    assert len(readings) < 40
+    assert readings[-1].asked > 50
+
+
 def test_many_instances_get_a_high_limit_under_slight_overload() -> None:
     """Between 95 and 102 % are admitted, because their calls ask the primary."""
     with told(0, "rate: 1100/s", 32) as story:
-        since = story.begin(lambda _: 1.3 * 1100 / 32, 1.5)
+        since = story.begin(lambda _: 1.1 * 1100 / 32, 2.5)
         story.wait(1.2)
         least, most = story.extremes(since)
         assert story.waits
         assert 0.95 * 1100 <= least <= most <= 1.02 * 1100
+
+
+def test_clients_that_start_to_ask_lose_no_calls(monkeypatch: pytest.MonkeyPatch) -> None:
+    """At least 90 % are admitted while two busy and many quiet instances change to asking.
+
+    Regression: the first request of each quiet instance filled the new counter.
+    """
+    with told(0, "rate: 1100/s", 48) as story:
+        with monkeypatch.context() as delayed:
+            delayed.setattr(asking, "_STARTING_GRANTS", math.inf)
+            since = story.begin(lambda number: 570.0 if number < 2 else 3.5, 2.5)
+        assert not story.waits
+        story.wait(1.2)
+        assert story.waits
+        assert story.extremes(since - 0.5)[0] >= 0.9 * 1100
 
 
 @pytest.mark.parametrize("seed", WORLD_SEEDS)
@@ -424,7 +553,7 @@ def test_shares_that_never_expire_are_found(monkeypatch: pytest.MonkeyPatch) -> 
 
 def test_a_demand_that_is_always_smoothed_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """Planted bug: a jump of demand is treated as noise."""
-    monkeypatch.setattr(allowance, "_JUMP_DEVIATIONS", 1e9)
+    monkeypatch.setattr(demand, "_JUMP_DEVIATIONS", 1e9)
     assert not holds(after_jumps(0), 0.8, 1.2)
 
 
@@ -434,16 +563,26 @@ def test_a_counter_that_restarts_empty_is_found(monkeypatch: pytest.MonkeyPatch)
     monkeypatch.setattr(
         CounterTable,
         "on_take",
-        lambda self, *given: on_take(self, *given[:3], CounterClaim(), given[4]),
+        lambda self, *given: on_take(self, *given[:3], CounterClaim(), *given[4:]),
     )
     monkeypatch.setattr(CounterTable, "on_record", lambda *_: None)
     assert asked_in_failover(0, 50)[1] > 55
 
 
+def misses_a_second(case: Overloaded) -> bool:
+    return any(not 95 <= each <= 102 for seed in range(6) for each in case.run(seed)[0])
+
+
 def test_replicas_that_ignore_records_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """Planted bug: a node that takes over knows only the clients' estimates."""
     monkeypatch.setattr(CounterTable, "on_record", lambda *_: None)
-    assert any(asked_in_failover(seed, 10)[1] > 10 for seed in range(6))
+    assert misses_a_second(Overloaded(10, 8, 3.0))
+
+
+def test_seconds_that_never_catch_up_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Planted bug: a counter keeps its pace, however short the second becomes."""
+    monkeypatch.setattr(overloads, "catching_up_s", lambda *_: 0.0)
+    assert misses_a_second(Overloaded(10, 8, 3.0))
 
 
 def test_instances_that_decide_alone_are_found(monkeypatch: pytest.MonkeyPatch) -> None:

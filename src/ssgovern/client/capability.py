@@ -75,6 +75,10 @@ class CapabilityClient:
         """Return a timeout in seconds; None selects the client's default."""
         return self._client._seconds(timeout)
 
+    def wall_ms(self) -> int:
+        """Return the time of day, in milliseconds since the Unix epoch."""
+        return self._client._runtime.wall_ms()
+
     def tries(self, deadline: float) -> RetrySchedule:
         """Return the retry schedule for an operation that spans several requests."""
         return self._client._session.tries(deadline)

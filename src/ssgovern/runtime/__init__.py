@@ -101,7 +101,7 @@ class Runtime(Protocol):
     def wall_ms(self) -> int:
         """Return milliseconds since the Unix epoch.
 
-        Use this only for display and records. The wall clock can jump, so it must not time leases.
+        The wall clock can jump, so it must not time leases or anything else that safety needs.
         """
 
     def random_bytes(self, count: int) -> bytes:

@@ -136,7 +136,7 @@ class RegistryService:
     ) -> None:
         self._states = states
         self._proposer = proposer
-        self._wall_ms = wall_ms
+        self.wall_ms = wall_ms
         self._pending_ends = PendingEnds()
         self._hosts = Hosts()
         self._hosts.warn_of_stored(states)
@@ -190,7 +190,7 @@ class RegistryService:
         # Nearly every request holds one registration, which needs none of the batch's lists.
         registration = sent[0]
         instance = registration.instance
-        record = self._record_of(session, registration, instance, self._wall_ms(), lease_ms, sender)
+        record = self._record_of(session, registration, instance, self.wall_ms(), lease_ms, sender)
         shard = self._admit(record, instance.host)
         self._proposer.check_room(1, len(record.instance))
         return [self._propose_registration(session, shard, record, waiter)]
@@ -204,7 +204,7 @@ class RegistryService:
         sender: Sender | None,
     ) -> list[Proposal]:
         checks.batch(len(registrations))
-        time_ms = self._wall_ms()
+        time_ms = self.wall_ms()
         records = [
             self._record_of(session, each, each.instance, time_ms, lease_ms, sender)
             for each in registrations
@@ -258,7 +258,7 @@ class RegistryService:
         """
         owner = NO_SESSION if session is None else session.id
         record = checks.registered(
-            key, instance, owner, self._wall_ms(), lease_ms, None, self.placement.rules
+            key, instance, owner, self.wall_ms(), lease_ms, None, self.placement.rules
         )
         shard = self._admit(record, instance.host)
         self._proposer.check_room(1, len(record.instance))
@@ -293,7 +293,7 @@ class RegistryService:
 
         The C code handles such a streak itself, without calling `register` for each request.
         """
-        return self, self._proposer, self._states, session.id, self._wall_ms(), self.placement.rules
+        return self, self._proposer, self._states, session.id, self.wall_ms(), self.placement.rules
 
     def admit_to_streak(self, session: ServerSession, shard: ShardId) -> None:
         """Prepare a shard for a session's registration, which the caller must propose next.
@@ -320,7 +320,7 @@ class RegistryService:
         self.placement.check_write(shard)
         self._proposer.check_room(1, change.ByteSize())
         record = log_pb2.Record(
-            time_ms=self._wall_ms(), rules=self.placement.rules, check_changed=change
+            time_ms=self.wall_ms(), rules=self.placement.rules, check_changed=change
         )
         self._proposer.propose(shard, record, waiter)
 
@@ -334,7 +334,7 @@ class RegistryService:
         self.placement.check_write(shard)
         self._proposer.check_room(1, request.ByteSize())
         record = log_pb2.Record(
-            time_ms=self._wall_ms(),
+            time_ms=self.wall_ms(),
             rules=self.placement.rules,
             deregistered=log_pb2.InstanceDeregistered(
                 service=key_to_wire(key),
@@ -361,7 +361,7 @@ class RegistryService:
         sizes.check_changed(self._states[shard], key, request.instance_id, request.change)
         self._proposer.check_room(1, request.ByteSize())
         record = log_pb2.Record(
-            time_ms=self._wall_ms(),
+            time_ms=self.wall_ms(),
             rules=self.placement.rules,
             updated=log_pb2.InstanceUpdated(
                 service=key_to_wire(key),
@@ -399,7 +399,7 @@ class RegistryService:
                 " it where it is missing"
             )
         self._proposer.check_room(1, size_bytes)
-        record = PartRecord(capability, body, self._wall_ms(), placement.rules)
+        record = PartRecord(capability, body, self.wall_ms(), placement.rules)
         self._proposer.propose(shard, record, waiter)
 
     def _owner(
@@ -612,7 +612,7 @@ class RegistryService:
     def _propose_end(
         self, session_id: SessionId, shard: ShardId, reason: log_pb2.SessionEnd, waiter: Waiter
     ) -> None:
-        record = log_pb2.Record(time_ms=self._wall_ms(), rules=self.placement.rules)
+        record = log_pb2.Record(time_ms=self.wall_ms(), rules=self.placement.rules)
         record.session_ended.session_id = session_id
         record.session_ended.reason = reason
         on_done = None

@@ -31,4 +31,8 @@ PARTS = {
     ),
     "quota-take-after-silence": quota_pb2.TakeRequest(stand_in=True, silent_s=0.25),
     "quota-take-response-in-overload": quota_pb2.TakeResponse(overloaded=True, declined=True),
+    "quota-report-with-vote": quota_pb2.ShareReport(limit=b"rule", asks=True, votes=True),
+    "quota-grant-with-vote": quota_pb2.ShareGrant(share=1, asks=True, unused=-7),
+    "quota-take-after-rejections": quota_pb2.TakeRequest(rejected=2.5),
+    "quota-take-response-with-rejections": quota_pb2.TakeResponse(rejected=2.5),
 }

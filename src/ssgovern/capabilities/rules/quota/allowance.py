@@ -17,6 +17,9 @@ from typing import NamedTuple
 
 from ssgovern import limits
 from ssgovern.capabilities.rules.language.model import LimitRule
+from ssgovern.capabilities.rules.quota.asking import ASKED_PER_S_MAX, AskingVote, is_crowded
+from ssgovern.capabilities.rules.quota.demand import DemandMeter, weight_of
+from ssgovern.capabilities.rules.quota.seconds import ShareSeconds
 from ssgovern.capabilities.rules.quota.shares import COLD_S, DEMAND_MAX, WHOLE, GrantedShare, Usage
 
 BURST_S = 0.2
@@ -26,45 +29,27 @@ The burst absorbs random variation in the calls between two reports.
 """
 _SPARE_CALLS = 3.0
 """Added to every client's burst, because calls come in clusters even at a low rate."""
-CROWDED_PER_S = 50.0
-"""A limit counts as *crowded* if its rate per client is below this many calls per second.
-
-With so few calls, random variation makes the clients' shares inexact.
-"""
-ASKED_PER_S_MAX = 1000.0
-"""Up to this rate, the clients of a crowded limit always ask the primary about each call."""
-ASKED_DEMAND_PER_S_MAX = 4000.0
-"""Above `ASKED_PER_S_MAX`, clients ask only under overload, and only up to this total demand.
-
-More requests would overload the primary.
-"""
-_ASKED_EXCESS_PER_S_MAX = 10.0
-"""Nor do they ask if the demand exceeds the limit by more than this for each client.
-
-Shares are exact then, because clients rarely leave a token unused.
-"""
-_ASKING_S = 1.0
-"""How long clients go on asking after the demand has left that range, so that they do not flap."""
 COLD_PART = 0.9
 """The fraction of the limit that is admitted during a cold start.
 
 The rest is a reserve for the calls that clients admit before they receive their first shares.
 """
-_CROWDED_PART = 0.99
-"""The fraction of its share that a client uses while clients compete for a crowded limit.
+_HEADROOM_CALLS, _HEADROOM_MAX = 2.0, 0.015
+"""Under overload, clients aim below the limit, because only 2 % more is allowed but 5 % less.
 
-See `CROWDED_PER_S`. With this margin, random variation rarely pushes the total above the limit.
+The headroom is about the random variation of a second: `_HEADROOM_CALLS` times the square root of
+the number of clients. It is at most the fraction `_HEADROOM_MAX` of the limit.
 """
+_BOOST_MAX = 0.2
+_BOOST_S = 0.5
+"""In this time, the boost grows by the part of the limit that all clients leave unused."""
+_BOOST_UNUSED_MAX = 0.05
+"""More than this part is unused only while shares follow a jump, which needs no boost."""
+_BOOST_LASTS_S = 10.0
+"""Longer than a failover. After that, the boost may no longer fit the demand."""
 _IDLE_S = 1.0
 _JOINING_S = 0.2
 _PEAK_S = 0.5
-_RECENT_S, _USUAL_S = 0.3, 2.0
-_JUMP_DEVIATIONS = 4.0
-"""The change of rate, in standard deviations, that counts as a jump in demand.
-
-The threshold is high because a jump resizes this process's share. If noise is mistaken for a jump
-and the primary then fails, the share stays wrong until the failover.
-"""
 
 
 class CallVerdict(NamedTuple):
@@ -88,47 +73,6 @@ class Demand(NamedTuple):
     held: int
     leaves: bool
     usage: Usage
-
-
-class _DemandMeter:
-    """Estimates a rate of calls.
-
-    It averages over several seconds to remove noise, but follows a sudden large change at once.
-    """
-
-    def __init__(self) -> None:
-        self.per_s = 0.0
-        self._recent_per_s = 0.0
-        self._age_s = 0.0
-        """The time since the last jump."""
-
-    @property
-    def is_steady(self) -> bool:
-        return self._age_s >= _USUAL_S / 2
-
-    def add(self, calls: int, seconds: float) -> None:
-        self._recent_per_s += (calls / seconds - self._recent_per_s) * _weight(seconds, _RECENT_S)
-        # Just after a jump in the rate, let a smaller difference count as another jump, which
-        # replaces the estimate. The first measurement after a jump is inexact, because the period
-        # that it covers usually began before the jump.
-        is_fresh = self._age_s < 1.5 * limits.QUOTA_REPORT_MS / 1000.0
-        if not self._age_s or self._differs(calls / seconds, seconds * (4 if is_fresh else 1)):
-            self.per_s = self._recent_per_s = calls / seconds
-            self._age_s = seconds
-        elif self._differs(self._recent_per_s, 2 * _RECENT_S):
-            self.per_s, self._age_s = self._recent_per_s, seconds
-        else:
-            self._age_s = min(self._age_s + seconds, max(seconds, _USUAL_S))
-            self.per_s += (calls / seconds - self.per_s) * seconds / self._age_s
-
-    def _differs(self, per_s: float, seconds: float) -> bool:
-        """Whether a measured rate differs from the estimate by more than random noise."""
-        noise = math.sqrt(max(per_s, self.per_s) * seconds)
-        return abs(per_s - self.per_s) * seconds > _JUMP_DEVIATIONS * noise
-
-
-def _weight(seconds: float, memory_s: float) -> float:
-    return 1.0 - math.exp(-seconds / memory_s)
 
 
 class Allowance:
@@ -166,9 +110,17 @@ class Allowance:
         self._asked = self._admitted = 0
         self._earned = 0.0
         """How many calls this client could have admitted since the last report, given its share."""
-        self._meter = _DemandMeter()
+        self._meter = DemandMeter()
         self._is_cut_off = self._is_contended = False
-        self._granted_s = self._asking_until_s = 0.0
+        self._granted_s = self._boost = 0.0
+        """`_boost` is the fraction by which the client of a crowded limit exceeds its share.
+
+        It makes up for the tokens that all clients lose by chance, and unlike extra calls, it lasts
+        through a failover.
+        """
+        self._vote = AskingVote()
+        self._seconds: ShareSeconds | None = None
+        """Set under steady overload, if the limit promises a range for each second."""
         self._cold_until_s = self._cold_calls = 0.0
         """`_cold_calls` is how many more calls this client may admit during a cold start.
 
@@ -184,9 +136,11 @@ class Allowance:
         """Follow a new version of the rule. The share stays."""
         assert rule.rate is not None, "only rate limits are shared"
         self._rule = rule
+        self._is_plain = rule.burst is None and not rule.wait_s
         self._calls_per_s = rule.rate.calls / rule.rate.per_s
         self._burst = rule.burst or self._calls_per_s * BURST_S
         self._tokens = min(self._tokens, self._capacity)
+        self._forget_seconds()
 
     @property
     def is_hurried(self) -> bool:
@@ -205,18 +159,14 @@ class Allowance:
 
     @property
     def is_crowded(self) -> bool:
-        """Whether the client holds a share of a limit whose rate per client is very low.
-
-        Shares of such a limit are inexact; see `CROWDED_PER_S`.
-        """
-        return self._held is not None and self._calls_per_s < CROWDED_PER_S * self._holders
+        """Whether the client holds a share of a limit whose rate per client is very low."""
+        return self._held is not None and is_crowded(self._calls_per_s, self._holders)
 
     @property
     def is_asking(self) -> bool:
         """Whether a node should decide each call, with the share only as a fallback."""
-        return self.is_crowded and (
-            self._calls_per_s <= ASKED_PER_S_MAX or self._granted_s < self._asking_until_s
-        )
+        is_always = self.is_crowded and self._calls_per_s <= ASKED_PER_S_MAX
+        return is_always or self._vote.asks
 
     @property
     def is_overloaded(self) -> bool:
@@ -227,6 +177,11 @@ class Allowance:
     def share(self) -> float:
         """This client's part of the limit."""
         return 1.0 / self._holders if self._held is None else self._held / WHOLE
+
+    @property
+    def _headroom(self) -> float:
+        calls = _HEADROOM_CALLS * math.sqrt(self._holders)
+        return min(_HEADROOM_MAX, calls / self._calls_per_s)
 
     @property
     def _capacity(self) -> float:
@@ -249,8 +204,12 @@ class Allowance:
         calls_per_s = self._fill(now_s)
         if self._cold_until_s and self._held is not None:
             self._keep_cold_start(now_s)
-        verdict = ADMITTED
-        if self._tokens < 1.0:
+        verdict, seconds = ADMITTED, self._seconds
+        if seconds is not None:
+            seconds.advance(now_s)
+            if seconds.is_full:
+                return CallVerdict(admitted=False, delay_s=seconds.ends_s - now_s)
+        if self._tokens < 1.0 and not (seconds and seconds.is_behind(self._meter.per_s, now_s)):
             if not calls_per_s:
                 return CallVerdict(admitted=False, delay_s=limits.QUOTA_REPORT_MS / 1000.0)
             delay_s = (1.0 - self._tokens) / calls_per_s
@@ -261,6 +220,8 @@ class Allowance:
         self._cold_calls -= 1.0
         self._borrowed += 1
         self._admitted += 1
+        if seconds is not None:
+            seconds.admitted += 1
         return verdict
 
     def _keep_cold_start(self, now_s: float) -> None:
@@ -278,6 +239,8 @@ class Allowance:
         self._cold_calls += 1.0
         self._asked = max(0, self._asked - 1)
         self._admitted = max(0, self._admitted - 1)
+        if self._seconds is not None:
+            self._seconds.admitted -= 1
 
     def _wake(self, now_s: float) -> None:
         self.is_active = True
@@ -285,20 +248,22 @@ class Allowance:
         self._asked = self._admitted = self._borrowed = 0
         self._earned = 0.0
         self._cold_until_s, self._cold_calls = now_s + COLD_S, 0.0
-        self._meter = _DemandMeter()
+        self._meter = DemandMeter()
         self._tokens = self._capacity
         if not self._is_cut_off:
             self._trusted_until_s = now_s + limits.QUOTA_LEASE_MS / 1000.0
 
     def _fill(self, now_s: float) -> float:
         calls_per_s = self._calls_per_s * self.share
-        if self._is_contended and self.is_crowded:
-            calls_per_s *= _CROWDED_PART
+        if self._is_contended and self._is_plain:
+            calls_per_s *= 1.0 - self._headroom
         if now_s > self._filled_s:
             earned = (now_s - self._filled_s) * calls_per_s
             if self._held is not None:
                 self._cold_calls += earned * COLD_PART
                 self._earned += earned
+            if now_s < self._granted_s + _BOOST_LASTS_S:
+                earned *= 1.0 + self._boost
             if (advance_s := min(now_s, self._advance_until_s) - self._filled_s) > 0.0:
                 earned += advance_s * self._calls_per_s * (self._due - self.share)
             self._tokens = min(self._tokens + earned, self._capacity)
@@ -324,21 +289,25 @@ class Allowance:
             seconds = max(seconds, limits.QUOTA_REPORT_MS / 1000.0)
         if seconds > 0.0:
             self._meter.add(self._asked, seconds)
-            self._peak -= self._peak * _weight(seconds, _PEAK_S)
-            self._extra -= self._extra * _weight(seconds, _PEAK_S)
+            self._peak -= self._peak * weight_of(seconds, _PEAK_S)
+            self._extra -= self._extra * weight_of(seconds, _PEAK_S)
             call_us = 1e6 / self._calls_per_s
             unused, rejected = self._earned - self._admitted, self._asked - self._admitted
+            if self._seconds is not None and self._meter.is_steady:
+                # Extra calls would only make this client's seconds less even.
+                unused = rejected = 0
             usage = Usage(round(unused * call_us), round(rejected * call_us))
             self._asked, self._admitted, self._earned, self._reported_s = 0, 0, 0.0, now_s
         demand = math.ceil(WHOLE * self._meter.per_s / self._calls_per_s)
+        usage = usage._replace(asks=self._vote.wants, votes=True)
         return Demand(min(demand, DEMAND_MAX), self._held or 0, leaves=False, usage=usage)
 
-    def on_grant(self, grant: GrantedShare, sent_s: float, now_s: float) -> None:
+    def on_grant(self, grant: GrantedShare, sent_s: float, now_s: float, left_s: float) -> None:
         """Start to use a share that the primary has granted.
 
         The share is valid for a limited time, its lease. The client measures that time from
         `sent_s`, the moment it sent its report. The lease therefore ends on the client before it
-        ends on the primary.
+        ends on the primary. `left_s` is the rest of the wall clock's current second.
         """
         self._fill(now_s)
         if self._held is None and grant.contended:
@@ -350,12 +319,10 @@ class Allowance:
         self._holders = max(self._holders if grant.recovering else 1, grant.holders)
         self._is_contended = grant.contended
         self._due = min(grant.due, WHOLE) / WHOLE
+        self._vote.on_grant(grant, self._calls_per_s, self._meter.per_s)
+        self._follow_boost(grant, now_s - self._granted_s)
         self._granted_s = now_s
-        slight_per_s = self._calls_per_s + _ASKED_EXCESS_PER_S_MAX * self._holders
-        asked_per_s_max = min(slight_per_s, ASKED_DEMAND_PER_S_MAX)
-        # Under contention, the due share is this client's part of the total demand.
-        if grant.contended and 0.0 < self._meter.per_s <= asked_per_s_max * self._due:
-            self._asking_until_s = now_s + _ASKING_S
+        self._follow_seconds(now_s, left_s)
         self._peak = max(self.share, self._peak)
         extra = grant.extra_us / 1e6 * self._calls_per_s
         self._extra = max(self._extra, min(extra, _SPARE_CALLS))
@@ -365,9 +332,31 @@ class Allowance:
         self._trusted_until_s = sent_s + limits.QUOTA_LEASE_MS / 1000.0
         self._is_cut_off = False
 
+    def _follow_boost(self, grant: GrantedShare, seconds: float) -> None:
+        if grant.contended and self.is_crowded:
+            seconds = min(seconds, limits.QUOTA_REPORT_MS / 1000.0)
+            step = min(grant.unused / WHOLE, _BOOST_UNUSED_MAX) * seconds / _BOOST_S
+            self._boost = max(0.0, min(self._boost + step, _BOOST_MAX))
+        elif not grant.recovering:
+            self._boost = 0.0
+
+    def _follow_seconds(self, now_s: float, left_s: float) -> None:
+        if not (self._is_plain and self._is_contended and self._meter.is_steady) or self.is_crowded:
+            self._forget_seconds()
+            return
+        if self._seconds is None or not self._seconds.agrees_with(now_s + left_s):
+            self._seconds = ShareSeconds(now_s + left_s)
+        self._seconds.on_share(self.share, self._calls_per_s, self._holders, now_s)
+
+    def _forget_seconds(self) -> None:
+        if self._seconds is not None:
+            # Forgive the calls ahead of the pace, which a lower rate would take long to repay.
+            self._seconds, self._tokens = None, max(0.0, self._tokens)
+
     def on_left(self) -> None:
         """Forget the share, which the primary has freed."""
-        self._held = None
+        self._held = self._seconds = None
+        self._vote, self._boost = AskingVote(), 0.0
         self._peak = self._due = self._advance_until_s = 0.0
         self._is_cut_off = self._is_contended = False
 

@@ -10,23 +10,25 @@ For a while after such a start, some clients may be *absent*: they have not cont
 their calls are still admitted elsewhere. To keep the total within the limit, the node uses only the
 part of the rate that belongs to the clients that have contacted it.
 
-An estimate is too coarse for the ceiling or the queue of a low rate. While such a counter is
-overloaded, clients therefore *record* each admitted call at the shard's other nodes, which can then
-continue exactly.
+An estimate is too coarse for a ceiling or a queue. While a counter is overloaded, clients therefore
+*record* each admitted call at the shard's other nodes, which can then continue exactly.
 """
 
 from __future__ import annotations
 
 import math
-from collections import OrderedDict, deque
+from collections import OrderedDict
 from collections.abc import Hashable
 from dataclasses import dataclass
 from typing import NamedTuple
 
 from ssgovern import limits
+from ssgovern.capabilities.rules.quota.bucket import Bucket
+from ssgovern.capabilities.rules.quota.overloads import CEILING_S, Overload, OverloadTable
 
-_MEMORY_S = 5.0
-_MEMORY_CALLS = 20
+_KEPT_S = 5.0
+"""How long a counter is kept after its last use, at least."""
+_RECOVERY_S = limits.QUOTA_RECOVERY_MS / 1000.0
 _RECOVERING_CLIENTS_MAX = 64
 _MOVING_S = 0.3
 """How long a node waits for a counter's clients after the counter has moved to it.
@@ -43,72 +45,18 @@ only estimates.
 _NEARLY_FULL_S = 0.1
 """A counter becomes overloaded when its room falls below the calls of this time, or one call."""
 _RELIEVED_PART = 0.9
-"""An overload ends when the room reaches this part of the burst, or of one second's calls."""
-_PACED_CALLS = 1.5
-"""The room that a counter keeps when a ceiling without any margin over the rate rejects a call.
+"""An overload ends when the demand is within the rate, and the room has reached this part of the
+burst, or of one second's calls.
+"""
+_FRESH_CALLS = 0.5
+"""A client's faded count of rejections shows an overload from this value."""
+_FAILOVER_S = 15.0
+"""For this long after its last record, a node that has taken a counter over trusts its own count.
 
-More room would admit calls in clusters, and each cluster would return a second later. Once the
-demand is below the rate, the counter keeps all its room, so that the overload ends.
+Clients with few calls still arrive from the previous node then.
 """
 _RECORD_DELAY_S = 0.1
 """The longest expected time between an admission and the arrival of its record."""
-_CEILING_S = 1.002
-"""The length of the time window in which at most `Bucket.ceiling` calls are admitted.
-
-The ceiling is meant per second. The window is slightly longer, because some answers take longer
-than others to reach their client.
-"""
-_ROUNDING = 1e-9
-
-
-class Bucket(NamedTuple):
-    """The parameters of a counter, which works as a leaky bucket.
-
-    Each admitted call raises the counter by one. The counter drains at `calls_per_s`, and has room
-    for `burst` calls.
-    """
-
-    calls_per_s: float
-    burst: float
-    wait_s: float = 0.0
-    cold_calls: float = 0.0
-    cold_s: float = 0.0
-    """In its first `cold_s` seconds, a new counter admits only `cold_calls` calls in total."""
-    ceiling: int = 0
-    """The most calls that are admitted in any one second; 0 for no cap.
-
-    The cap applies only while the counter is overloaded. Even then calls pause by chance, and the
-    next second would admit the room gained in a pause on top of the rate.
-    """
-
-    @property
-    def capacity(self) -> float:
-        """The highest level: the burst, and the calls that may queue for `wait_s`."""
-        return self.burst + self.wait_s * self.calls_per_s
-
-    def has_room(self, used: float) -> bool:
-        """Whether one more call is admitted, possibly after a delay."""
-        return used + 1.0 <= self.capacity + _ROUNDING
-
-    def delay_s(self, used: float) -> float:
-        """Return how long a call must wait until the level `used` has drained to `burst`."""
-        return max(0.0, used - self.burst) / self.calls_per_s
-
-    def drained(self, used: float, seconds: float) -> float:
-        """Return how much of `used` is left after draining for some time."""
-        return max(0.0, used - seconds * self.calls_per_s)
-
-    def faded(self, asked: float, seconds: float) -> float:
-        """Return a count of recent requests, reduced exponentially for the time that has passed."""
-        return asked * math.exp(-seconds / self._memory_s)
-
-    def is_exceeded_by(self, asked: float) -> bool:
-        """Whether a count of recent requests is more than the rate allows."""
-        return asked > self._memory_s * self.calls_per_s
-
-    @property
-    def _memory_s(self) -> float:
-        return max(_MEMORY_S, _MEMORY_CALLS / self.calls_per_s)
 
 
 class Reading(NamedTuple):
@@ -142,6 +90,13 @@ class CounterClaim(NamedTuple):
     `stand_in` is set if the primary does not answer, so that the client asks a replica to count in
     its place. `moved` is set if another node kept this counter until now.
     """
+    rejected: float = 0.0
+    """How many calls the client has rejected since its last request, because the counter was full.
+
+    The count fades like `Reading.asked`.
+    """
+    silent_s: float = 0.0
+    """With `stand_in`: how long the primary has not answered this client."""
 
 
 @dataclass(slots=True)
@@ -156,53 +111,69 @@ class _Recovery:
     until_s: float
     shares: dict[bytes, float]
 
+    @property
+    def absent(self) -> float:
+        """The part of the rate that is held back."""
+        present = sum(self.shares.values())
+        return 0.0 if present >= _ALL_SHARES else 1.0 - present
+
     def reserved_s(self, from_s: float, to_s: float) -> float:
         """Return how many seconds between `from_s` and `to_s` must not refill the counter's room.
 
         The calls that the rate allows in those seconds are reserved for the clients that have not
         contacted this node.
         """
-        present = sum(self.shares.values())
-        seconds = min(to_s, self.until_s) - max(from_s, self.since_s)
-        return 0.0 if present >= _ALL_SHARES else (1.0 - present) * max(0.0, seconds)
-
-
-@dataclass(slots=True)
-class _Overload:
-    """The recent admissions of a counter whose ceiling applies, or whose calls queue."""
-
-    admitted_s: deque[float]
-    """Empty if the counter has no ceiling."""
-    recorded_s: float = -math.inf
-    """When a client last recorded a call that another node had admitted."""
-    primary_recorded_s: float = -math.inf
-    """The same, but only for calls that the primary had admitted."""
-
-    def is_at_ceiling(self, now_s: float) -> bool:
-        times = self.admitted_s
-        return len(times) == times.maxlen and now_s - times[0] < _CEILING_S
+        return self.absent * max(0.0, min(to_s, self.until_s) - max(from_s, self.since_s))
 
 
 class _Counter(NamedTuple):
     used: float
     asked: float
     at_s: float
-    unneeded_s: float
     recovery: _Recovery | None
     cold_until_s: float
+    withheld: float = 0.0
+    """The room that the counter does not gain during its cold start.
 
-
-def _has_cooled(counter: _Counter, bucket: Bucket, now_s: float) -> bool:
-    """Whether a counter is so idle that its next request begins a cold start again.
-
-    The counter must have drained, and have had no request for at least `bucket.cold_s`.
+    It gains that room afterwards, unless it has rejected a call. Otherwise calls that keep to the
+    rate would be charged twice for the first second.
     """
-    drained_s = max(counter.at_s, counter.cold_until_s) + counter.used / bucket.calls_per_s
-    return now_s >= max(drained_s, counter.at_s + bucket.cold_s)
+    unneeded_s: float = 0.0
+
+
+def _started(bucket: Bucket, claim: CounterClaim, now_s: float) -> _Counter:
+    """Return a new counter, or one that is restored from a client's estimate."""
+    used, asked = min(claim.reading.used, bucket.capacity), claim.reading.asked
+    if used:
+        return _Counter(used, asked, now_s, _Recovery(now_s, now_s + _RECOVERY_S, {}), now_s)
+    if not bucket.cold_s:
+        return _Counter(0.0, asked, now_s, None, now_s)
+    used, withheld = bucket.burst - bucket.cold_calls, bucket.calls_per_s * bucket.cold_s
+    return _Counter(used, asked, now_s, None, now_s + bucket.cold_s, withheld)
+
+
+def _drained(old: _Counter, bucket: Bucket, claim: CounterClaim, now_s: float) -> _Counter:
+    """Return a counter as it is at `now_s`."""
+    used, seconds = old.used, now_s - max(old.at_s, old.cold_until_s)
+    if old.recovery is not None:
+        seconds -= old.recovery.reserved_s(old.at_s, now_s)
+    withheld = 0.0 if claim.rejected >= _FRESH_CALLS else old.withheld
+    if now_s >= old.cold_until_s:
+        used, withheld = bucket.drained(used - withheld, seconds), 0.0
+    # The rule may have been changed to a smaller burst.
+    used, asked = min(used, bucket.capacity), bucket.faded(old.asked, now_s - old.at_s)
+    return _Counter(used, asked, now_s, old.recovery, old.cold_until_s, withheld)
+
+
+def _moved(old: _Counter | None, bucket: Bucket, claim: CounterClaim, now_s: float) -> _Counter:
+    """Return a counter that this node takes over from another."""
+    used = _continued(old, bucket, claim, now_s)
+    recovery = _Recovery(now_s + _MOVING_S, now_s + _RECOVERY_S, {})
+    return _Counter(used, claim.reading.asked, now_s, recovery, now_s)
 
 
 def _continued(old: _Counter | None, bucket: Bucket, claim: CounterClaim, now_s: float) -> float:
-    """Return the initial `used` value of a counter that this node takes over from another."""
+    """Return the initial `used` value of a moved counter."""
     used = 0.0 if old is None else bucket.drained(old.used, now_s - old.at_s)
     used = min(max(used, claim.reading.used), bucket.capacity)
     if not claim.full:
@@ -228,8 +199,7 @@ class CounterTable:
         self._owners: OrderedDict[Hashable, OrderedDict[bytes, _Counter]] = OrderedDict()
         """Owners and their counters; the least recently used come first."""
         self._largest: Hashable = None
-        self._overloads: OrderedDict[tuple[Hashable, bytes], _Overload] = OrderedDict()
-        """The overloaded counters with a ceiling or records; the least recently used come first."""
+        self._overloads = OverloadTable()
         self.counters = 0
         self.evicted = 0
         """The number of counters that were dropped for lack of room."""
@@ -238,60 +208,60 @@ class CounterTable:
         return f"<CounterTable counters={self.counters} evicted={self.evicted}>"
 
     def on_take(
-        self, owner: Hashable, name: bytes, bucket: Bucket, claim: CounterClaim, now_s: float
+        self,
+        owner: Hashable,
+        name: bytes,
+        bucket: Bucket,
+        claim: CounterClaim,
+        now_s: float,
+        second_left_s: float,
     ) -> tuple[bool, Reading]:
         """Admit and count one call if the counter has room for it.
 
-        Return whether the call was admitted, and the counter's new state.
+        `second_left_s` is the rest of the wall clock's current second. Return whether the call was
+        admitted, and the counter's new state.
         """
         key, counter = (owner, name), self._pop(owner, name, now_s)
-        recovered_s = now_s + limits.QUOTA_RECOVERY_MS / 1000.0
         if claim.moved and self._is_outdated(key, counter, now_s):
-            used, asked = _continued(counter, bucket, claim, now_s), claim.reading.asked
-            recovery: _Recovery | None = _Recovery(now_s + _MOVING_S, recovered_s, {})
-            cold_until_s = now_s
-            self._overloads.pop(key, None)
-        elif counter is None or (bucket.cold_s and _has_cooled(counter, bucket, now_s)):
-            used, asked = min(claim.reading.used, bucket.capacity), claim.reading.asked
-            recovery = _Recovery(now_s, recovered_s, {}) if used else None
-            cold_until_s = now_s
-            if bucket.cold_s and not used:
-                used, cold_until_s = bucket.burst - bucket.cold_calls, now_s + bucket.cold_s
+            counter = _moved(counter, bucket, claim, now_s)
+            self._overloads.end(key)
+        elif counter is None or self._has_cooled(key, counter, bucket, now_s):
+            counter = _started(bucket, claim, now_s)
         else:
-            recovery, cold_until_s, used = counter.recovery, counter.cold_until_s, counter.used
-            seconds = now_s - max(counter.at_s, cold_until_s)
-            if recovery is not None:
-                seconds -= recovery.reserved_s(counter.at_s, now_s)
-            if now_s >= cold_until_s:
-                used = bucket.drained(used, seconds)
-            # The rule may have been changed to a smaller burst.
-            used = min(used, bucket.capacity)
-            asked = bucket.faded(counter.asked, now_s - counter.at_s)
+            counter = _drained(counter, bucket, claim, now_s)
+        used, asked, _, recovery, cold_until_s, withheld, _ = counter
         if recovery is not None:
             if claim.session not in recovery.shares:
-                recovery.shares[claim.session] = claim.share
                 # Take the highest estimate of any client. The first client to ask may be one with
                 # few calls, whose estimate is too low.
-                used = max(used, min(claim.reading.used, bucket.capacity))
+                if recovery.absent:
+                    used = max(used, min(claim.reading.used, bucket.capacity))
+                recovery.shares[claim.session] = claim.share
             if claim.stand_in:
                 # This node is a replica that counts in place of the primary. The clients that have
                 # not contacted it may go on using the primary indefinitely, so keep reserving their
                 # rate.
-                recovery.until_s = recovered_s
+                recovery.until_s = now_s + _RECOVERY_S
             if now_s >= recovery.until_s or len(recovery.shares) > _RECOVERING_CLIENTS_MAX:
                 recovery = None
         if recovery is None:
             used = max(used, min(used + claim.taken, bucket.capacity))
-        admitted, overload = bucket.has_room(used), self._maybe_overload(key, bucket, used)
-        if admitted and overload is not None:
-            admitted = not overload.is_at_ceiling(now_s)
-            if admitted:
-                overload.admitted_s.append(now_s)
-            elif bucket.ceiling <= bucket.calls_per_s and bucket.is_exceeded_by(asked):
-                used = max(used, bucket.burst - _PACED_CALLS)
-        used, asked = used + admitted, asked + 1.0
-        unneeded_s = max(now_s, cold_until_s) + max(_MEMORY_S, used / bucket.calls_per_s)
-        self._put(owner, name, _Counter(used, asked, now_s, unneeded_s, recovery, cold_until_s))
+        asked += 1.0 + claim.rejected
+        overload = self._maybe_overload(key, bucket, claim, Reading(used, asked), now_s)
+        if overload is None:
+            admitted = bucket.has_room(used)
+            used += admitted
+        else:
+            # In a cold start, and while clients are absent, a second should have fewer calls.
+            is_cold = now_s + second_left_s - 1.0 < cold_until_s
+            left_s = None if is_cold or (recovery and recovery.absent) else second_left_s
+            if recovery is None and claim.taken:
+                overload.on_taken(min(claim.taken, bucket.ceiling), claim.silent_s, now_s)
+            admitted, used = overload.take(bucket, used, asked, now_s, left_s)
+        unneeded_s = max(now_s, cold_until_s) + max(_KEPT_S, used / bucket.calls_per_s)
+        withheld = withheld if admitted else 0.0
+        counter = _Counter(used, asked, now_s, recovery, cold_until_s, withheld, unneeded_s)
+        self._put(owner, name, counter)
         return admitted, Reading(max(0.0, used), asked, overload is not None)
 
     def on_record(
@@ -303,23 +273,36 @@ class CounterTable:
         """
         counter, used = self._pop(owner, name, now_s), claim.reading.used
         if counter is not None:
-            used = max(used, bucket.drained(counter.used, now_s - counter.at_s))
+            # Add the call, in case this node admits calls at the same time as the other one.
+            used = max(used, bucket.drained(counter.used, now_s - counter.at_s) + 1.0)
         used = min(used, bucket.capacity)
-        unneeded_s = now_s + max(_MEMORY_S, used / bucket.calls_per_s)
-        self._put(owner, name, _Counter(used, claim.reading.asked, now_s, unneeded_s, None, now_s))
-        overload = self._overload((owner, name), bucket)
-        overload.admitted_s.append(now_s)
-        overload.recorded_s = now_s
-        if not claim.stand_in:
-            overload.primary_recorded_s = now_s
+        unneeded_s = now_s + max(_KEPT_S, used / bucket.calls_per_s)
+        asked = claim.reading.asked
+        self._put(owner, name, _Counter(used, asked, now_s, None, -math.inf, 0.0, unneeded_s))
+        overload = self._overloads.use((owner, name), bucket.ceiling, asked, now_s)
+        overload.on_record(bucket, asked, now_s, by_primary=not claim.stand_in)
 
     def is_counted_by_primary(
         self, owner: Hashable, name: bytes, silent_s: float, now_s: float
     ) -> bool:
         """Whether the primary still admits calls, although a client lost it `silent_s` ago."""
         overload = self._overloads.get((owner, name))
-        since_s = now_s - min(silent_s - _RECORD_DELAY_S, _CEILING_S)
+        since_s = now_s - min(silent_s - _RECORD_DELAY_S, CEILING_S)
         return overload is not None and overload.primary_recorded_s > since_s
+
+    def _has_cooled(self, key: Hashable, counter: _Counter, bucket: Bucket, now_s: float) -> bool:
+        """Whether a counter is so idle that its next request begins a cold start again.
+
+        The counter must have drained, have had no request for at least `bucket.cold_s`, and not be
+        in a mere pause of an overload.
+        """
+        draining_s = max(0.0, counter.used - counter.withheld) / bucket.calls_per_s
+        drained_s = max(counter.at_s, counter.cold_until_s) + draining_s
+        if not bucket.cold_s or now_s < max(drained_s, counter.at_s + bucket.cold_s):
+            return False
+        overload = self._overloads.get(key)
+        asked = bucket.faded(counter.asked, now_s - counter.at_s)
+        return overload is None or overload.is_over(bucket, asked, now_s)
 
     def _is_outdated(
         self, key: tuple[Hashable, bytes], counter: _Counter | None, now_s: float
@@ -328,30 +311,30 @@ class CounterTable:
         if counter is None:
             return True
         overload = self._overloads.get(key)
-        is_recorded = overload is not None and now_s - overload.recorded_s < _MEMORY_S
-        return not is_recorded and now_s - counter.at_s > _MOVING_S
+        is_recorded = overload is not None and now_s - overload.recorded_s < _FAILOVER_S
+        return now_s - counter.at_s > (_KEPT_S if is_recorded else _MOVING_S)
 
     def _maybe_overload(
-        self, key: tuple[Hashable, bytes], bucket: Bucket, used: float
-    ) -> _Overload | None:
-        """Begin, continue or end a counter's overload, depending on its level before a call."""
+        self, key: Hashable, bucket: Bucket, claim: CounterClaim, reading: Reading, now_s: float
+    ) -> Overload | None:
+        """Begin, continue or end a counter's overload, depending on its state before a call."""
+        rate, room = bucket.calls_per_s, bucket.burst - reading.used
+        overload = self._overloads.get(key)
         if not bucket.ceiling:
+            # Other clients may have a ceiling for the same counter, but it would miss this call.
+            if overload is not None and overload.admitted_s.maxlen:
+                self._overloads.end(key)
             return None
-        room = bucket.burst - used
-        if room >= _RELIEVED_PART * min(bucket.burst, bucket.calls_per_s):
-            self._overloads.pop(key, None)
-        elif key in self._overloads or room - 1.0 < max(1.0, _NEARLY_FULL_S * bucket.calls_per_s):
-            return self._overload(key, bucket)
+        if room < _RELIEVED_PART * min(bucket.burst, rate):
+            applies = overload is not None or room - 1.0 < max(1.0, _NEARLY_FULL_S * rate)
+        elif overload is None:
+            applies = claim.rejected >= _FRESH_CALLS
+        else:
+            applies = not overload.is_over(bucket, reading.asked, now_s)
+        if applies:
+            return self._overloads.use(key, bucket.ceiling, reading.asked, now_s)
+        self._overloads.end(key)
         return None
-
-    def _overload(self, key: tuple[Hashable, bytes], bucket: Bucket) -> _Overload:
-        overload = self._overloads.pop(key, None)
-        if overload is None or overload.admitted_s.maxlen != bucket.ceiling:
-            overload = _Overload(deque(maxlen=bucket.ceiling))
-        self._overloads[key] = overload
-        if len(self._overloads) > limits.QUOTA_CEILINGS_MAX:
-            self._overloads.popitem(last=False)
-        return overload
 
     def _pop(self, owner: Hashable, name: bytes, now_s: float) -> _Counter | None:
         """Remove and return a counter, which the caller must then `_put` back."""
@@ -386,7 +369,7 @@ class CounterTable:
 
     def _drop_oldest(self, owner: Hashable) -> None:
         counters = self._owners[owner]
-        counters.popitem(last=False)
+        self._overloads.end((owner, counters.popitem(last=False)[0]))
         self.counters -= 1
         if not counters:
             del self._owners[owner]

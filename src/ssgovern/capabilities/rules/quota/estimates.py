@@ -23,13 +23,12 @@ from ssgovern.capabilities.rules.quota.allowance import (
     COLD_PART,
     CallVerdict,
 )
-from ssgovern.capabilities.rules.quota.counters import Bucket, Reading
+from ssgovern.capabilities.rules.quota.asking import ASKED_DEMAND_PER_S_MAX
+from ssgovern.capabilities.rules.quota.bucket import Bucket
+from ssgovern.capabilities.rules.quota.counters import Reading
+from ssgovern.capabilities.rules.quota.seconds import EXCESS
 from ssgovern.capabilities.rules.quota.shares import COLD_S
 
-_EXCESS = 0.02
-"""Under steady overload, the calls of one second may exceed the rate by this fraction."""
-_RECORDED_PER_S_MAX = 200.0
-"""Above this rate, `_EXCESS` covers the few calls by which an estimate misses in a failover."""
 _FULL_S = 1.0
 """How long a counter is assumed to stay used up, if other clients are using it too."""
 _FULL_PART = 0.9
@@ -56,6 +55,10 @@ class Estimate:
     """The calls that this client has admitted since its last request to the primary."""
     primary: int | None = None
     """The primary that received that request."""
+    unanswered: int = 0
+    """The calls that this client admits by itself unless the primary answers them in time."""
+    rejected: float = 0.0
+    """The calls that this client has rejected since its last request, fading like `asked`."""
     node: int = 0
     """The node that last reported the counter's state.
 
@@ -100,8 +103,7 @@ class Estimates:
         self.alone = rule.alone
         calls, per_s = rule.rate
         rate = calls / per_s
-        is_low = not rule.by and rate <= _RECORDED_PER_S_MAX
-        self._may_record = is_low and rule.alone == "last-share"
+        self._may_record = rate <= ASKED_DEMAND_PER_S_MAX and rule.alone == "last-share"
         if rule.burst is not None:
             self.bucket = Bucket(rate, rule.burst, rule.wait_s)
         elif self._is_divided:
@@ -113,9 +115,10 @@ class Estimates:
         else:
             self.bucket = Bucket(rate, calls, 0.0, calls, min(per_s, COLD_S))
         # A low rate that is stated per minute or longer promises nothing about single seconds.
-        if self.bucket.cold_s and not rule.by and (rate * _EXCESS >= 1.0 or per_s <= 1.0):
-            ceiling = max(math.ceil(rate), int(rate + rate * _EXCESS))
-            self.bucket = self.bucket._replace(ceiling=ceiling)
+        if self.bucket.cold_s and (rate * EXCESS >= 1.0 or per_s <= 1.0):
+            ceiling = max(math.ceil(rate), int(rate + rate * EXCESS))
+            if ceiling <= limits.QUOTA_CEILING_CALLS_MAX:
+                self.bucket = self.bucket._replace(ceiling=ceiling)
         for each in self._known.values():
             each.used = min(each.used, self.bucket.capacity)
             each.used_alone = min(each.used_alone, self.bucket.capacity)
@@ -134,11 +137,15 @@ class Estimates:
             estimate.used_alone = self.bucket.drained(estimate.used_alone, seconds)
             estimate.asked = self.bucket.faded(estimate.asked, seconds)
             estimate.asked_here = self.bucket.faded(estimate.asked_here, seconds)
+            estimate.rejected = self.bucket.faded(estimate.rejected, seconds)
         return estimate
 
     def certain_rejection(self, estimate: Estimate) -> CallVerdict | None:
         """Return a rejection if the primary would certainly reject the call, and else None."""
-        return None if self.bucket.has_room(estimate.used) else self._rejection(estimate.used)
+        if self.bucket.has_room(estimate.used):
+            return None
+        estimate.rejected += 1.0
+        return self._rejection(estimate.used)
 
     def take_alone(self, estimate: Estimate) -> CallVerdict:
         """Decide a call without the primary, in the way that the rule's `alone` field says.
@@ -156,8 +163,10 @@ class Estimates:
         estimate.used_alone += 1.0 / estimate.share
         return CallVerdict(admitted=True, delay_s=self.bucket.delay_s(before + 1.0))
 
-    def on_answer(self, counter: bytes, reading: Reading, now_s: float, node: int = 0) -> None:
-        """Record the state of a counter as a node has reported it."""
+    def on_answer(
+        self, counter: bytes, reading: Reading, now_s: float, node: int = 0, rejected: float = 0.0
+    ) -> None:
+        """Record a node's answer, whose `asked` includes `rejected` calls of this client."""
         estimate = self.of(counter, now_s)
         estimate.node = node
         is_queued = reading.used > self.bucket.burst
@@ -166,9 +175,9 @@ class Estimates:
         estimate.asked = max(reading.asked, 1.0)
         # Compute the share from the earlier requests only. The current request is always this
         # client's own, so counting it would make every client overestimate its share.
-        earlier = estimate.asked - 1.0
+        earlier = estimate.asked - 1.0 - rejected
         estimate.share = min(1.0, max(estimate.asked_here, 0.5) / earlier) if earlier > 0.5 else 1.0
-        estimate.asked_here += 1.0
+        estimate.asked_here += 1.0 + rejected
         is_full = estimate.share < _FULL_PART and reading.used > _FULL_PART * self.bucket.capacity
         estimate.full_until_s = now_s + _FULL_S if is_full else 0.0
 

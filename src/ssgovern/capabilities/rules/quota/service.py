@@ -9,7 +9,9 @@ from collections import Counter
 from typing import Literal
 
 from ssgovern import limits
-from ssgovern.capabilities.rules.quota.counters import Bucket, CounterClaim, CounterTable, Reading
+from ssgovern.capabilities.rules.quota.bucket import Bucket
+from ssgovern.capabilities.rules.quota.counters import CounterClaim, CounterTable, Reading
+from ssgovern.capabilities.rules.quota.seconds import second_left_s
 from ssgovern.capabilities.rules.quota.shares import NO_GRANT, ShareTable, Usage
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
 from ssgovern.model import ServiceKey, shard_of
@@ -58,7 +60,7 @@ class QuotaService:
                 self.shares.on_leave(limit, session)
                 grant = NO_GRANT
             else:
-                usage = Usage(report.unused_us, report.rejected_us)
+                usage = Usage(report.unused_us, report.rejected_us, report.asks, report.votes)
                 grant = self.shares.on_report(
                     limit, session, report.demand, report.held, now_s, took_over_s, usage
                 )
@@ -72,15 +74,17 @@ class QuotaService:
         """Decide on one call."""
         key = self._led(request.service, replica_too=request.stand_in)
         bucket, claim = _parsed(session, request)
-        silent_s = _number("silent_s", request.silent_s, 0.0)
-        if self.counters.is_counted_by_primary((key, side), request.counter, silent_s, now_s):
+        if self.counters.is_counted_by_primary((key, side), request.counter, claim.silent_s, now_s):
             # The primary's clients fill this counter, so this client must use its own part.
             return quota_pb2.TakeResponse(declined=True)
+        left_s = second_left_s(self._registry.wall_ms())
         admitted, reading = self.counters.on_take(
-            (key, side), request.counter, bucket, claim, now_s
+            (key, side), request.counter, bucket, claim, now_s, left_s
         )
         self.answers["admitted" if admitted else "rejected"] += 1
-        return quota_pb2.TakeResponse(admitted=admitted, **reading._asdict())
+        return quota_pb2.TakeResponse(
+            admitted=admitted, rejected=claim.rejected, **reading._asdict()
+        )
 
     def record(
         self, side: LimitSide, session: bytes, request: quota_pb2.TakeRequest, now_s: float
@@ -115,9 +119,10 @@ def _parsed(session: bytes, request: quota_pb2.TakeRequest) -> tuple[Bucket, Cou
     )
     estimate = Reading(_number("used", request.used, 0.0), _number("asked", request.asked, 0.0))
     share = _number("share", request.share, 0.0)
-    return bucket, CounterClaim(
-        session, estimate, share, request.taken, request.stand_in, request.moved, request.full
-    )
+    rejected = _number("rejected", request.rejected, 0.0)
+    silent_s = _number("silent_s", request.silent_s, 0.0)
+    flags = request.stand_in, request.moved, request.full
+    return bucket, CounterClaim(session, estimate, share, request.taken, *flags, rejected, silent_s)
 
 
 def _check_digest(field: str, digest: bytes) -> None:

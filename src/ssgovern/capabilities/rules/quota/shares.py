@@ -33,13 +33,16 @@ _UNCLAIMED = WHOLE // 10
 
 This applies until some client reports a share that it received from the old primary.
 """
-_SLACK_MIN_US = 25_000
+_VOTE_S = 1.0
+"""How long a client's vote on asking counts (see `asking.py`)."""
+_SLACK_MIN_US = 40_000
 """The primary grants extra calls only if the shares have left more than this much unused.
 
 The unit is microseconds' worth of the limit. A smaller amount is just noise.
 """
 _SLACK_MAX_US = 200_000
 _SLACK_MEMORY_S = 1.0
+_PART_MEMORY_S = 0.3
 _SLACK_OFFERS = 2.0
 """How many extra calls are offered in one reporting period for each call that is spare.
 
@@ -53,6 +56,8 @@ class Usage(NamedTuple):
 
     unused_us: int = 0
     rejected_us: int = 0
+    asks: bool = False
+    votes: bool = False
 
 
 _NO_USAGE = Usage()
@@ -68,6 +73,8 @@ class GrantedShare(NamedTuple):
     cold: bool = False
     recovering: bool = False
     extra_us: int = 0
+    asks: bool = False
+    unused: int = 0
 
 
 NO_GRANT = GrantedShare(0, 0, 0, contended=False)
@@ -85,6 +92,8 @@ class _Slack:
 
     at_s: float
     unused_us: float = 0.0
+    unused_part: float = 0.0
+    """The part of the limit that is unused just now, in millionths; negative if it is exceeded."""
     rejected_us: float = 0.0
     """The calls that all clients together have rejected in about one reporting period.
 
@@ -100,6 +109,8 @@ class _Slack:
         seconds, self.at_s = now_s - self.at_s, now_s
         unused_us = self.unused_us * math.exp(-seconds / _SLACK_MEMORY_S) + usage.unused_us
         self.unused_us = max(0.0, min(unused_us, _SLACK_MAX_US))
+        self.unused_part *= math.exp(-seconds / _PART_MEMORY_S)
+        self.unused_part += usage.unused_us / _PART_MEMORY_S
         self.rejected_us *= math.exp(-seconds * 1000.0 / limits.QUOTA_REPORT_MS)
         self.rejected_us += usage.rejected_us
         if not usage.rejected_us or self.unused_us <= _SLACK_MIN_US:
@@ -120,6 +131,13 @@ class _Division:
     holders: int = 0
     demand: int = 0
     granted: int = 0
+    asks_until_s: float = 0.0
+    """Until this time, all clients ask about each call, because one of them wanted to.
+
+    If only some asked, they would get the whole limit, on top of the other clients' shares.
+    """
+    vetoed_until_s: float = 0.0
+    """Until this time, no client is told to ask, because one is too old to obey."""
 
     def capacity(self, now_s: float) -> int:
         if now_s >= self.recovers_until_s:
@@ -207,6 +225,10 @@ class ShareTable:
         holding.share, holding.sent = max(share, kept), share
         holding.reported_s, holding.demand = now_s, demand
         division.granted = others + holding.share
+        if not usage.votes:
+            division.vetoed_until_s = now_s + _VOTE_S
+        elif usage.asks:
+            division.asks_until_s = now_s + _VOTE_S
         return GrantedShare(
             share,
             due,
@@ -215,6 +237,8 @@ class ShareTable:
             cold=now_s < division.cold_until_s and not division.claimed,
             recovering=now_s < division.recovers_until_s,
             extra_us=division.slack.on_usage(usage, now_s),
+            asks=division.vetoed_until_s <= now_s < division.asks_until_s,
+            unused=round(max(-WHOLE, min(division.slack.unused_part, WHOLE))),
         )
 
     def on_leave(self, limit: Hashable, session: bytes) -> None:

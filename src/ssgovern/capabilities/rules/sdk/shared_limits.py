@@ -4,12 +4,12 @@ A limit is *divided* if its rate is at least `DIVIDED_PER_S` and it has no `by`:
 share, and its calls do not wait for a node. Any other limit is *small*: the client asks the primary
 about each call, and waits at most `QUOTA_ASK_MS` for the answer.
 
-If a divided limit has too many clients, it is treated like a small one, provided that the primary
-can bear the requests (`Allowance.is_asking`): the clients ask the primary about each call, and use
-their shares only when no node answers.
+If a divided limit has too few calls for each client, it is treated like a small one
+(`quota/asking.py`): the clients ask the primary about each call, and use their shares only when no
+node answers.
 
 While the primary does not answer, the client asks a *stand-in* instead: the first other node with a
-copy of the shard. While a low limit is overloaded, the client also records each admitted call at
+copy of the shard. While the limit is overloaded, the client also records each admitted call at
 the shard's other nodes, so that any of them can continue the count. The algorithms are in `quota/`.
 
 `take` and `give_back` may run in any thread; everything else runs on the registry's loop.
@@ -33,13 +33,11 @@ from google.protobuf.message import Message
 
 from ssgovern import limits
 from ssgovern.capabilities.rules.language.model import LimitRule
-from ssgovern.capabilities.rules.quota.allowance import (
-    ASKED_DEMAND_PER_S_MAX,
-    Allowance,
-    CallVerdict,
-)
+from ssgovern.capabilities.rules.quota.allowance import Allowance, CallVerdict
+from ssgovern.capabilities.rules.quota.asking import ASKED_DEMAND_PER_S_MAX
 from ssgovern.capabilities.rules.quota.counters import Reading
 from ssgovern.capabilities.rules.quota.estimates import Estimate, Estimates
+from ssgovern.capabilities.rules.quota.seconds import second_left_s
 from ssgovern.capabilities.rules.quota.shares import GrantedShare
 from ssgovern.capabilities.rules.sdk.limiting import RateLimiter, Ticket
 from ssgovern.client.base import RegistryBase
@@ -281,14 +279,14 @@ class SharedLimits:
         response = await self._request("share", request, quota_pb2.SharesResponse)
         grants = [] if response is None else response.grants[:]
         with self.lock:
-            now_s = self.now_s()
+            now_s, left_s = self.now_s(), second_left_s(self._client.wall_ms())
             for index, (_, allowance) in enumerate(batch):
                 grant = grants[index] if index < len(grants) else None
                 if grant is not None and request.reports[index].leaves:
                     allowance.on_left()
                 elif grant is not None and grant.holders:
                     share = GrantedShare(*(getattr(grant, name) for name in GrantedShare._fields))
-                    allowance.on_grant(share, sent_s, now_s)
+                    allowance.on_grant(share, sent_s, now_s, left_s)
                 else:
                     allowance.on_failure(is_final=now_s < self._paused_until_s)
             return bool(grants) and any(each.is_hurried or each.is_new for _, each in batch)
@@ -314,6 +312,7 @@ class SharedLimits:
         if not is_alone and (rejection := estimates.certain_rejection(estimate)):
             return rejection
         request = _request_for(estimates, counter, estimate, crowd)
+        request.rejected, estimate.rejected = estimate.rejected, 0.0
         alone = estimates.take_alone(estimate) if crowd is None else crowd.verdict
         if is_alone or not may_send or self._questions >= limits.QUOTA_CLIENT_REQUESTS_MAX:
             estimate.on_decided_alone(alone)
@@ -365,28 +364,32 @@ class SharedLimits:
         Returns None if the primary is silent, and the stand-in (see `_stand_in`) should be asked
         instead.
         """
+        request = question.request
         node = self._last_asked = self._client.primary_of(self._home)
         with self.lock:
             now_s = self.now_s()
             estimate = self._address(question, node, now_s)
-            question.request.taken = min(estimate.pop_taken(node), ceil(question.request.burst))
+            request.taken = min(estimate.pop_taken(node), ceil(request.burst))
             self._primary_silence.on_sent(now_s)
+            may_be_recorded = estimate.is_recorded or request.ceiling > 0
             may_switch = (
                 now_s >= self._patient_until_s
                 # Asking another node is worthwhile only if the limit admits at least one call
                 # during `_ASK_S`, the time that a call waits for the primary. With a lower limit,
-                # nothing is lost by waiting, unless the other node knows the exact count.
-                and (question.request.calls_per_s * _ASK_S >= 1.0 or estimate.is_recorded)
+                # nothing is lost by waiting, unless the other node may know the exact count.
+                and (request.calls_per_s * _ASK_S >= 1.0 or may_be_recorded)
                 and self._may_stand_in(question.estimates, now_s)
                 and bool(self._stand_in())
             )
+            estimate.unanswered += question.alone.admitted and not may_switch
         response = None
         with suppress(TimeoutError):
             async with asyncio.timeout(_SWITCH_S if may_switch else None):
-                response = await self._request("take", question.request, quota_pb2.TakeResponse)
+                response = await self._request("take", request, quota_pb2.TakeResponse)
         with self.lock:
             self._primary_silence.on_ended(self.now_s(), is_silent=response is None)
             if response is not None:
+                estimate.unanswered = 0
                 if self.now_s() > now_s + _SWITCH_S:
                     self._patient_until_s = self.now_s() + _PATIENT_S
                 return self._verdict(question, node, response)
@@ -397,7 +400,7 @@ class SharedLimits:
         with self.lock:
             now_s = self.now_s()
             estimate = self._address(question, node, now_s)
-            request.stand_in, request.taken = True, 0
+            request.stand_in, request.taken, estimate.unanswered = True, estimate.unanswered, 0
             request.silent_s = self._primary_silence.seconds(now_s)
             if not node or not self._may_stand_in(question.estimates, now_s):
                 estimate.on_decided_alone(question.alone)
@@ -436,7 +439,7 @@ class SharedLimits:
     ) -> CallVerdict:
         estimates, request, now_s = question.estimates, question.request, self.now_s()
         reading = Reading(response.used, response.asked, response.overloaded)
-        estimates.on_answer(request.counter, reading, now_s, node)
+        estimates.on_answer(request.counter, reading, now_s, node, response.rejected)
         if response.admitted and estimates.of(request.counter, now_s).is_recorded:
             request.used, request.asked = response.used, response.asked
             self._record_elsewhere(node, request, now_s)
@@ -576,7 +579,7 @@ class SharedLimiter:
         if not allowance.is_asking:
             estimate = estimates.of(self._name, now_s)
             estimate.on_decided_alone(verdict)
-            if allowance.is_crowded and not allowance.is_cold:
+            if not allowance.is_cold:
                 # The other clients use their shares too, so no counter lacks these calls.
                 estimate.taken = 0
             return verdict

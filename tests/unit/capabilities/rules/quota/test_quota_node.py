@@ -128,7 +128,8 @@ def test_requests_need_rights_and_valid_numbers(tmp_path: Path) -> None:
         ask = served.registry.capability("rules").ask
         assert (await ask("take-at-callee", pb.TakeRequest(**TAKE), pb.TakeResponse)).admitted
         wrong: list[tuple[str, object]] = [("counter", b""), ("counter", bytes(33))]
-        for name in ("calls_per_s", "burst", "wait_s", "used", "asked", "share", "silent_s"):
+        settings = ("calls_per_s", "burst", "wait_s")
+        for name in (*settings, "used", "asked", "share", "silent_s", "rejected"):
             wrong += [(name, value) for value in (math.nan, math.inf, -1.0)]
         for name, value in [*wrong, ("calls_per_s", 0.0)]:
             with pytest.raises(InvalidArgumentError, match=name):
