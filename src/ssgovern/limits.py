@@ -1232,7 +1232,7 @@ Beyond it, the service that has the most counters loses its oldest counter.
 """
 QUOTA_CEILING_TIMES_MAX = 1_000_000
 """To enforce a ceiling on the number of calls, a counter must remember the times of recent calls.
-A node remembers at most this many in all, which takes about 32 MB.
+A node remembers at most this many in all.
 
 Beyond it, the least recently used counter forgets its times.
 """

@@ -25,7 +25,10 @@ Shares are exact then, because clients rarely leave a token unused.
 _STARTING_PART = 0.875
 """Clients start to ask only below this part of those bounds, so that they do not flap."""
 _STARTING_GRANTS = 5
-"""And only after this many answers in a row, because a jump of demand crosses any bound briefly."""
+"""Clients start to ask only after this many answers in a row have shown a slight overload.
+
+A jump of demand crosses any bound briefly.
+"""
 _THIN_PER_S, _THIN_LIMIT_PER_S = 100.0, 500.0
 """A limit that is not crowded is *thin* with less than the first rate for each client, and at most
 the second in all. Its few clients cannot make up for one that lacks calls.
@@ -56,7 +59,7 @@ class AskingVote:
     @property
     def asks(self) -> bool:
         """Whether this client asks."""
-        # Nodes and clients that cannot vote expect every client of a crowded limit to decide alone.
+        # Older nodes and clients cannot vote, so a crowded limit also asks on this client's wish.
         return self._must or (self.wants and self._is_crowded)
 
     def on_grant(self, grant: GrantedShare, limit_per_s: float, demand_per_s: float) -> None:

@@ -1,4 +1,4 @@
-"""What a node remembers of its overloaded counters: the times of their last calls. Pure.
+"""Decides the calls of a node's overloaded counters, from the times of their last calls. Pure.
 
 The times keep a counter below its ceiling, and tell when a second of the clock must catch up (see
 `seconds.py`).

@@ -17,6 +17,7 @@ _DEVIATIONS = 4.0
 A higher value makes seconds catch up sooner, and so makes the calls less even.
 """
 _CLOCK_STEP_S = 0.02
+"""A larger shift of the wall clock means that it was set."""
 _SHARE_SHORTFALL = 0.04
 """Less than `SHORTFALL`, because the shares add up to less than the whole while they change."""
 

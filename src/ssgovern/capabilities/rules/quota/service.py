@@ -119,10 +119,17 @@ def _parsed(session: bytes, request: quota_pb2.TakeRequest) -> tuple[Bucket, Cou
     )
     estimate = Reading(_number("used", request.used, 0.0), _number("asked", request.asked, 0.0))
     share = _number("share", request.share, 0.0)
-    rejected = _number("rejected", request.rejected, 0.0)
-    silent_s = _number("silent_s", request.silent_s, 0.0)
-    flags = request.stand_in, request.moved, request.full
-    return bucket, CounterClaim(session, estimate, share, request.taken, *flags, rejected, silent_s)
+    return bucket, CounterClaim(
+        session,
+        estimate,
+        share,
+        taken=request.taken,
+        stand_in=request.stand_in,
+        moved=request.moved,
+        full=request.full,
+        rejected=_number("rejected", request.rejected, 0.0),
+        silent_s=_number("silent_s", request.silent_s, 0.0),
+    )
 
 
 def _check_digest(field: str, digest: bytes) -> None:

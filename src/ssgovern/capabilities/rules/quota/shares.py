@@ -43,6 +43,7 @@ The unit is microseconds' worth of the limit. A smaller amount is just noise.
 _SLACK_MAX_US = 200_000
 _SLACK_MEMORY_S = 1.0
 _PART_MEMORY_S = 0.3
+"""The time over which `_Slack.unused_part` is averaged."""
 _SLACK_OFFERS = 2.0
 """How many extra calls are offered in one reporting period for each call that is spare.
 
