@@ -1,5 +1,7 @@
-"""Generate `ssgovern.wire.pb` from `proto/`. With --check: fail if it is not up to date, or if
-pyproject.toml allows a protobuf that the generated code refuses to load with.
+"""Generate `ssgovern.wire.pb` from `proto/`. With --check: fail if it is not up to date.
+
+protoc makes its code refuse every protobuf older than protoc itself. That check is removed here:
+what remains is what protoc 5.26 writes, and `make test` runs it with that protobuf (ADR 7).
 """
 
 from __future__ import annotations
@@ -17,6 +19,13 @@ ROOT = Path(__file__).resolve().parent.parent
 PROTO = ROOT / "proto"
 TARGET = ROOT / "src" / "ssgovern" / "wire" / "pb"
 
+VERSION_CHECK = re.compile(
+    r"^# (NO CHECKED-IN PROTOBUF GENCODE|Protobuf Python Version: .*)\n"
+    r"|^from google\.protobuf import runtime_version as _runtime_version\n"
+    r"|^_runtime_version\.ValidateProtobufRuntimeVersion\([^)]*\)\n",
+    re.MULTILINE,
+)
+
 
 def generate(target: Path) -> list[Path]:
     """Write the modules and their stubs into `target`; return them."""
@@ -33,7 +42,7 @@ def generate(target: Path) -> list[Path]:
             text = re.sub(
                 r"from ssgovern\.v1 import", "from ssgovern.wire.pb import", path.read_text()
             )
-            (target / path.name).write_text(text)
+            (target / path.name).write_text(VERSION_CHECK.sub("", text))
             written.append(target / path.name)
     return written
 
@@ -55,10 +64,6 @@ def main() -> None:
         ]
     if stale:
         sys.exit(f"not generated from the current proto/: {', '.join(stale)}; run `make proto`")
-    needed = re.search(r"Python Version: ([0-9.]+)", (TARGET / "model_pb2.py").read_text())
-    assert needed is not None, "the generator names its version in every file"
-    if f'"protobuf>={needed[1]},' not in (ROOT / "pyproject.toml").read_text():
-        sys.exit(f"the generated code needs protobuf {needed[1]}: require it in pyproject.toml")
 
 
 if __name__ == "__main__":
