@@ -60,10 +60,10 @@ proto: venv-dev ## Generate the protobuf code from proto/
 	@echo "==> proto: src/ssgovern/wire/pb"
 	@$(BIN)/python scripts/generate_protobuf.py
 
-lock: ## Lock the newest versions that pyproject.toml allows, with hashes, in requirements/
+lock: ## Lock the newest versions that pyproject.toml allows, in requirements/; ARGS=--keep only adds
 	@UNLOCKED=1 scripts/venv.sh dev
 	@echo "==> lock: requirements/ (a minute)"
-	@$(BIN)/python scripts/lock.py
+	@$(BIN)/python scripts/lock.py $(ARGS)
 
 audit: venv-dev ## Audit the locked versions: yanked, outdated, licences, hashes
 	@echo "==> audit: querying the package index (a minute)"

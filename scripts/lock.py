@@ -1,7 +1,8 @@
 """Lock versions and hashes in requirements/, for set-up, CI, the image and releases.
 
-`make lock` picks the newest versions that pyproject.toml allows. `--check` compares the files with
-pyproject.toml offline and with the standard library only, so it can run before any install.
+`make lock` picks the newest versions that pyproject.toml allows; with `--keep`, only for packages
+that are not locked yet. `--check` compares the files with pyproject.toml offline and with the
+standard library only, so it can run before any install.
 """
 
 from __future__ import annotations
@@ -9,6 +10,7 @@ from __future__ import annotations
 import argparse
 import itertools
 import json
+import re
 import subprocess
 import sys
 import tempfile
@@ -72,14 +74,22 @@ def faults() -> Iterator[str]:
             yield f"requirements/{name}.txt was made for {each}: pyproject.toml does not ask for it"
 
 
-def resolve(wanted: list[str]) -> dict[str, dict[str, Any]]:
+def locked_versions() -> list[str]:
+    """Return every locked package as `name==version`."""
+    text = "".join(path.read_text("utf-8") for path in sorted(FOLDER.glob("*.txt")))
+    return re.findall(r"^[\w.-]+==\S+", text, re.MULTILINE)
+
+
+def resolve(wanted: list[str], kept: list[str]) -> dict[str, dict[str, Any]]:
     """Return the metadata of the required packages and their dependencies, by name."""
     from pip._vendor.packaging.utils import canonicalize_name
 
     with tempfile.TemporaryDirectory() as scratch:
         report = Path(scratch, "report.json")
+        constraints = Path(scratch, "constraints.txt")
+        constraints.write_text("\n".join(kept), "utf-8")
         pip = (sys.executable, "-m", "pip", "--disable-pip-version-check", "install", "--quiet")
-        options = ("--dry-run", "--ignore-installed", "--report", str(report))
+        options = ("--dry-run", "--ignore-installed", "--report", report, "-c", constraints)
         if subprocess.run([*pip, *options, *wanted], check=False).returncode != 0:
             sys.exit("pip found no versions that fit together (see above)")
         packages = json.loads(report.read_text("utf-8"))["install"]
@@ -180,12 +190,12 @@ def _link(location: str) -> Any:
     return Link(location)
 
 
-def renew() -> None:
+def renew(*, keep: bool) -> None:
     """Regenerate all lock files."""
     from pip._vendor.packaging.version import Version
 
     wanted = declared_requirements()
-    packages = resolve(list(itertools.chain(*wanted.values())))
+    packages = resolve(list(itertools.chain(*wanted.values())), locked_versions() if keep else [])
     check_portable(packages)
     entries = {}
     for name, files in files_of(sorted(packages)):
@@ -213,8 +223,10 @@ def renew() -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--check", action="store_true", help="only check that the lock is current")
-    if not parser.parse_args().check:
-        renew()
+    parser.add_argument("--keep", action="store_true", help="upgrade nothing that is locked")
+    arguments = parser.parse_args()
+    if not arguments.check:
+        renew(keep=arguments.keep)
     elif found := list(faults()):
         sys.exit("\n".join([*found, "Run make lock, and commit what it writes."]))
 
