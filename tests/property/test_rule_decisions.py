@@ -25,6 +25,7 @@ from ssgovern.model import Instance
 VALUES = ["", "a", "ab", "b", "web", "7", "12", "012", "٧", "a\n"]
 PATTERNS = ["a", "ab", "web", "", "7", "*", "a*", "ab*", "*b", "5..12", "7..7", "~a.?", r"~\d+"]
 PATHS = ["/", "/a", "/a/*", "/a*", "*b", "*", "~/a/[^/]+"]
+PATHS += ["/{x}", "/a/{x}", "/{x}/b", "/{x}/*", "/a/{x:path}", "/{x:path}/c", "*/{x}", "/a{x}"]
 NETWORKS = ["10.0.0.0/8", "10.1.0.0/16", "10.1.2.3", "::1"]
 
 
@@ -56,7 +57,7 @@ def draw_request(rng: Random) -> PlainRequest:
 
     return PlainRequest(
         method=rng.choice(("GET", "POST")),
-        path=rng.choice(("/", "/a", "/a/b", "/a/b/c", "/b")),
+        path=rng.choice(("/", "/a", "/a/", "/ab", "/a/b", "/a/b/c", "/b")),
         rpc=rng.choice(VALUES),
         caller=rng.choice(VALUES),
         caller_labels=pairs(),

@@ -6,14 +6,19 @@ certain, so a rule that could match a request is never rejected.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Iterator
 from ipaddress import ip_network
 
 from ssgovern.capabilities.rules.language.matching import (
     RANGE,
+    WILDCARD,
     compile_patterns,
     is_literal,
+    is_template,
+    spans_segments,
     split_negated,
+    template_expression,
 )
 from ssgovern.capabilities.rules.language.model import (
     BreakerRule,
@@ -25,6 +30,10 @@ from ssgovern.capabilities.rules.language.model import (
     RuleDocument,
     in_order,
 )
+
+_PATH = ("path", "")
+_SOME_SEGMENT, _ANY_TEXT = "\ufffe", "\uffff"
+"""Unicode's non-characters, which stand in for the wildcards of a path."""
 
 
 def hidden_rules(documents: Iterable[RuleDocument]) -> Iterator[tuple[Rule, Rule]]:
@@ -68,7 +77,7 @@ def _covers(wide: Match, narrow: Match, nested: Callable[[Match, Match], bool]) 
         return True
     known = _conditions(narrow)
     return (
-        all(_includes(each, known.get(name, ())) for name, each in _conditions(wide).items())
+        all(_includes(each, known.get(n, ()), n == _PATH) for n, each in _conditions(wide).items())
         and (not wide.ip or _contains(wide.ip, narrow.ip))
         and (not wide.any or wide.any == narrow.any or any(nested(w, narrow) for w in wide.any))
         and (wide.not_ is None or (narrow.not_ is not None and nested(narrow.not_, wide.not_)))
@@ -78,7 +87,7 @@ def _covers(wide: Match, narrow: Match, nested: Callable[[Match, Match], bool]) 
 def is_impossible(match: Match) -> bool:
     """Return True only if it is certain that no request fits the match."""
     return (
-        any(map(_excludes_itself, _conditions(match).values()))
+        any(_excludes_itself(each, name == _PATH) for name, each in _conditions(match).items())
         or (bool(match.any) and all(map(is_impossible, match.any)))
         or (match.not_ is not None and covers(match.not_, match))
     )
@@ -96,23 +105,35 @@ def _conditions(match: Match) -> dict[tuple[str, str], Patterns]:
     return found
 
 
-def _includes(wide: Patterns, narrow: Patterns) -> bool:
+def _includes(wide: Patterns, narrow: Patterns, is_path: bool) -> bool:
     wide_wanted, wide_unwanted = split_negated(wide)
     wanted, unwanted = split_negated(narrow)
-    if wanted and all(map(is_literal, wanted)):
-        return all(map(compile_patterns(wide), filter(compile_patterns(narrow), wanted)))
-    return _all_within(wide_unwanted, unwanted) and (
-        not wide_wanted or (bool(wanted) and _all_within(wanted, wide_wanted))
+    if wanted and all(map(is_literal, wanted)) and not (is_path and any(map(is_template, wanted))):
+        fitting = filter(compile_patterns(narrow, is_path=is_path), wanted)
+        return all(map(compile_patterns(wide, is_path=is_path), fitting))
+    return _all_within(wide_unwanted, unwanted, is_path) and (
+        not wide_wanted or (bool(wanted) and _all_within(wanted, wide_wanted, is_path))
     )
 
 
-def _excludes_itself(patterns: Patterns) -> bool:
+def _excludes_itself(patterns: Patterns, is_path: bool) -> bool:
     wanted, unwanted = split_negated(patterns)
-    return bool(wanted) and _all_within(wanted, unwanted)
+    return bool(wanted) and _all_within(wanted, unwanted, is_path)
 
 
-def _all_within(inner: list[str], outer: list[str]) -> bool:
-    return all(any(_is_within(each, other) for other in outer) for each in inner)
+def _all_within(inner: list[str], outer: list[str], is_path: bool) -> bool:
+    is_within = _is_path_within if is_path else _is_within
+    return all(any(is_within(each, other) for other in outer) for each in inner)
+
+
+def _is_path_within(inner: str, outer: str) -> bool:
+    if not (is_template(inner) or is_template(outer)):
+        return _is_within(inner, outer)
+    if "~" in (inner[:1], outer[:1]) or {_SOME_SEGMENT, _ANY_TEXT} & {*outer}:
+        return False
+    # Only a wildcard of `outer` that is at least as wide can match the stand-in of a wildcard.
+    sample = WILDCARD.sub(lambda w: _ANY_TEXT if spans_segments(w[0]) else _SOME_SEGMENT, inner)
+    return re.fullmatch(template_expression(outer, f"[^/{_ANY_TEXT}]+"), sample) is not None
 
 
 def _is_within(inner: str, outer: str) -> bool:

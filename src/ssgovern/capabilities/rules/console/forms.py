@@ -41,7 +41,7 @@ _NAME = RuleField("name", ("name",))
 _ON = RuleField("on", ("on",), "flag", "true")
 _MATCH = (
     RuleField("caller", ("match", "caller"), "list", "web, app"),
-    RuleField("path", ("match", "path"), "list", "/orders/*"),
+    RuleField("path", ("match", "path"), "list", "/orders/{id}"),
 )
 FORMS: Mapping[str, tuple[RuleField, ...]] = {
     "limit": (

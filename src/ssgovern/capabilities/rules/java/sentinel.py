@@ -22,7 +22,12 @@ from ssgovern.capabilities.rules.java.expressing import (
     require,
     require_only,
 )
-from ssgovern.capabilities.rules.language.matching import compile_match, is_literal
+from ssgovern.capabilities.rules.language.matching import (
+    WILDCARD,
+    compile_match,
+    is_literal,
+    spans_segments,
+)
 from ssgovern.capabilities.rules.language.model import (
     EVERY_SERVICE,
     TOO_MANY_REQUESTS,
@@ -152,6 +157,10 @@ def _resource(match: Match) -> str:
     require(
         len(names) <= 1 and all(map(is_literal, names)),
         "it counts each resource apart: name exactly one path or rpc, without a pattern",
+    )
+    require(
+        not any(map(spans_segments, WILDCARD.findall("".join(match.path)))),
+        "it names a resource after Spring's route, which has no {name:path}",
     )
     return "".join(names)
 

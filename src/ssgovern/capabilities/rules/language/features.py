@@ -7,11 +7,13 @@ that are too old for it.
 
 from __future__ import annotations
 
+from ssgovern.capabilities.rules.language.matching import is_template
 from ssgovern.capabilities.rules.language.model import (
     BreakerRule,
     LimitRule,
     RouteRule,
     RuleDocument,
+    paths_of,
 )
 
 _EXTRAS = {
@@ -20,6 +22,7 @@ _EXTRAS = {
     "shared": lambda rule: isinstance(rule, LimitRule) and rule.shared,
     "adaptive": lambda rule: isinstance(rule, LimitRule) and rule.adaptive is not None,
     "probe": lambda rule: isinstance(rule, BreakerRule) and bool(rule.probe.http),
+    "path-template": lambda rule: any(map(is_template, paths_of(rule))),
 }
 
 KNOWN_FEATURES = ("lane", "switch", "limit", "breaker", "route", "call", *_EXTRAS)

@@ -25,6 +25,8 @@ RANGE = re.compile(r"([0-9]{1,18})\.\.([0-9]{1,18})")
 RANGE_DIGITS_MAX = 18
 REGEX_INPUT_CHARS_MAX = 1024
 """A value longer than this never matches a regular expression. That bounds the matching time."""
+WILDCARD = re.compile(r"(\{\w+(?::path)?\}|\*)")
+"""The parts of a path pattern that stand for other text: `{name}`, `{name:path}` and `*`."""
 
 
 def always(_: object) -> bool:
@@ -57,15 +59,42 @@ def compile_match(match: Match) -> Predicate:
     return _all_of(tests)
 
 
-def compile_patterns(patterns: Patterns) -> ValueTest:
+def compile_matched_pattern(match: Match) -> Callable[[RequestFacts], str | None]:
+    """Return a function that names the `rpc` or `path` pattern by which a request fits a match.
+
+    Pass it only requests that fit. It returns the first pattern that the request fits, as it was
+    written, and looks into `any` last. Negated patterns and `not` name nothing, so it may return
+    None.
+    """
+    own = [
+        (_attribute_test(name, (each,)), each)
+        for name in ("rpc", "path")
+        for each in split_negated(getattr(match, name))[0]
+    ]
+    nested = [(compile_match(each), compile_matched_pattern(each)) for each in match.any]
+
+    def matched(request: RequestFacts) -> str | None:
+        for fits, pattern in own:
+            if fits(request):
+                return pattern
+        for fits, inner in nested:
+            if fits(request) and (found := inner(request)):
+                return found
+        return None
+
+    return matched
+
+
+def compile_patterns(patterns: Patterns, *, is_path: bool = False) -> ValueTest:
     """Return a function that tests one value against the patterns.
 
-    Pass None to that function if the request has no such value.
+    Pass None to that function if the request has no such value. Only patterns of paths can be
+    templates: elsewhere, braces are plain text.
     """
     wanted, unwanted = split_negated(patterns)
-    tests = [_one_of(wanted)] if wanted else []
+    tests = [_one_of(wanted, is_path)] if wanted else []
     if unwanted:
-        excluded = _one_of(unwanted)
+        excluded = _one_of(unwanted, is_path)
         tests.append(lambda value: not excluded(value))
     return _all_of(tests)
 
@@ -122,12 +151,32 @@ def is_literal(pattern: str) -> bool:
     return not (pattern[:1] in ("!", "~", "*") or pattern[-1:] == "*" or RANGE.fullmatch(pattern))
 
 
-def _one_of(patterns: Sequence[str]) -> ValueTest:
+def is_template(path: str) -> bool:
+    """Whether a pattern of paths has a `{name}` or a `{name:path}`."""
+    return path.removeprefix("!")[:1] != "~" and any(e != "*" for e in WILDCARD.findall(path))
+
+
+def spans_segments(wildcard: str) -> bool:
+    """Whether a wildcard stands for any text, rather than for some text within one segment."""
+    return wildcard.endswith(("*", ":path}"))
+
+
+def template_expression(template: str, segment: str = "[^/]+") -> str:
+    """Return the regular expression of a path pattern that is neither negated nor one already."""
+    return "(?s)" + "".join(
+        (".*" if spans_segments(each) else segment) if index % 2 else re.escape(each)
+        for index, each in enumerate(WILDCARD.split(template))
+    )
+
+
+def _one_of(patterns: Sequence[str], is_path: bool) -> ValueTest:
     literals, prefixes, suffixes = set[str | None](), list[str](), list[str]()
     tests: list[ValueTest] = []
     for pattern in patterns:
         if pattern[:1] == "~":
             tests.append(_regex_test(pattern[1:]))
+        elif is_path and is_template(pattern):
+            tests.append(_template_test(pattern))
         elif bounds := RANGE.fullmatch(pattern):
             tests.append(_range_test(int(bounds[1]), int(bounds[2])))
         elif pattern[-1:] == "*":
@@ -156,6 +205,12 @@ def _regex_test(expression: str) -> ValueTest:
     )
 
 
+def _template_test(template: str) -> ValueTest:
+    # No limit on the path's length: the grammar allows only templates that match in linear time.
+    fits = re.compile(template_expression(template)).fullmatch
+    return lambda value: value is not None and fits(value) is not None
+
+
 def _range_test(low: int, high: int) -> ValueTest:
     return lambda value: (
         value is not None
@@ -167,7 +222,7 @@ def _range_test(low: int, high: int) -> ValueTest:
 
 
 def _attribute_test(name: str, patterns: Patterns) -> Predicate:
-    read, test = attrgetter(name), compile_patterns(patterns)
+    read, test = attrgetter(name), compile_patterns(patterns, is_path=name == "path")
     return lambda request: test(read(request) or None)
 
 

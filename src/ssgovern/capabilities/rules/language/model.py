@@ -6,7 +6,7 @@ values; `parsing.py` does that. docs/rules.md describes every field.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import Literal, NamedTuple, TypeVar
 
@@ -39,6 +39,7 @@ class Match:
     method: Patterns = ()
     """In upper case."""
     path: Patterns = ()
+    """These may also be templates: `/orders/{id}`, `/files/{name:path}`."""
     rpc: Patterns = ()
     headers: Labels = ()
     """Names are in lower case."""
@@ -338,6 +339,15 @@ class LaneRule(Rule):
     After parsing, this is never empty: by default, the label `lane` must equal the lane's name.
     """
     otherwise: Literal["baseline", "fail"] = "baseline"
+
+
+def paths_of(rule: Rule) -> Iterator[str]:
+    """Yield the path patterns of a rule, at any depth of its matches."""
+    left = [each.match for each in rule.enter] if isinstance(rule, LaneRule) else [rule.match]
+    while left:
+        match = left.pop()
+        yield from match.path
+        left += [*match.any, *([] if match.not_ is None else [match.not_])]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

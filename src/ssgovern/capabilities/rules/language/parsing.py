@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import re
+from collections.abc import Callable
 from dataclasses import replace
 from datetime import UTC, date, datetime, time
 from functools import lru_cache
@@ -17,7 +18,12 @@ from typing import Any, NamedTuple, cast
 
 from ssgovern.capabilities.rules.language import model
 from ssgovern.capabilities.rules.language.items import PART, check_service
-from ssgovern.capabilities.rules.language.matching import RANGE
+from ssgovern.capabilities.rules.language.matching import (
+    RANGE,
+    WILDCARD,
+    is_template,
+    spans_segments,
+)
 from ssgovern.capabilities.rules.language.model import EVERY_SERVICE, KINDS, Kind, RuleDocument
 from ssgovern.capabilities.rules.language.values import (
     Fields,
@@ -45,6 +51,8 @@ from ssgovern.errors import SsGovernError
 _DAY_S = 86_400
 _TOKEN = r"[!#$%&'+.^_`|~0-9A-Za-z-]+"
 _FRAMING = ("content-length", "transfer-encoding", "connection")
+_MARKED_PATH = "path-template"
+"""The name of the field `path` in the canonical form, if it holds a template."""
 
 
 class ReadDocument(NamedTuple):
@@ -65,7 +73,8 @@ def parse_document(data: object) -> RuleDocument:
 
 def canonical_form(data: object) -> bytes:
     """Encode a valid document as compact JSON, because clients cannot read YAML."""
-    return json.dumps(data, separators=(",", ":"), sort_keys=True).encode()
+    marked = _with_matches(data, _mark_templates)
+    return json.dumps(marked, separators=(",", ":"), sort_keys=True).encode()
 
 
 @lru_cache(maxsize=128)
@@ -76,10 +85,44 @@ def read_canonical(encoded: bytes) -> ReadDocument:
     requests than its author meant, or behave differently.
     """
     try:
-        document, faults = _document(json.loads(encoded))
+        document, faults = _document(_with_matches(json.loads(encoded), _unmark_templates))
     except (ValueError, RecursionError) as error:
         return ReadDocument(None, (str(error),))
     return ReadDocument(document, tuple(map(str, faults)))
+
+
+def _with_matches(data: Any, change: Callable[[dict[str, Any]], None], name: str = "") -> Any:
+    """Return a copy of a document's data in which `change` has edited every match."""
+    if isinstance(data, list):
+        return [_with_matches(each, change, name) for each in data]
+    if not isinstance(data, dict):
+        return data
+    is_match = name in ("match", "any", "not")
+    inner = ("any", "not") if is_match else ("rules", "enter", "match")
+    copy = {k: _with_matches(each, change, k) if k in inner else each for k, each in data.items()}
+    if is_match:
+        change(copy)
+    return copy
+
+
+def _mark_templates(match: dict[str, Any]) -> None:
+    # An SDK without templates would read `{name:path}` as plain text. It skips an unknown field.
+    if any(map(is_template, several(text)(match.get("path", "")))):
+        match[_MARKED_PATH] = match.pop("path")
+
+
+def _unmark_templates(match: dict[str, Any]) -> None:
+    def as_plain_text(pattern: object) -> object:
+        if not (isinstance(pattern, str) and is_template(pattern)):
+            return pattern
+        body = pattern.removeprefix("!")
+        return f"{'!' * (body != pattern)}~{'.*'.join(map(re.escape, body.split('*')))}"
+
+    if _MARKED_PATH in match:
+        match["path"] = match.pop(_MARKED_PATH)
+    elif paths := match.get("path"):
+        # A node without templates compiled this match, so its braces are plain text.
+        match["path"] = [*map(as_plain_text, paths if isinstance(paths, list) else [paths])]
 
 
 # --- values --------------------------------------------------------------------------------
@@ -94,8 +137,8 @@ def _pattern(value: object) -> str:
         raise RuleSyntaxError(f"{pattern!r}: one '!' is enough")
     elif body.count("*") > 1 or "*" in body[1:-1]:
         raise RuleSyntaxError(
-            f"{pattern!r}: one '*' may stand at the start or at the end; for more, write a regular "
-            "expression, such as ~/users/[^/]+/orders"
+            f"{pattern!r}: one '*' may stand at the start or at the end; for more, write a path "
+            "such as /users/{id}/orders, or a regular expression such as ~a.*b"
         )
     elif (bounds := RANGE.fullmatch(body)) and int(bounds[1]) > int(bounds[2]):
         raise RuleSyntaxError(f"{pattern!r}: write the smaller number first")
@@ -126,8 +169,13 @@ def _path_pattern(value: object) -> str:
         raise RuleSyntaxError(f"{pattern!r} can never match: a path starts with '/'")
     if body[:1] != "~" and "?" in body:
         raise RuleSyntaxError(f"{pattern!r}: a path has no query; match that with 'query'")
-    if body[:1] != "~" and re.search(r"\{\w+\}", body):
-        raise RuleSyntaxError(f"{pattern!r}: for any segment, write '*' at the end or ~[^/]+")
+    if is_template(body):
+        if any(len(WILDCARD.findall(each)) > 1 for each in body.split("/")):
+            raise RuleSyntaxError(f"{pattern!r}: a segment may have only one {{name}} or '*'")
+        if sum(map(spans_segments, WILDCARD.findall(body))) > 1:
+            raise RuleSyntaxError(f"{pattern!r}: a path may have only one {{name:path}} or '*'")
+        if re.search("[{}]", WILDCARD.sub("", body)):
+            raise RuleSyntaxError(f"{pattern!r}: a template has only {{name}} and {{name:path}}")
     return pattern
 
 

@@ -54,12 +54,23 @@ def fits_pattern(pattern: str, value: str | None) -> bool:
     return value == pattern
 
 
-def fits(patterns: Patterns, value: str | None) -> bool:
+def fits_path(pattern: str, path: str | None) -> bool:
+    """Whether a path fits one pattern that is not negated, which may be a template."""
+    if path is None or not matching.is_template(pattern):
+        return fits_pattern(pattern, path)
+    return re.fullmatch(matching.template_expression(pattern), path) is not None
+
+
+def fits(
+    patterns: Patterns,
+    value: str | None,
+    fits_one: Callable[[str, str | None], bool] = fits_pattern,
+) -> bool:
     """Whether a value fits no negated pattern, and fits a plain pattern if there are any."""
     wanted = [each for each in patterns if not each.startswith("!")]
-    if any(fits_pattern(each[1:], value) for each in patterns if each.startswith("!")):
+    if any(fits_one(each[1:], value) for each in patterns if each.startswith("!")):
         return False
-    return not wanted or any(fits_pattern(each, value) for each in wanted)
+    return not wanted or any(fits_one(each, value) for each in wanted)
 
 
 def has_labels(wanted: Labels, labels: Mapping[str, str]) -> bool:
@@ -74,7 +85,7 @@ def holds(match: Match, request: RequestFacts) -> bool:
         fits(match.caller, request.caller or None)
         and has_labels(match.caller_labels, request.caller_labels)
         and fits(match.method, request.method or None)
-        and fits(match.path, request.path or None)
+        and fits(match.path, request.path or None, fits_path)
         and fits(match.rpc, request.rpc or None)
         and fits(match.lane, request.lane or None)
         and all(fits(each, request.header(name)) for name, each in match.headers)
