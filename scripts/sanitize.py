@@ -86,9 +86,7 @@ def test_module(binary: Path) -> int:
     assert not compiled.WHY_PURE, compiled.WHY_PURE
     histories = f"{TESTS}/test_twins_in_histories.py::test_twins_change_nothing_that_can_be_seen"
     # With a captured file descriptor, a sanitizer's report would be lost with the process.
-    others = [
-        f"{TESTS}/test_{name}.py" for name in ("twin_codecs", "twins_of_calls", "socket_twins")
-    ]
+    others = [f"{TESTS}/test_{name}.py" for name in ("twin_codecs", "socket_twins")]
     return pytest.main(["-q", "--capture=sys", histories, *others])
 
 

@@ -116,7 +116,6 @@ class Ruled:
 
 def plant(monkeypatch: pytest.MonkeyPatch, owner: type, name: str, old: str, new: str) -> None:
     """Plant a bug: replace a piece of the source of one method."""
-    # Read the class's source, because a method with a compiled twin has none of its own.
     text = inspect.getsource(owner)
     (body,) = (each.body for each in ast.parse(text).body if isinstance(each, ast.ClassDef))
     (method,) = (each for each in body if isinstance(each, ast.FunctionDef) and each.name == name)

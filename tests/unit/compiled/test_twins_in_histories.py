@@ -18,15 +18,8 @@ from ssgovern.capabilities.configuration import shortcut
 
 FIRST, LAST = map(int, os.environ.get("TWIN_SEEDS", "0-19").split("-"))
 
-OUTSIDE_NODES = {
-    "Admission.end",
-    "CallTarget.begin",
-    "GovernedCall.end",
-    "GovernedCall.headers",
-    "admit_request",
-    "group_spans",
-}
-"""Twins that no node runs; see test_twins_of_calls.py and test_twin_codecs.py."""
+OUTSIDE_NODES = {"group_spans"}
+"""Twins that no node runs; see test_twin_codecs.py."""
 OF_SOCKETS = ("Parking._read", "PushService.deliver_all")
 """Twins that `test_socket_twins.py` compares."""
 

@@ -82,14 +82,6 @@ PyObject *new_instance(const Class *class, PyObject *const *values, size_t count
     return instance;
 }
 
-PyObject *new_blank(const Class *class) {
-    PyObject *instance = PyType_GenericAlloc(class->type, 0);
-    if (instance == NULL) return NULL;
-    for (size_t i = 0; i < class->slot_count; i++)
-        set(instance, class->slots[i], Py_None);
-    return instance;
-}
-
 PyObject *new_tuple(PyObject *type, PyObject *const *values, size_t count) {
     // Since Python 3.14 a tuple caches its hash, which only `tuple.__new__` can initialize.
     bool is_direct = Py_Version < 0x030E0000;

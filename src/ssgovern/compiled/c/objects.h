@@ -93,9 +93,6 @@ static inline void set(PyObject *object, Slot slot, PyObject *value) {
 #define NEW(name, ...) new_instance(&name.class, OBJECT_ARRAY(__VA_ARGS__))
 PyObject *new_instance(const Class *class, PyObject *const *values, size_t count);
 
-// Creates an instance without calling `__init__`, with None in every slot.
-PyObject *new_blank(const Class *class);
-
 // Creates a named tuple of numbers and bytes without its constructor, which is written in Python.
 #define NEW_TUPLE(type, ...) new_tuple(type, OBJECT_ARRAY(__VA_ARGS__))
 PyObject *new_tuple(PyObject *type, PyObject *const *values, size_t count);

@@ -14,24 +14,8 @@
 // The items of a LogEntry.
 enum { ENTRY_SHARD, ENTRY_EPOCH, ENTRY_REVISION, ENTRY_BODY, ENTRY_KIND, ENTRY_ITEMS };
 
-// The objects that passage.c needs. passage.py lists them too.
-#define PASSAGE_NEEDS \
-    "Bulkhead BulkheadPlaces CallContext CallCounts LimitPlan NO_TEXT Passage RateLimiter " \
-    "SHORTEST_S SLOW_DEFAULT_S Surroundings always known_template template_of "
-
-// The twins of calls also use the objects of `begin_call`, and `admit_request` those of
-// `end_request`. Python pairs those two before the first call or request can exist.
-
 // X(C function, the reference's qualified name, its arguments, what Python must hand in)
 #define TWINS(X) \
-    X(begin_call, "CallTarget.begin", 5, \
-      PASSAGE_NEEDS "ANYWHERE BreakerGroup CallPlan CallTarget CallerIdentity Circuit " \
-      "GovernedCall NO_PERMIT RoutePlan Selection SlidingCount Upstream ZonedPool " \
-      "current_context") \
-    X(call_headers, "GovernedCall.headers", 0, "GovernedCall OPENTELEMETRY timeout_header") \
-    X(end_call, "GovernedCall.end", 0, "GovernedCall") \
-    X(end_request, "Admission.end", 2, PASSAGE_NEEDS "Admission ServiceGuard") \
-    X(admit_request, "admit_request", 3, "NO_LABELS read_caller") \
     X(handle_frames, "NativeConnection._handle_frames", 0, \
       "FrameReader InstanceToRegister NativeConnection Service SingleRegisterReply " \
       "ShardState SsGovernError limits place_of") \

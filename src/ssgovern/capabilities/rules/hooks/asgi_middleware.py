@@ -17,15 +17,12 @@ from ssgovern.capabilities.rules.hooks.serving import ServedService
 from ssgovern.capabilities.rules.sdk.context import (
     CARRIED_RAW,
     CURRENT,
-    NO_LABELS,
     note_raised,
-    read_caller,
 )
 from ssgovern.capabilities.rules.sdk.guard import Admission, ServiceGuard
 from ssgovern.capabilities.rules.sdk.passage import GovernedFacts
 from ssgovern.capabilities.rules.sdk.refusal import CallRefusal
 from ssgovern.capabilities.rules.sdk.waiting import wait
-from ssgovern.compiled import twin
 
 Scope: TypeAlias = MutableMapping[str, Any]
 Message: TypeAlias = MutableMapping[str, Any]
@@ -97,7 +94,6 @@ class _AsgiRequest(LazyFacts):
             self.admission.end(status, asgi_route(self._scope, self._root_path))
 
 
-@twin(NO_LABELS=NO_LABELS, read_caller=read_caller)
 def admit_request(
     guard: ServiceGuard, request: GovernedFacts, headers: Iterable[tuple[bytes, bytes]]
 ) -> Admission:

@@ -36,7 +36,6 @@ from ssgovern.capabilities.rules.sdk.counts import (
     STATUS_CLASSES,
     SWITCHED,
     SeriesKey,
-    known_template,
     template_of,
 )
 from ssgovern.capabilities.rules.sdk.limiting import Ticket
@@ -54,7 +53,6 @@ from ssgovern.capabilities.rules.sdk.refusal import CallRefusal, refusal_by
 from ssgovern.capabilities.rules.sdk.routing import LaneMap, Selection
 from ssgovern.capabilities.rules.sdk.spans import RELATED_CALLS_MAX, span_of_call
 from ssgovern.capabilities.rules.sdk.surroundings import Surroundings
-from ssgovern.compiled import twin
 
 AttemptError = Literal["connect", "refused", "reset", "timeout"]
 """The ways in which an attempt can fail without a response.
@@ -187,7 +185,7 @@ class GovernedCall(Passage):
         self._target = target
         self._surroundings = surroundings = target.surroundings
         self._facts = facts
-        self._route = route or facts.rpc or known_template(facts.path) or template_of(facts.path)
+        self._route = route or facts.rpc or template_of(facts.path)
         self._idempotent = idempotent
         self._replayable = replayable
         self._taken = []
@@ -400,7 +398,6 @@ class GovernedCall(Passage):
 
     # --- headers ---------------------------------------------------------------------------
 
-    @twin(OPENTELEMETRY=_OPENTELEMETRY, timeout_header=_timeout_header)
     def headers(self) -> list[tuple[str, str]]:
         """Return the headers of the present attempt, which replace any of the same name."""
         headers = [("traceparent", self._traceparent or self._start_trace())]
@@ -521,7 +518,6 @@ class GovernedCall(Passage):
                 target.pool_of(found, self._plan, now_s).pick(facts), NO_PERMIT, now_s
             )
 
-    @twin()
     def end(self) -> None:
         """Free the call's bulkhead places and count it.
 
@@ -548,19 +544,7 @@ class GovernedCall(Passage):
             for limit, counter in self._taken:
                 if limit.bulkhead is not None:
                     limit.bulkhead.release(counter, now_s, now_s - self._admitted_s)
-            facts = self._facts
-            # The code of `_series` is repeated here for speed. Right after a network wait, calling
-            # a Python function would cost a microsecond.
-            key = (
-                facts.caller,
-                self._target.name,
-                self._route,
-                facts.method,
-                outcome_class,
-                facts.lane,
-                self._version,
-                CALLER_SIDE,
-            )
+            key = self._series(outcome_class, CALLER_SIDE)
             surroundings.counts.add(key, now_s - self._started_s)
         finally:
             lock.release()

@@ -152,6 +152,11 @@ class CallContext:
     def __repr__(self) -> str:
         return f"<CallContext lane={self.lane or '-'} {self._span}>"
 
+    def end_deadline(self) -> None:
+        """Free the work that outlives the request's response from the request's deadline."""
+        if self.deadline:
+            self.deadline.clear()
+
     def span(self) -> TraceParent:
         """Return the request's own span.
 

@@ -48,8 +48,6 @@ _TEMPLATES_MAX = 4096
 # number, such as `v2` or `oauth2`.
 _without_ids = re.compile(r"/(?![A-Za-z]+[0-9]{1,2}(?:/|\Z))[^/0-9]*+[0-9][^/]*").sub
 _templates: dict[str, str] = {}
-known_template = _templates.get
-"""Returns the cached result of `template_of` for a path, or None."""
 
 SeriesKey = tuple[str, str, str, str, int, str, str, int]
 """Identifies a series of calls. It consists of all fields of `CallSeries` except `cells`."""

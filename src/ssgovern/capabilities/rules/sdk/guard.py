@@ -28,7 +28,7 @@ from ssgovern.capabilities.rules.sdk.counts import (
     template_of,
 )
 from ssgovern.capabilities.rules.sdk.limiting import RateLimiter, Ticket
-from ssgovern.capabilities.rules.sdk.passage import PASSAGE_NEEDS, GovernedFacts, Passage
+from ssgovern.capabilities.rules.sdk.passage import GovernedFacts, Passage
 from ssgovern.capabilities.rules.sdk.plans import (
     EntrancePlan,
     LimitPlan,
@@ -40,7 +40,6 @@ from ssgovern.capabilities.rules.sdk.plans import (
 from ssgovern.capabilities.rules.sdk.refusal import CallRefusal
 from ssgovern.capabilities.rules.sdk.spans import RELATED, span_of_call
 from ssgovern.capabilities.rules.sdk.surroundings import Surroundings
-from ssgovern.compiled import twin
 
 _TOO_LATE = CannedAnswer(status=504)
 
@@ -145,7 +144,6 @@ class Admission(Passage):
     def __repr__(self) -> str:
         return f"<Admission {self._guard.name} refusal={self.refusal} ticket={self.ticket}>"
 
-    @twin(ServiceGuard, **PASSAGE_NEEDS)
     def end(self, status: int, route: str = "") -> None:
         """End the request and count it. Status 0 means that it got no answer.
 
@@ -180,8 +178,7 @@ class Admission(Passage):
             counts.add(key, now_s - self._started_s)
         finally:
             lock.release()
-        if self.context.deadline:
-            self.context.deadline.clear()
+        self.context.end_deadline()
         if counts.span_sink is not None:
             self._maybe_send_span(key, status, now_s - self._started_s)
 

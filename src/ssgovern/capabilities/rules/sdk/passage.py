@@ -10,13 +10,11 @@ import logging
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from math import ceil, inf
-from typing import Any, Protocol
+from typing import Protocol
 
 from ssgovern.capabilities.rules.language.matching import always
 from ssgovern.capabilities.rules.language.request import RequestFacts
-from ssgovern.capabilities.rules.sdk import counts
-from ssgovern.capabilities.rules.sdk.context import CallContext
-from ssgovern.capabilities.rules.sdk.limiting import Bulkhead, BulkheadPlaces, RateLimiter, Ticket
+from ssgovern.capabilities.rules.sdk.limiting import Ticket
 from ssgovern.capabilities.rules.sdk.plans import LimitPlan
 from ssgovern.capabilities.rules.sdk.refusal import CallRefusal
 from ssgovern.capabilities.rules.sdk.surroundings import Surroundings
@@ -156,22 +154,3 @@ class Passage:
             if limit.bulkhead is not None:
                 limit.bulkhead.release(key, now_s, now_s - self._admitted_s)
         self._taken.clear()
-
-
-PASSAGE_NEEDS: dict[str, Any] = {
-    "Bulkhead": Bulkhead,
-    "BulkheadPlaces": BulkheadPlaces,
-    "CallContext": CallContext,
-    "CallCounts": counts.CallCounts,
-    "LimitPlan": LimitPlan,
-    "NO_TEXT": "",
-    "Passage": Passage,
-    "RateLimiter": RateLimiter,
-    "SHORTEST_S": counts.SHORTEST_S,
-    "SLOW_DEFAULT_S": counts.SLOW_DEFAULT_S,
-    "Surroundings": Surroundings,
-    "always": always,
-    "known_template": counts.known_template,
-    "template_of": counts.template_of,
-}
-"""The Python objects that the C versions of this code, in `compiled/c/passage.c`, need."""

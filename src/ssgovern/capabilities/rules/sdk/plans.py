@@ -141,7 +141,6 @@ class RoutePlan:
         "matches",
         "mirror",
         "only",
-        "plain",
         "rule",
     )
 
@@ -150,10 +149,6 @@ class RoutePlan:
         self.matches = compile_match(rule.match)
         refusal = refusal_by("route", service, rule, None) if rule.otherwise == "fail" else None
         self.only = None if rule.split else Destination(rule.to, refusal)
-        self.plain = None if rule.fault or rule.mirror else self.only
-        """The route's only destination, or None if the route has a split, a fault or a mirror. The
-        C version of `begin` reads this field.
-        """
         self._sides = [Destination(portion.to, refusal) for portion in rule.split]
         self._sums = list(accumulate(portion.weight for portion in rule.split))
         self._sticky = compile_key(rule.sticky) if rule.sticky else None

@@ -21,17 +21,16 @@ from ssgovern.capabilities.rules.language.matching import Predicate
 from ssgovern.capabilities.rules.language.model import NO_RULES, BreakerRule, RuleSet
 from ssgovern.capabilities.rules.sdk import plans
 from ssgovern.capabilities.rules.sdk.balancing import Upstream, ZonedPool
-from ssgovern.capabilities.rules.sdk.breaking import NO_PERMIT, BreakerGroup, Circuit, SlidingCount
+from ssgovern.capabilities.rules.sdk.breaking import BreakerGroup, Circuit, SlidingCount
 from ssgovern.capabilities.rules.sdk.call import GovernedCall
-from ssgovern.capabilities.rules.sdk.context import CURRENT, CallerIdentity
+from ssgovern.capabilities.rules.sdk.context import CURRENT
 from ssgovern.capabilities.rules.sdk.counts import CALLER_SIDE, NO_ANSWER, STATUS_CLASSES
 from ssgovern.capabilities.rules.sdk.limiting import RateLimiter
-from ssgovern.capabilities.rules.sdk.passage import PASSAGE_NEEDS, GovernedFacts
+from ssgovern.capabilities.rules.sdk.passage import GovernedFacts
 from ssgovern.capabilities.rules.sdk.plans import CallPlan, Destination
 from ssgovern.capabilities.rules.sdk.refusal import CallRefusal, refusal_by
 from ssgovern.capabilities.rules.sdk.routing import LaneMap, Selection
 from ssgovern.capabilities.rules.sdk.surroundings import Surroundings
-from ssgovern.compiled import twin
 from ssgovern.model import Instance
 
 RETRY_WINDOW_S = 10.0
@@ -109,22 +108,6 @@ class CallTarget:
 
     # --- for hooks -------------------------------------------------------------------------
 
-    @twin(
-        BreakerGroup,
-        CallerIdentity,
-        CallPlan,
-        Circuit,
-        GovernedCall,
-        plans.RoutePlan,
-        Selection,
-        SlidingCount,
-        Upstream,
-        ZonedPool,
-        ANYWHERE=plans.ANYWHERE,
-        NO_PERMIT=NO_PERMIT,
-        current_context=CURRENT.get,
-        **PASSAGE_NEEDS,
-    )
     def begin(
         self,
         facts: GovernedFacts,
