@@ -15,7 +15,7 @@ from ssgovern.wire.codec import encode, key_from_wire, key_to_wire
 from ssgovern.wire.handmade import part_record, registered_record, service_field
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2, raw_pb2
 
-RULES = 2
+RULES = 3
 """The newest supported version of the rules for applying entries; see `Record.rules`."""
 RULES_WITH_CHECKS = 2
 """The first version of the rules that supports health checks.
@@ -23,6 +23,8 @@ RULES_WITH_CHECKS = 2
 Checks are ignored in entries of an older version. The nodes that wrote such entries saw the checks
 as unknown protobuf fields, and so never validated them.
 """
+RULES_WITH_PURGES = 3
+"""The first version of the rules in which old versions of configuration items can be purged."""
 CHECKS_TAG_BYTE = 0x9A
 """The first byte of the protobuf tag of `Instance.checks`.
 
