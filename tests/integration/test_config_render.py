@@ -75,3 +75,47 @@ def test_missing_inputs_are_named(node: NodeProcess, tmp_path: Path) -> None:
     assert done.returncode == 1
     assert "there is no none.txt" in done.stderr
     assert not (tmp_path / "a").exists()
+
+
+def test_rendering_runs_unattended(tmp_path: Path) -> None:
+    """The command outlasts a missing node, a missing item, a bad value and a failing reload."""
+    node = NodeProcess(tmp_path / "node")
+    (tmp_path / "a.j2").write_text(
+        '{% set a = config("a.yaml") %}{{ a.pop("items") + 1 }} {{ text("b.txt") }}'
+    )
+    out, loaded, log = (tmp_path / name for name in ("a", "loaded", "log"))
+    command = [
+        *(sys.executable, "-m", "ssgovern.cli.main", "config", "render", "a.j2", "--out", "a"),
+        *("--server", node.address, "--reload", "test -e up && cp a loaded"),
+    ]
+
+    def logged(text: str) -> None:
+        wait_until(lambda: text in log.read_text(), log.read_text)
+
+    with log.open("wb") as said:
+        process = subprocess.Popen([*command, "--timeout", "1"], cwd=tmp_path, stderr=said)
+    try:
+        logged("no node")
+        node.start()
+        logged("there is no a.yaml")
+        with ssgovern.blocking.connect(node.address, timeout=60.0) as registry:
+            configuration = registry.configuration
+            configuration.publish("b.txt", "b")
+            configuration.publish("a.yaml", "items: auto")
+            logged("a.j2 line 1: TypeError")
+            configuration.publish("a.yaml", "items: 8")
+            logged("failed with 1: retrying")
+            once = subprocess.run(
+                [*command, "--once"], cwd=tmp_path, capture_output=True, timeout=60, check=False
+            )
+            assert once.returncode == 1
+            (tmp_path / "up").touch()
+            logged("reloaded")
+            assert loaded.read_text() == "9 b"
+            configuration.delete("a.yaml")
+            logged("a.yaml was deleted")
+            assert out.read_text() == "9 b"
+    finally:
+        process.send_signal(signal.SIGTERM)
+        process.wait(30.0)
+        node.kill()

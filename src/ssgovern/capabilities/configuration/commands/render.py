@@ -1,28 +1,37 @@
 """`config render`: keep a file rendered from a template of configuration items and services.
 
-For programs such as nginx that only read files. Invariants: the file is replaced atomically, and
-only if its content changes; the last good file stays while rendering fails.
+For programs such as nginx that only read files. Invariants: the last good file stays while
+rendering or the check fails; every write is followed by a successful reload, even across restarts;
+no published value ends the command.
 """
 
 from __future__ import annotations
 
 import asyncio
+import copy
+import functools
+import os
+import signal
+import subprocess
 import sys
+from contextlib import closing, suppress
 from datetime import datetime
+from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from ssgovern.capabilities.configuration.commands.files import write_file
+from ssgovern.capabilities.configuration.commands.files import item_warnings, unwritable, write_file
 from ssgovern.capabilities.configuration.sdk.config import Config
 from ssgovern.cli.connection import ConnectionReport, connected
 from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.interrupt import until_stopped
 from ssgovern.cli.options import Target, client_command
+from ssgovern.cli.output import visible
 from ssgovern.client.following.subscription import Subscription
 from ssgovern.client.registry import Registry
-from ssgovern.errors import SsGovernError
+from ssgovern.errors import InvalidArgumentError, NotFoundError, SsGovernError
 from ssgovern.model import Instance
 
 if TYPE_CHECKING:
@@ -30,16 +39,22 @@ if TYPE_CHECKING:
 
 _HELP = """\b
 Examples:
-  ss-govern config render nginx.conf.j2 --out /etc/nginx/nginx.conf --reload 'nginx -s reload'
+  ss-govern config render nginx.conf.j2 --out /etc/nginx/nginx.conf \\
+      --check 'nginx -t' --reload 'nginx -s reload'
   ss-govern config render app.ini.j2 --out app.ini --once
 A template (Jinja) reads items and services, and is rendered again when they change:
   {% for each in service("payments") %}server {{ each.address }};{% endfor %}
   workers {{ config("shop.yaml").workers }};    text("banner.txt") is the text of an item
-service() returns the available instances.
+service() returns the available instances. After a failure, the last good file stays and
+the command retries; with --once it exits with an error.
 """
 
 _SETTLE_S = 0.2
 """Debounce interval, so that a burst of changes causes one write."""
+_RETRY_FIRST_S = 1.0
+_RETRY_MAX_S = 30.0
+_ABSENT: Any = object()
+"""The default of every item, so that the subscription waits for an item that does not exist."""
 
 
 class _MissingError(Exception):
@@ -58,12 +73,12 @@ class Sources:
         self._group = group
         self._items: dict[tuple[str, str], Config[Any]] = {}
         self._services: dict[str, Subscription] = {}
-        self._followers: list[asyncio.Task[None]] = []
+        self._followers: dict[str, asyncio.Task[None]] = {}
         self.changed = asyncio.Event()
 
     def config(self, name: str) -> Any:
-        """Return an item's parsed value."""
-        return self._item("config", name)
+        """Return a copy of an item's parsed value, because a template may modify it."""
+        return copy.deepcopy(self._item("config", name))
 
     def text(self, name: str) -> str:
         """Return the text of an item."""
@@ -78,30 +93,54 @@ class Sources:
     def _item(self, kind: str, name: str) -> Any:
         if (kind, name) not in self._items:
             raise _MissingError(kind, name)
-        return self._items[kind, name].value
+        value = self._items[kind, name].value
+        if value is _ABSENT:
+            raise NotFoundError(f"there is no {name}", name=name)
+        return value
 
-    async def render(self, template: Template) -> str:
-        """Render a template, subscribing to each missing source and retrying."""
+    async def render(self, template: Template) -> bytes:
+        """Render a template, subscribing to each missing source and retrying.
+
+        Raises SsGovernError if a source cannot be read, and ClickException if the template fails.
+        """
+        from ssgovern.capabilities.configuration.commands.templating import describe_failure
+
         while True:
+            config = functools.cache(self.config)
             try:
-                return template.render(config=self.config, text=self.text, service=self.service)
+                return template.render(config=config, text=self.text, service=self.service).encode()
             except _MissingError as missing:
-                await self._follow(missing.kind, missing.name)
+                wanted = missing
+            except SsGovernError:
+                raise
+            except Exception as error:  # noqa: BLE001 - a template runs operators on any value
+                reason = describe_failure(template, error, secret=self.have_secret)
+                raise click.ClickException(reason) from None
+            try:
+                await self._follow(wanted.kind, wanted.name)
+            except InvalidArgumentError as error:
+                raise InvalidArgumentError(f"{wanted.name}: {error.message}") from error
 
     async def _follow(self, kind: str, name: str) -> None:
         if kind == "service":
             subscription = self._registry.subscribe(name, group=self._group)
             await subscription.open()
             self._services[name] = subscription
-            self._followers.append(asyncio.create_task(self._watch(subscription)))
+            self._followers[name] = asyncio.create_task(self._watch(name, subscription))
             return
         model = str if kind == "text" else None
-        item: Config[Any] = await self._registry.config(name, model, group=self._group)
+        item = await self._registry.config(name, model, group=self._group, default=_ABSENT)
         item.on_change(lambda _old, _new: self.changed.set())
         self._items[kind, name] = item
 
-    async def _watch(self, subscription: Subscription) -> None:
-        async for _ in subscription:
+    async def _watch(self, name: str, subscription: Subscription) -> None:
+        try:
+            async for _ in subscription:
+                self.changed.set()
+        except SsGovernError as error:
+            _log(f"the subscription to {name} ended: {error.message}")
+            # The next rendering subscribes again.
+            self._services.pop(name).close()
             self.changed.set()
 
     @property
@@ -112,89 +151,180 @@ class Sources:
 
     def close(self) -> None:
         """Stop listening for changes of services."""
-        for task in self._followers:
+        for task in self._followers.values():
             task.cancel()
 
 
+class Output:
+    """The rendered file, and the commands that check and reload it.
+
+    Its methods block and raise ClickException. They run in a thread, which also lets a check or a
+    reload finish after a stop signal.
+    """
+
+    def __init__(self, path: Path, check: str | None, reload: str | None, timeout_s: float) -> None:
+        self._path = path
+        self._check = check
+        self._reload = reload
+        self._timeout_s = timeout_s
+        self._mark = path.parent / f".{path.name}.reload"
+        """Exists from a write until its reload succeeds, so that the next process repeats it."""
+        self._is_reload_due = self._mark.exists()
+
+    def write(self, content: bytes, *, secret: bool) -> None:
+        """Write the file if its content changes, and undo that if the check fails."""
+        path = self._path
+        try:
+            before = path.read_bytes() if path.is_file() else None
+            if content == before:
+                return
+            is_new, was_due = not path.exists(), self._is_reload_due
+            self._set_reload_due(due=True)
+            try:
+                write_file(path, content, secret=secret)
+                self._run(self._check)
+            except (OSError, click.ClickException):
+                if before is not None:
+                    write_file(path, before)
+                elif is_new:
+                    path.resolve().unlink(missing_ok=True)
+                self._set_reload_due(due=was_due)
+                raise
+        except OSError as error:
+            raise click.ClickException(unwritable(path, error)) from error
+        _log(f"wrote {path}")
+
+    def maybe_reload(self) -> None:
+        """Run the reload command, unless it has succeeded since the last write."""
+        if self._is_reload_due and self._reload is not None:
+            self._run(self._reload)
+            self._set_reload_due(due=False)
+            _log("reloaded")
+
+    def _set_reload_due(self, *, due: bool) -> None:
+        if self._reload is None:
+            return
+        self._is_reload_due = due
+        # In a read-only folder, only this process remembers.
+        with suppress(OSError):
+            if due:
+                self._mark.touch()
+            else:
+                self._mark.unlink()
+
+    def _run(self, command: str | None) -> None:
+        if command is None:
+            return
+        try:
+            # A session of its own, so that a time-out also ends the shell's children.
+            process = subprocess.Popen(command, shell=True, start_new_session=True)
+        except OSError as error:
+            raise click.ClickException(f"`{command}` cannot start: {error.strerror}") from error
+        try:
+            code = process.wait(self._timeout_s or None)
+        except subprocess.TimeoutExpired:
+            # A command that runs under sudo may refuse the signal.
+            with suppress(OSError):
+                os.killpg(process.pid, signal.SIGKILL)
+                process.wait()
+            raise click.ClickException(
+                f"`{command}` did not end within {self._timeout_s:g} s (--command-timeout)"
+            ) from None
+        if code:
+            raise click.ClickException(f"`{command}` failed with {code}")
+
+
 @click.command(epilog=_HELP)
-@click.argument("template", type=click.Path(exists=True, dir_okay=False))
-@click.option("--out", required=True, metavar="FILE", help="Rewritten when its content changes.")
-@click.option("--reload", "command", metavar="COMMAND", help="Run by a shell after each change.")
+@click.argument("template", type=click.Path(exists=True, dir_okay=False, path_type=Path))
+@click.option(
+    "--out",
+    required=True,
+    type=click.Path(dir_okay=False, readable=False, path_type=Path),
+    help="Rewritten when its content changes; keeps its owner, mode and links.",
+)
+@click.option(
+    "--check", metavar="COMMAND", help="Run after each change; if it fails, the old file returns."
+)
+@click.option(
+    "--reload", metavar="COMMAND", help="Run by a shell after each change, until it succeeds."
+)
+@click.option(
+    "--command-timeout",
+    "timeout_s",
+    type=click.FloatRange(min=0.0),
+    default=60.0,
+    show_default=True,
+    metavar="SECONDS",
+    help="End a check or reload that takes longer; 0 never does.",
+)
 @click.option("--once", is_flag=True, help="Write the file once and exit.")
 @client_command
-async def render(target: Target, template: str, out: str, command: str | None, once: bool) -> int:
+async def render(
+    target: Target,
+    template: Path,
+    out: Path,
+    check: str | None,
+    reload: str | None,
+    timeout_s: float,
+    once: bool,
+) -> int:
     """Render TEMPLATE to FILE whenever its items or services change, until Ctrl-C."""
-    made = _template(Path(template))
-    path = Path(out)
-    connection = ConnectionReport("the file stays as it is")
-    async with connected(target, connection.on_state_change) as registry:
-        sources = Sources(registry, target.group_name)
-        try:
-            with connection.while_needed():
-                try:
-                    text = await sources.render(made)
-                except template_error() as error:
-                    raise click.ClickException(f"{template}: {error}") from error
-                await _write(path, text, command, sources)
-                if once:
-                    return EXIT_OK
-
-                async def follow() -> None:
-                    while True:
-                        await sources.changed.wait()
-                        await asyncio.sleep(_SETTLE_S)
-                        sources.changed.clear()
-                        await _again(sources, made, path, command)
-
-                return await until_stopped(follow())
-        finally:
-            sources.close()
-
-
-def template_error() -> type[Exception]:
-    """Return Jinja's base exception, imported lazily because Jinja is optional."""
-    from jinja2 import TemplateError
-
-    return TemplateError
-
-
-async def _again(sources: Sources, template: Template, path: Path, command: str | None) -> None:
-    try:
-        await _write(path, await sources.render(template), command, sources)
-    except (SsGovernError, template_error(), OSError) as error:
-        _log(f"the file stays as it is: {error}")
-
-
-def _template(path: Path) -> Template:
-    try:
-        from jinja2 import Environment, FileSystemLoader, StrictUndefined, TemplateSyntaxError
-    except ImportError:
+    if find_spec("jinja2") is None:
         raise click.ClickException(
             "templates require the package jinja2: pip install 'ss-govern[server]'"
-        ) from None
-    environment = Environment(
-        loader=FileSystemLoader(path.parent),
-        undefined=StrictUndefined,
-        keep_trailing_newline=True,
-        # Do not escape values: the output may be any kind of file, not just HTML.
-        autoescape=False,
-    )
-    try:
-        return environment.get_template(path.name)
-    except TemplateSyntaxError as error:
-        raise click.ClickException(f"{error.name} line {error.lineno}: {error.message}") from error
+        )
+    from ssgovern.capabilities.configuration.commands.templating import load_template
+
+    loaded = load_template(template)
+    if not out.parent.is_dir():
+        raise click.ClickException(f"there is no folder {out.parent}")
+    output = Output(out, check, reload, timeout_s)
+    connection = ConnectionReport("the file stays as it is", _log)
+    async with connected(target, connection.on_state_change) as registry:
+        sources = Sources(registry, target.group_name)
+        with closing(sources), connection.while_needed(), item_warnings(_log):
+            if not once:
+                return await until_stopped(_keep_rendered(sources, loaded, output))
+            await _update(sources, loaded, output)
+            await asyncio.to_thread(output.maybe_reload)
+            return EXIT_OK
 
 
-async def _write(path: Path, text: str, command: str | None, sources: Sources) -> None:
-    """If the content has changed, replace the file and run the command."""
-    if not write_file(path, text, secret=sources.have_secret):
-        return
-    _log(f"wrote {path}")
-    if command is not None:
-        process = await asyncio.create_subprocess_shell(command)
-        if code := await process.wait():
-            _log(f"{command} failed with {code}")
+async def _update(sources: Sources, template: Template, output: Output) -> None:
+    content = await sources.render(template)
+    await asyncio.to_thread(output.write, content, secret=sources.have_secret)
+
+
+async def _keep_rendered(sources: Sources, template: Template, output: Output) -> None:
+    """Update the file after each change, and with growing pauses after a failure."""
+    retry_s = _RETRY_FIRST_S
+    reported: list[str] = []
+    while True:
+        sources.changed.clear()
+        faults = []
+        try:
+            await _update(sources, template, output)
+        except (SsGovernError, click.ClickException) as error:
+            faults.append(f"the file stays as it is: {error.message}")
+        try:
+            await asyncio.to_thread(output.maybe_reload)
+        except click.ClickException as error:
+            faults.append(f"{error.message}: retrying until it succeeds")
+        for fault in faults:
+            if fault not in reported:
+                _log(fault)
+        if reported and not faults:
+            _log("the file is up to date")
+        retry_s = min(2 * retry_s, _RETRY_MAX_S) if faults == reported else _RETRY_FIRST_S
+        reported = faults
+        with suppress(TimeoutError):
+            async with asyncio.timeout(retry_s if faults else None):
+                await sources.changed.wait()
+        await asyncio.sleep(_SETTLE_S)
 
 
 def _log(sentence: str) -> None:
-    print(f"{datetime.now().astimezone():%H:%M:%S} {sentence}", file=sys.stderr, flush=True)
+    # A closed standard error, as after a log collector's restart, must not end the command.
+    with suppress(OSError):
+        line = f"{datetime.now().astimezone():%H:%M:%S} {visible(sentence)}"
+        print(line, file=sys.stderr, flush=True)
