@@ -210,8 +210,8 @@ class Node:
         self.tls: NodeTls | None = None
         self.listening = False
         """Whether the node is fully assembled and accepts connections."""
-        self._secrets = ClusterSecrets(config)
-        self.access = open_access(config, runtime, self._secrets)
+        self.secrets = ClusterSecrets(config)
+        self.access = open_access(config, runtime, self.secrets)
         """Authentication and authorization."""
         self.access_commands = AccessCommands(
             self.decide_access, runtime, self._audit_access_change
@@ -241,6 +241,11 @@ class Node:
 
     def __repr__(self) -> str:
         return f"<Node {self._config.node.name} id={self._config.node.id}>"
+
+    @property
+    def root(self) -> Disk:
+        """The data directory, once it is open."""
+        return self._disks[self._config.data_dir]
 
     def stop(self) -> None:
         """Request a graceful stop: finish accepted requests, take snapshots, close."""
@@ -405,7 +410,7 @@ class Node:
             self._log_driver,
             access=self.access,
             brought=brought,
-            secrets=self._secrets,
+            secrets=self.secrets,
             tls=self.tls,
             open_disk=self._open_disk,
             stop=self._stop,
@@ -430,7 +435,7 @@ class Node:
     def _assemble_services(self, shards: HostedShards) -> None:
         """Assemble the parts that serve clients."""
         config, cluster = self._config, self.cluster
-        self._audit_log.open(self._disks[config.data_dir], shards.node)
+        self._audit_log.open(self.root, shards.node)
         placement = ShardPlacement(shards)
         self.registry = RegistryService(
             self.states, self._session_table(), self._log_driver, self._runtime.wall_ms, placement

@@ -8,38 +8,61 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
 
 from ssgovern.api.foreign.callers import Callers
 from ssgovern.api.foreign.catalogue import Catalogue
 from ssgovern.api.foreign.context import PortTls, ProtocolContext
 from ssgovern.api.foreign.keeper import Keeper
 from ssgovern.api.foreign.shortcut import Shortcut
+from ssgovern.api.foreign.tickets import Tickets
 from ssgovern.api.http.endpoints.leases import registrar_of
 from ssgovern.api.http.port.proxies import ProxySettings
 from ssgovern.capability import capabilities
+from ssgovern.node.access.ticket_keys import TicketKeys
 from ssgovern.node.config.keys import ServerConfig
 from ssgovern.node.http import NodeBackend, connections_max
 from ssgovern.node.node import Node
 from ssgovern.runtime import Runtime
 from ssgovern.runtime.tasks import TaskGroup
 
+_FORMAT_OF_KEYS = 4
+"""The first format of a cluster in which every node verifies tickets with a key."""
+_ISSUED_OLDER_TICKETS = "nacos"
+"""The only port that gave out tickets in version 0.2, and so the only one that accepts them."""
+
 
 @asynccontextmanager
 async def serving(node: Node, config: ServerConfig, runtime: Runtime) -> AsyncIterator[None]:
     """Serve the protocols during the block. Raises ConfigError if a port cannot be bound."""
     catalogue = Catalogue(node.gateway, runtime.wall_ms)
+    keys = _ticket_keys(node, runtime)
+    await keys.refresh()
     async with TaskGroup() as tasks, AsyncExitStack() as running, AsyncExitStack() as ports:
 
         def start(work: Coroutine[None, None, None], name: str) -> None:
             running.callback(tasks.create_task(work, name=name).cancel)
 
         start(catalogue.run(), "catalogue")
+        start(keys.run(), "ticket-keys")
         for name, settings in config.protocols.items():
-            context = _context(name, node, config, runtime, catalogue, start)
+            context = _context(name, node, config, runtime, catalogue, keys, start)
             node.protocol_responses[name] = context.responses
             capability = capabilities()[name]
             await ports.enter_async_context(capability.load(capability.serve)(context, settings))
         yield
+
+
+def _ticket_keys(node: Node, runtime: Runtime) -> TicketKeys:
+    def has_older_nodes() -> bool | None:
+        if node.access.is_behind():
+            return None
+        return node.metadata.state.settings.format_version < _FORMAT_OF_KEYS
+
+    upgraded_at_ms = node.membership.identity.upgraded_at_ms or 0
+    return TicketKeys(
+        node.root, runtime, lambda: node.secrets.accepted, has_older_nodes, upgraded_at_ms
+    )
 
 
 def _context(
@@ -48,11 +71,14 @@ def _context(
     config: ServerConfig,
     runtime: Runtime,
     catalogue: Catalogue,
+    keys: TicketKeys,
     start: Callable[[Coroutine[None, None, None], str], None],
 ) -> ProtocolContext:
     backend = NodeBackend(node, node.gateway, runtime)
     roles = config.protocols[name].anonymous_roles
     registrar, shortcut = registrar_of(backend), Shortcut(node.server)
+    accepted = partial(keys.accepted, also_older=name == _ISSUED_OLDER_TICKETS)
+    tickets = Tickets(node.access, runtime.wall_ms, keys.current, accepted)
     tls = None
     if node.tls is not None:
         files = config.tls
@@ -63,7 +89,7 @@ def _context(
         backend,
         node.access,
         node.audit,
-        Callers(name, node.access, node.access_commands.passwords, runtime, roles),
+        Callers(name, node.access, node.access_commands.passwords, tickets, runtime, roles),
         catalogue,
         Keeper(name, registrar, shortcut, catalogue, node.access, node.audit),
         ProxySettings("", config.http.trusted_proxies),

@@ -6,21 +6,17 @@ are kept; a changed password invalidates both its cached digest and its tickets.
 
 from __future__ import annotations
 
-import binascii
 import hashlib
 import hmac
-from base64 import b64decode, urlsafe_b64decode, urlsafe_b64encode
+from base64 import b64decode
 from typing import NamedTuple
 
-from ssgovern import limits
+from ssgovern.api.foreign.tickets import TICKET_PREFIX, Tickets
 from ssgovern.api.http.port.attempts import Attempts
 from ssgovern.api.http.port.auth import PasswordVerifier
 from ssgovern.errors import OverloadedError, UnauthenticatedError
 from ssgovern.runtime import Runtime
 from ssgovern.service.access import TOKEN_PREFIX, Access, Principal
-
-_TICKET_PREFIX = "sst."
-_BAD_TICKET = "the log-in has expired or is not valid here: log in again"
 
 
 class Caller(NamedTuple):
@@ -38,12 +34,14 @@ class Callers:
         protocol: str,
         access: Access,
         passwords: PasswordVerifier,
+        tickets: Tickets,
         runtime: Runtime,
         anonymous_roles: str,
     ) -> None:
         self._protocol = protocol
         self._access = access
         self._passwords = passwords
+        self._tickets = tickets
         self._runtime = runtime
         self._anonymous_roles = anonymous_roles
         self._attempts = Attempts()
@@ -59,8 +57,8 @@ class Callers:
         access = self._access
         if not access.enforced:
             return Caller(None, address)
-        if token.startswith(_TICKET_PREFIX):
-            return Caller(access.user(self._user_of(token)), address)
+        if token.startswith(TICKET_PREFIX):
+            return Caller(access.user(self._tickets.user_of(token)), address)
         if token:
             return Caller(access.authenticate(token), address)
         if not self._anonymous_roles:
@@ -112,41 +110,10 @@ class Callers:
         self._attempts.was_right(attempt)
         return Caller(self._access.user(user), address)
 
-    # --- tickets ---------------------------------------------------------------------------
-
     async def log_in(self, user: str, password: str, address: str, ttl_ms: int) -> str:
-        """Verify a password and return a ticket for `by_token`.
-
-        The ticket is signed with the user's password hash, so every node accepts it, also after a
-        restart.
-        """
+        """Verify a password and return a ticket for `by_token`, which every node accepts."""
         await self.by_password(user, password, address)
-        if _is_token(password):
-            return password
-        name = urlsafe_b64encode(user.encode(errors="replace")).decode().rstrip("=")
-        claim = f"{_TICKET_PREFIX}{name}.{self._runtime.wall_ms() + ttl_ms}"
-        return f"{claim}.{self._signature(claim, user)}"
-
-    def _user_of(self, ticket: str) -> str:
-        if len(ticket) > limits.FOREIGN_TICKET_CHARS_MAX or not ticket.isascii():
-            raise UnauthenticatedError(_BAD_TICKET)
-        claim, _, signature = ticket.rpartition(".")
-        name, _, until_ms = claim.removeprefix(_TICKET_PREFIX).partition(".")
-        try:
-            user = urlsafe_b64decode(f"{name}==").decode()
-            is_over = int(until_ms) <= self._runtime.wall_ms()
-        except (binascii.Error, ValueError):
-            raise UnauthenticatedError(_BAD_TICKET) from None
-        is_signed = hmac.compare_digest(signature, self._signature(claim, user))
-        # Reject every ticket of a user who has no password. Tickets are signed with the password
-        # hash, and such a user's hash is empty, so anybody could forge them.
-        if is_over or not is_signed or not self._access.password_hash(user):
-            raise self._access.refusal(_BAD_TICKET)
-        return user
-
-    def _signature(self, claim: str, user: str) -> str:
-        key = self._access.password_hash(user).encode()
-        return hmac.digest(key, claim.encode(), hashlib.sha256).hex()
+        return password if _is_token(password) else self._tickets.issue(user, ttl_ms)
 
 
 def _is_token(password: str) -> bool:

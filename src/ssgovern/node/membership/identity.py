@@ -7,12 +7,13 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from typing import Any, NamedTuple
 
 from ssgovern import limits
 from ssgovern.controller.rows import first_epoch
 from ssgovern.controller.state import NodeRow
-from ssgovern.errors import ConfigError, CorruptionError
+from ssgovern.errors import ConfigError, CorruptionError, DiskFullError
 from ssgovern.model import NodeId
 from ssgovern.node.offline.markers import check_finished
 from ssgovern.runtime import Disk, Runtime
@@ -56,6 +57,12 @@ class Identity(NamedTuple):
 
     Stored here so that it applies even before the metadata log is replayed.
     """
+    upgraded_at_ms: int | None = 0
+    """When this directory of version 0.2 or older was first opened by a newer one.
+
+    It is None before that, and 0 if a newer version made the directory. For a few hours afterwards,
+    the node accepts the log-in tickets of the older version.
+    """
 
     @property
     def is_member(self) -> bool:
@@ -78,6 +85,11 @@ async def load_or_create(
     if FILE in disk.names():
         identity = _parse(disk.read(FILE))
         check_ours(identity, node_id, clustered=clustered)
+        if identity.upgraded_at_ms is None:
+            identity = identity._replace(upgraded_at_ms=runtime.wall_ms())
+            # A node must start on a full disk; the next start tries again.
+            with suppress(DiskFullError):
+                await _write(disk, identity)
         return identity
     cluster_id = b"" if clustered else runtime.random_bytes(_ID_BYTES)
     identity = Identity(
@@ -155,6 +167,7 @@ async def _write(disk: Disk, identity: Identity) -> None:
         "cluster_id": identity.cluster_id.hex(),
         "node_id": identity.node_id,
         "node_uuid": identity.node_uuid.hex(),
+        "upgraded_at_ms": identity.upgraded_at_ms,
     }
     for name in ("clustered", "candidate", "refuses_older"):
         if getattr(identity, name):
@@ -187,12 +200,14 @@ def _parse(content: bytes) -> Identity:
             for node, uuid in fields.get("directories", {}).items()
         )
         began_in = fields.get("first_epoch", 1)
+        upgraded_at_ms = fields.get("upgraded_at_ms")
         lengths = (0, _ID_BYTES) if clustered else (_ID_BYTES,)
         if (
             len(cluster_id) not in lengths
             or len(node_uuid) != _ID_BYTES
             or type(node_id) is not int
             or type(began_in) is not int
+            or not isinstance(upgraded_at_ms, int | None)
             or not 1 <= began_in <= limits.EPOCH_MAX
         ):
             raise ValueError("an id of the wrong length or type")
@@ -206,6 +221,7 @@ def _parse(content: bytes) -> Identity:
             directories,
             began_in,
             fields.get("refuses_older", False) is True,
+            upgraded_at_ms,
         )
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         raise CorruptionError(

@@ -9,6 +9,7 @@ from functools import partial
 from http import HTTPStatus
 
 from ssgovern import limits
+from ssgovern.api.foreign import tickets
 from ssgovern.api.foreign.http import (
     JSON,
     Dialect,
@@ -32,7 +33,7 @@ from ssgovern.capabilities.nacos.http.call import (
 from ssgovern.capabilities.nacos.shared import NacosParts
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 
-_TICKET_S = 18_000
+_TICKET_S = tickets.LIFE_MS // 1000
 _OPEN_TICKET_S = 60
 """The lifetime of a log-in ticket while access control is off.
 

@@ -1,0 +1,75 @@
+"""Issues and verifies log-in tickets: `sst.USER.UNTIL_MS.SIGNATURES`.
+
+A ticket has one signature for each key that was current when it was issued. The caller supplies the
+keys. Invariants: a signature covers the user's password hash, so a new password ends all tickets;
+no ticket is valid for longer than `LIFE_MS_MAX`, whatever it claims.
+"""
+
+from __future__ import annotations
+
+import hmac
+from base64 import urlsafe_b64decode, urlsafe_b64encode
+from collections.abc import Callable, Sequence
+
+from ssgovern import limits
+from ssgovern.errors import UnauthenticatedError
+from ssgovern.service.access import Access
+
+TICKET_PREFIX = "sst."
+LIFE_MS = 5 * 3_600_000
+"""The life of a ticket, as in Nacos."""
+LIFE_MS_MAX = LIFE_MS + 600_000
+"""Allows for a node whose clock is ahead of this node's."""
+NO_KEY = b""
+"""Stands for the signature of version 0.2, which anybody who holds a backup can compute."""
+
+_INVALID = "the log-in has expired or is not valid here: log in again"
+
+Keys = Callable[[], Sequence[bytes]]
+
+
+class Tickets:
+    """The tickets of one port."""
+
+    def __init__(
+        self, access: Access, wall_ms: Callable[[], int], current: Keys, accepted: Keys
+    ) -> None:
+        self._access = access
+        self._wall_ms = wall_ms
+        self._current = current
+        self._accepted = accepted
+
+    def issue(self, user: str, ttl_ms: int) -> str:
+        """Return a ticket for a user whose password has just been verified."""
+        assert ttl_ms <= LIFE_MS, "no node would accept the ticket"
+        name = urlsafe_b64encode(user.encode(errors="replace")).decode().rstrip("=")
+        claim = f"{TICKET_PREFIX}{name}.{self._wall_ms() + ttl_ms}"
+        hashed = self._access.password_hash(user)
+        return f"{claim}.{'_'.join(_signature(key, hashed, claim) for key in self._current())}"
+
+    def user_of(self, ticket: str) -> str:
+        """Return the user of a valid ticket. Raises UnauthenticatedError, UnavailableError."""
+        if len(ticket) > limits.FOREIGN_TICKET_CHARS_MAX or not ticket.isascii():
+            raise UnauthenticatedError(_INVALID)
+        claim, _, signatures = ticket.rpartition(".")
+        name, _, until_ms = claim.removeprefix(TICKET_PREFIX).partition(".")
+        try:
+            user = urlsafe_b64decode(f"{name}==").decode()
+            left_ms = int(until_ms) - self._wall_ms()
+        except ValueError:
+            raise UnauthenticatedError(_INVALID) from None
+        hashed = self._access.password_hash(user)
+        is_signed = any(
+            hmac.compare_digest(expected, shown)
+            for expected in (_signature(key, hashed, claim) for key in self._accepted())
+            for shown in signatures.split("_")
+        )
+        # An unknown user, or one without a password, has an empty hash and never logged in.
+        if not (is_signed and hashed and 0 < left_ms <= LIFE_MS_MAX):
+            raise self._access.refusal(_INVALID)
+        return user
+
+
+def _signature(key: bytes, hashed: str, claim: str) -> str:
+    of_user = hashed.encode() if key == NO_KEY else hmac.digest(key, hashed.encode(), "sha256")
+    return hmac.digest(of_user, claim.encode(), "sha256").hex()

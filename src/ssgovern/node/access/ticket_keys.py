@@ -1,0 +1,122 @@
+"""The keys that sign log-in tickets, and the file `ticket-keys`, which no backup contains.
+
+The current keys follow from the cluster secret, so all nodes agree on them; a node without a secret
+makes its own. While a cluster has nodes of version 0.2, tickets are signed as those nodes expect.
+
+Invariant: a key that is no longer current is accepted until its last ticket has expired, also after
+a restart, because most Nacos clients do not log in again when a ticket is rejected (ADR 36).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hmac
+import json
+import logging
+from collections.abc import Callable, Sequence
+
+from ssgovern.api.foreign.tickets import LIFE_MS_MAX, NO_KEY
+from ssgovern.errors import ConfigError, DiskFullError
+from ssgovern.runtime import Disk, Runtime
+from ssgovern.storage.files import create_durably
+
+log = logging.getLogger("ssgovern.node")
+
+FILE = "ticket-keys"
+_KEY_BYTES = 32
+_POLL_S = 1.0
+_CURRENT = 0
+"""In place of the end of a key that is still current."""
+
+
+class TicketKeys:
+    """The keys of one node. Await `refresh` before the first use, then keep `run` running."""
+
+    def __init__(
+        self,
+        disk: Disk,
+        runtime: Runtime,
+        secrets: Callable[[], Sequence[bytes]],
+        has_older_nodes: Callable[[], bool | None],
+        upgraded_at_ms: int,
+    ) -> None:
+        """Load the keys. Raises ConfigError.
+
+        `has_older_nodes` returns None while this node's metadata may be stale. `upgraded_at_ms` is
+        when the directory was taken over from version 0.2, or 0.
+        """
+        self._disk = disk
+        self._wall_ms = runtime.wall_ms
+        self._secrets = secrets
+        self._has_older_nodes = has_older_nodes
+        own, self._until_ms = _load(disk)
+        self._saved = dict(self._until_ms)
+        self._own = own or runtime.random_bytes(_KEY_BYTES)
+        self._is_full = False
+        if upgraded_at_ms:
+            self._until_ms.setdefault(NO_KEY, upgraded_at_ms + LIFE_MS_MAX)
+
+    def current(self) -> Sequence[bytes]:
+        """Return the keys with which to sign."""
+        return [NO_KEY] if self._is_mixed() else self._of_secrets()
+
+    def accepted(self, *, also_older: bool) -> Sequence[bytes]:
+        """Return the keys that a valid ticket may have; with `also_older`, `NO_KEY` may be one."""
+        now_ms = self._wall_ms()
+        kept = [key for key, end in self._until_ms.items() if end == _CURRENT or now_ms < end]
+        keys = dict.fromkeys([*self._in_use(), *kept])
+        return [key for key in keys if also_older or key != NO_KEY]
+
+    async def run(self) -> None:
+        """Follow changes of the secret and the end of an upgrade, until cancelled."""
+        while True:
+            await asyncio.sleep(_POLL_S)
+            await self.refresh()
+
+    async def refresh(self) -> None:
+        """Give an end to keys that are no longer current, and save. Raises StorageFailedError."""
+        now_ms = self._wall_ms()
+        self._until_ms = {
+            key: now_ms + LIFE_MS_MAX if end == _CURRENT else end
+            for key, end in self._until_ms.items()
+            if end == _CURRENT or now_ms < end
+        } | dict.fromkeys(self._in_use(), _CURRENT)
+        if self._until_ms == self._saved:
+            return
+        until_ms = {key.hex(): end for key, end in self._until_ms.items()}
+        content = json.dumps({"own": self._own.hex(), "until_ms": until_ms}).encode()
+        try:
+            await create_durably(self._disk, FILE, [content])
+        except DiskFullError:
+            if not self._is_full:
+                log.warning("no space to write %s: a restart now may end Nacos log-ins", FILE)
+            self._is_full = True
+        else:
+            self._saved, self._is_full = self._until_ms, False
+
+    def _in_use(self) -> list[bytes]:
+        # A node that learns of the upgrade's end before this one already signs with the secret.
+        return [*self._of_secrets(), *([NO_KEY] if self._is_mixed() else [])]
+
+    def _of_secrets(self) -> list[bytes]:
+        derived = [hmac.digest(each, b"ss-govern tickets", "sha256") for each in self._secrets()]
+        return derived or [self._own]
+
+    def _is_mixed(self) -> bool:
+        is_mixed = self._has_older_nodes()
+        return self._until_ms.get(NO_KEY) == _CURRENT if is_mixed is None else is_mixed
+
+
+def _load(disk: Disk) -> tuple[bytes, dict[bytes, int]]:
+    """Return the node's own key, or an empty one, and the end of every known key."""
+    if FILE not in disk.names():
+        return b"", {}
+    try:
+        fields = json.loads(disk.read(FILE))
+        until_ms = {bytes.fromhex(key): int(end) for key, end in fields["until_ms"].items()}
+        return bytes.fromhex(fields["own"]), until_ms
+    except (ValueError, KeyError, TypeError, AttributeError):
+        raise ConfigError(
+            f"the file {FILE} in the data directory is damaged: delete it; Nacos clients may then "
+            "have to log in again"
+        ) from None
