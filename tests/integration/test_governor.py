@@ -110,7 +110,7 @@ def test_unknown_hosts_are_external_until_they_appear(
             # This client is opened by its first use.
             own = ssgovern.connect(node.address)
             governor = governor_of(own)
-            for host in ("127.0.0.2", "[::1]", "localhost", "orders:80", "", "a b", "x" * 999):
+            for host in ("127.0.0.2", "[::1]", "localhost", "localhost:80", "", "a b", "x" * 999):
                 assert (await governor.find(host)).is_external
             assert own._upkeep is None
             late, dotted, ruled = [await governor.find(n) for n in ("late", "late.v1", "ruled")]

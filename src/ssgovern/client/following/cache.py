@@ -98,6 +98,8 @@ class Cache:
         self._of_services: dict[str, None] = {}
         """The markers in `_whole` that are for prefixes of services, rather than of other topics.
         """
+        self._unmarked: set[str] = set()
+        """The markers that are not to be written."""
         self._lacks_any = False
         """Whether a list was skipped because the cache is full."""
         self._wakeup = asyncio.Event()
@@ -186,10 +188,16 @@ class Cache:
         The marker is written after the lists that are still pending.
         """
         name = _name_of_pattern(pattern)
-        if not self._read_only and not self._whole.setdefault(name, False):
+        if self._read_only or name in self._unmarked:
+            return
+        if not self._whole.setdefault(name, False):
             if is_service(pattern.group):
                 self._of_services[name] = None
             self._wakeup.set()
+
+    def skip_marker(self, pattern: Pattern, *, is_skipped: bool) -> None:
+        """Set whether `mark_all` ignores a pattern, which then leaves no file if it is empty."""
+        (self._unmarked.add if is_skipped else self._unmarked.discard)(_name_of_pattern(pattern))
 
     async def open(self) -> None:
         """Index the existing files, and delete temporary files left by an earlier run."""

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 import logging
+import os
 import threading
 import time
 from collections.abc import Mapping
@@ -23,11 +24,15 @@ from ssgovern.capabilities.rules.hooks.exchange import (
     Response,
 )
 from ssgovern.capabilities.rules.hooks.fallbacks import fallback_named
+from ssgovern.capabilities.rules.hooks.inherited_deadline import send_within, send_within_blocking
 from ssgovern.capabilities.rules.sdk.balancing import Upstream
 from ssgovern.capabilities.rules.sdk.call import GovernedCall
 from ssgovern.capabilities.rules.sdk.governor import governor_of
+from ssgovern.capabilities.rules.sdk.names import services_by_host
 from ssgovern.capabilities.rules.sdk.refusal import CallRefusal
+from ssgovern.capabilities.rules.sdk.unknown import GATEWAY_STATUSES
 from ssgovern.capabilities.rules.sdk.waiting import wait, wait_blocking
+from ssgovern.errors import DeadlineExceededError
 from ssgovern.runtime.tasks import cancelled
 
 MIRROR_TASKS_MAX = 100
@@ -48,7 +53,7 @@ class AsyncAttempts:
 
     def __init__(self, registry: AnyRegistry | None, services: Mapping[str, str] | None) -> None:
         self._governor = governor_of(registry)
-        self._services = _by_host(services)
+        self._services = services_by_host(services, os.environ)
         self._mirrors: dict[asyncio.Task[None], None] = {}
 
     async def run(self, host: str, exchange: AsyncExchange[Response]) -> Response:
@@ -56,11 +61,7 @@ class AsyncAttempts:
         name, governor = self._services.get(host, host), self._governor
         exchange.target = target = governor.targets.get(name) or await governor.find(name)
         if target.is_external:
-            began_s = time.monotonic()
-            try:
-                return await exchange.send_untouched()
-            finally:
-                _count_external(exchange, began_s)
+            return await self._pass_untouched(name, exchange)
 
         call = target.begin(
             exchange, exchange.route, exchange.timeout_s, exchange.idempotent, exchange.replayable
@@ -73,13 +74,13 @@ class AsyncAttempts:
                 self._mirror(exchange, call.mirror, call.mirror_headers())
             while call.refusal is None:
                 try:
-                    response = await exchange.send(call)
-                except Exception as error:
+                    response = await send_within(exchange, call)
+                except BaseException as error:
                     pause_s = _pause_after(error, exchange, call)
                     if pause_s is None:
                         raise
                 else:
-                    pause_s = None if exchange.status is None else call.answered(exchange.status)
+                    pause_s = _pause_after_answer(exchange, call)
                     if pause_s is None:
                         is_handed_over = exchange.may_stream and exchange.hand_over(response, call)
                         return response
@@ -101,6 +102,21 @@ class AsyncAttempts:
         for task in list(self._mirrors):
             await cancelled(task)
 
+    async def _pass_untouched(self, name: str, exchange: AsyncExchange[Response]) -> Response:
+        began_s = time.monotonic()
+        try:
+            try:
+                response = await exchange.send_untouched()
+            finally:
+                _count_external(exchange, began_s)
+        except Exception as error:
+            if exchange.failure(error) == "connect":
+                _note(error, await self._governor.unknown.explain(name))
+            raise
+        if exchange.status in GATEWAY_STATUSES:
+            self._governor.unknown.warn_soon(name)
+        return response
+
     def _mirror(
         self, exchange: AsyncExchange[Response], upstream: Upstream, headers: HeaderPairs
     ) -> None:
@@ -121,7 +137,7 @@ class BlockingAttempts:
 
     def __init__(self, registry: AnyRegistry | None, services: Mapping[str, str] | None) -> None:
         self._governor = governor_of(registry)
-        self._services = _by_host(services)
+        self._services = services_by_host(services, os.environ)
         self._mirrors = threading.BoundedSemaphore(MIRROR_THREADS_MAX)
 
     def run(self, host: str, exchange: BlockingExchange[Response]) -> Response:
@@ -129,11 +145,7 @@ class BlockingAttempts:
         name = self._services.get(host, host)
         exchange.target = target = self._governor.target(name) or self._governor.find_blocking(name)
         if target.is_external:
-            began_s = time.monotonic()
-            try:
-                return exchange.send_untouched()
-            finally:
-                _count_external(exchange, began_s)
+            return self._pass_untouched(name, exchange)
 
         call = target.begin(
             exchange, exchange.route, exchange.timeout_s, exchange.idempotent, exchange.replayable
@@ -146,13 +158,13 @@ class BlockingAttempts:
                 self._mirror(exchange, call.mirror, call.mirror_headers())
             while call.refusal is None:
                 try:
-                    response = exchange.send(call)
-                except Exception as error:
+                    response = send_within_blocking(exchange, call)
+                except BaseException as error:
                     pause_s = _pause_after(error, exchange, call)
                     if pause_s is None:
                         raise
                 else:
-                    pause_s = None if exchange.status is None else call.answered(exchange.status)
+                    pause_s = _pause_after_answer(exchange, call)
                     if pause_s is None:
                         is_handed_over = exchange.hand_over(response, call)
                         return response
@@ -172,6 +184,21 @@ class BlockingAttempts:
             )
         return exchange.substitute(function(exchange))
 
+    def _pass_untouched(self, name: str, exchange: BlockingExchange[Response]) -> Response:
+        began_s = time.monotonic()
+        try:
+            try:
+                response = exchange.send_untouched()
+            finally:
+                _count_external(exchange, began_s)
+        except Exception as error:
+            if exchange.failure(error) == "connect":
+                _note(error, self._governor.unknown.explain_blocking(name))
+            raise
+        if exchange.status in GATEWAY_STATUSES:
+            self._governor.unknown.warn_soon(name)
+        return response
+
     def _mirror(
         self, exchange: BlockingExchange[Response], upstream: Upstream, headers: HeaderPairs
     ) -> None:
@@ -187,15 +214,25 @@ class BlockingAttempts:
             threading.Thread(target=send, name="ssgovern mirror", daemon=True).start()
 
 
-def _by_host(services: Mapping[str, str] | None) -> dict[str, str]:
-    return {host.lower(): service for host, service in (services or {}).items()}
+def _note(error: Exception, explanation: str) -> None:
+    if explanation:
+        error.add_note(explanation)
+
+
+def _pause_after_answer(exchange: Exchange[Response], call: GovernedCall) -> float | None:
+    return None if exchange.status is None else call.answered(exchange.status, exchange.retry_after)
 
 
 def _pause_after(
-    error: Exception, exchange: Exchange[Response], call: GovernedCall
+    error: BaseException, exchange: Exchange[Response], call: GovernedCall
 ) -> float | None:
     """Report a failed attempt. Return the pause before a retry, or None for no retry."""
-    kind = exchange.failure(error)
+    if not isinstance(error, Exception):
+        # asyncio, AnyIO and gevent end an attempt with exceptions of this kind.
+        call.cancelled()
+        return None
+    is_late = isinstance(error.__cause__, DeadlineExceededError)
+    kind = "timeout" if is_late else exchange.failure(error)
     pause_s = None if kind is None else call.failed(kind)
     return None if exchange.is_out_of_time else pause_s
 

@@ -49,6 +49,8 @@ class Exchange(LazyFacts, Generic[Response]):
     """Set by `failure` if the library's own total time-out has ended the request."""
     status: int | None = None
     """The HTTP status of the last response; None if it is known only when a stream ends."""
+    retry_after: str | None = None
+    """The header `Retry-After` of the last response. Set with `status`."""
     may_stream = True
     """Whether the body of the last response may still be arriving.
 
@@ -89,7 +91,10 @@ class AsyncExchange(Exchange[Response]):
     """An `Exchange` for a library that sends its requests with asyncio."""
 
     async def send(self, call: GovernedCall) -> Response:
-        """Make one attempt, within the call's time-out, and set `status`."""
+        """Make one attempt, within the call's time-out, and set `status`.
+
+        If `call.upstream.is_outside`, the attempt goes the way of `send_untouched`.
+        """
         raise NotImplementedError
 
     async def discard(self, response: Response) -> None:

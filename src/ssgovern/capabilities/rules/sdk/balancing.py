@@ -28,6 +28,8 @@ NEAR_INSTANCES_MIN = 2
 Otherwise a lone instance would receive all the calls made in its zone.
 """
 HASH_SLOTS = 4096
+REFUSAL_MEMORY = 10
+"""How many attempts an instance must serve after a refusal before its low load counts again."""
 
 
 class Upstream:
@@ -36,11 +38,29 @@ class Upstream:
     The object is kept while the instance stays in the list with the same id and address.
     """
 
-    __slots__ = ("address", "host", "id", "in_flight", "instance", "labels", "port", "since_s")
+    __slots__ = (
+        "address",
+        "distrust",
+        "host",
+        "id",
+        "in_flight",
+        "instance",
+        "is_outside",
+        "labels",
+        "port",
+        "rests_until_s",
+        "since_s",
+    )
 
-    def __init__(self, instance: Instance, since_s: float) -> None:
+    def __init__(self, instance: Instance, since_s: float, *, is_outside: bool = False) -> None:
         self.id = instance.id
+        self.is_outside = is_outside
+        """Whether this stands for the host that the request names, and has no address."""
         self.in_flight = 0
+        self.distrust = 0
+        """Counts down from `REFUSAL_MEMORY` after each refused or failed attempt."""
+        self.rests_until_s = -inf
+        """The end of the `Retry-After` that came with the instance's last 503."""
         self.since_s = since_s
         """When the instance became available; used for warm-up."""
         self.update(instance)
@@ -113,6 +133,9 @@ class UpstreamPool:
             sums, point if point < sums[first] - weight else point + weight, 0, last
         )
         other = self.upstreams[second]
+        if other.distrust:
+            # An instance that refuses quickly looks idle, and would win every comparison.
+            return one
         # Compare the loads as they would be with the new call added. Otherwise an idle instance
         # would always win, however low its weight.
         if (other.in_flight + 1) * weight < (one.in_flight + 1) * self._weights[second]:

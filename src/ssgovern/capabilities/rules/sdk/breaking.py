@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable
 from math import inf
 
 from ssgovern import limits
-from ssgovern.capabilities.rules.language.matching import compile_match
+from ssgovern.capabilities.rules.language.matching import compile_match, compile_matched_pattern
 from ssgovern.capabilities.rules.language.model import BreakerRule
 
 SLICES = 10
@@ -197,6 +197,7 @@ class BreakerGroup:
         "matches",
         "next_probe_s",
         "opened",
+        "pattern_of",
         "population",
         "rule",
         "slow_s",
@@ -221,6 +222,7 @@ class BreakerGroup:
         """Apply new settings. Circuits keep their counts and their state."""
         self.rule = rule
         self.matches = compile_match(rule.match)
+        self.pattern_of = compile_matched_pattern(rule.match)
         self.statuses = statuses_of(rule.failure.status)
         # A `refused` error means that the instance refused to open a stream. Treat it like a
         # failure to connect: it counts as a failure if `connect` errors do.

@@ -12,14 +12,13 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Sequence
-from functools import lru_cache
 from math import floor, inf
 from typing import Literal, Protocol
 
 from ssgovern.capabilities.rules.language.matching import Predicate, always
 from ssgovern.capabilities.rules.language.model import ConnectionPolicy
 from ssgovern.capabilities.rules.sdk import context as contexts
-from ssgovern.capabilities.rules.sdk.balancing import Upstream, ZonedPool
+from ssgovern.capabilities.rules.sdk.balancing import REFUSAL_MEMORY, Upstream, ZonedPool
 from ssgovern.capabilities.rules.sdk.breaking import (
     NO_PERMIT,
     PROBE_PATIENCE_S,
@@ -50,6 +49,7 @@ from ssgovern.capabilities.rules.sdk.plans import (
     lane_entered,
 )
 from ssgovern.capabilities.rules.sdk.refusal import CallRefusal, refusal_by
+from ssgovern.capabilities.rules.sdk.retry_after import retry_after_s
 from ssgovern.capabilities.rules.sdk.routing import LaneMap, Selection
 from ssgovern.capabilities.rules.sdk.spans import RELATED_CALLS_MAX, span_of_call
 from ssgovern.capabilities.rules.sdk.surroundings import Surroundings
@@ -68,6 +68,12 @@ FAIR_ATTEMPT_S = 0.25
 
 This applies only if the time-out was caused by a deadline inherited from an incoming request.
 """
+HUNG_S_MIN = 0.05
+"""An attempt that is cancelled sooner than this is never blamed on the instance."""
+RETRY_AFTER_S_MAX = 5.0
+"""The longest `Retry-After` that a call without a time-out waits for."""
+REST_S_MAX = 60.0
+"""The longest that a `Retry-After` keeps calls away from an instance."""
 _TIMER_SLACK_S = 0.01
 """Libraries round time-outs, so one may fire this much before the deadline."""
 _OPENTELEMETRY = "opentelemetry.trace"
@@ -76,16 +82,12 @@ _ROUNDING_MS = 0.01
 """Added before rounding down, so that floating-point error does not turn 800 ms into 799."""
 
 
-@lru_cache(maxsize=2048)
-def _timeout_header(left_ms: int) -> tuple[tuple[str, str], tuple[bytes, bytes]]:
-    value = str(max(1, min(left_ms, _TIMEOUT_MS_MAX)))
-    return ("ssg-timeout", value), (b"ssg-timeout", value.encode())
-
-
 class CalledService(Protocol):
     """The part of `CallTarget` that a call reads."""
 
     name: str
+    is_outside: bool
+    usual_s: float
     surroundings: Surroundings
     entrances: tuple[EntrancePlan, ...]
     switches: Sequence[tuple[Predicate, CallRefusal]]
@@ -106,6 +108,12 @@ class CalledService(Protocol):
         self, lane: str, destination: Destination, plan: CallPlan, group: BreakerGroup, now_s: float
     ) -> Selection:
         """Return the instances from which calls with this lane and destination may choose."""
+
+    def rest(self, upstream: Upstream, until_s: float) -> None:
+        """Prefer other instances until this time."""
+
+    def with_fallback(self, refusal: CallRefusal, facts: GovernedFacts) -> CallRefusal:
+        """Give a call that found no instance the fallback or answer of a breaker."""
 
     def pool_of(self, upstreams: Sequence[Upstream], plan: CallPlan, now_s: float) -> ZonedPool:
         """Group the given instances into a pool that the balancer can choose from."""
@@ -130,11 +138,14 @@ class GovernedCall(Passage):
         "_identity",
         "_is_ended",
         "_is_loading",
+        "_is_traced_elsewhere",
+        "_own_deadline_s",
         "_parent",
         "_permit",
         "_permits",
         "_plan",
         "_replayable",
+        "_retry_after_s",
         "_route",
         "_routes",
         "_stalled",
@@ -144,6 +155,7 @@ class GovernedCall(Passage):
         "_traceparent",
         "_tried",
         "_version",
+        "_waits_s",
         "mirror",
         "timeout_s",
         "upstream",
@@ -156,6 +168,10 @@ class GovernedCall(Passage):
     """
     timeout_s: float | None
     """The time that the present attempt may take."""
+    _waits_s: float | None
+    """The time that the callee is told: `timeout_s` before `take_over_deadline`."""
+    _own_deadline_s: float
+    """The deadline by rules and arguments. `_deadline_s` includes that of the served request."""
     mirror: Upstream | None
     """The instance that gets a copy of the first attempt."""
     _circuit: Circuit | None
@@ -191,9 +207,11 @@ class GovernedCall(Passage):
         self._taken = []
         self._tried = self._permits = ()
         self._status = 0
+        self._retry_after_s = 0.0
         self._error = self._version = self._traceparent = ""
         self._is_ended = self._is_loading = self._has_rare_headers = False
-        self.ticket = self.refusal = self.mirror = self.timeout_s = None
+        self._is_traced_elsewhere = False
+        self.ticket = self.refusal = self.mirror = self.timeout_s = self._waits_s = None
         self._circuit = self._stalled = None
 
         self._context = context = CURRENT.get()
@@ -216,9 +234,7 @@ class GovernedCall(Passage):
             self._plan = plan
             if timeout_s is None or plan.timeout_s < timeout_s:
                 timeout_s = plan.timeout_s
-            self._deadline_s = now_s + timeout_s
-            if context.deadline:
-                self._deadline_s = min((self._deadline_s, *context.deadline))
+            self._deadline_s = self._own_deadline_s = now_s + timeout_s
             for matches, refusal in target.switches:
                 if matches(facts):
                     self.refusal = refusal
@@ -246,10 +262,38 @@ class GovernedCall(Passage):
         """Whether a rule sets a time-out. If so, that time-out replaces the library's default."""
         return self._plan.timeout_s < inf or self._plan.attempt_timeout_s < inf
 
+    # --- the deadline of the request that is being served ----------------------------------
+
+    def take_over_deadline(self) -> float | None:
+        """Leave the served request's deadline out of the present attempt's `timeout_s`.
+
+        That deadline ends with the request's response, but a library's time-out cannot be taken
+        back. Return the seconds until the deadline, or None if the attempt ends before it anyway.
+        After that time the hook ends the attempt if `inherits_deadline` still holds.
+        """
+        if self._deadline_s == self._own_deadline_s:
+            return None
+        left_s = self._deadline_s - self._attempt_s
+        own_s = min(self._own_deadline_s - self._attempt_s, self._plan.attempt_timeout_s)
+        if own_s <= left_s:
+            return None
+        self.timeout_s = None if own_s == inf else own_s
+        return left_s
+
+    @property
+    def inherits_deadline(self) -> bool:
+        """Whether the request that is being served has a deadline, and no response yet."""
+        return bool(self._context.deadline)
+
+    def _update_deadline(self) -> None:
+        self._deadline_s = min((self._own_deadline_s, *(self._context.deadline or ())))
+
     # --- before an attempt -----------------------------------------------------------------
 
     def _proceed(self, now_s: float) -> None:
         target, facts = self._target, self._facts
+        if self._context.deadline is not None:
+            self._update_deadline()
         if now_s >= self._deadline_s:
             if self._stalled is not None:
                 self._settle_breakers(0, "timeout", now_s)
@@ -297,11 +341,15 @@ class GovernedCall(Passage):
             selection = target.select(facts.lane, self._destination, self._plan, group, now_s)
         if now_s < group.next_probe_s or not self._maybe_probe(selection, now_s):
             if isinstance(selection.pool, CallRefusal):
-                self._refuse(selection.pool)
+                self._refuse(self._without_instance(selection.pool))
                 return
             self._start_attempt(selection.pool.pick(facts), NO_PERMIT, now_s)
         if route is not None and route.mirror is not None:
             self._maybe_mirror(route, route.mirror, now_s)
+
+    def _without_instance(self, refusal: CallRefusal) -> CallRefusal:
+        is_final = refusal.kind in ("breaker", "deadline")
+        return refusal if is_final else self._target.with_fallback(refusal, self._facts)
 
     def _present_route(self) -> RoutePlan | None:
         """Return the route that matches this call under the current rules.
@@ -321,7 +369,11 @@ class GovernedCall(Passage):
             else:
                 continue
             rule = group.rule
-            key = "" if rule.level == "service" else f"{facts.method} {self._route}"
+            key = ""
+            if rule.level == "method":
+                # A guessed route keeps names such as /users/ann apart, and none would ever fail
+                # often enough.
+                key = f"{facts.method} {facts.rpc or group.pattern_of(facts) or self._route}"
             circuit = group.circuits.get(key) or group.add(key)
             permit = circuit.permit
             if not permit and not rule.probe.http:
@@ -394,35 +446,38 @@ class GovernedCall(Passage):
         left_s = self._deadline_s - now_s
         if self._plan.attempt_timeout_s < left_s:
             left_s = self._plan.attempt_timeout_s
-        self.timeout_s = None if left_s == inf else left_s
+        self.timeout_s = self._waits_s = None if left_s == inf else left_s
 
     # --- headers ---------------------------------------------------------------------------
 
     def headers(self) -> list[tuple[str, str]]:
-        """Return the headers of the present attempt, which replace any of the same name."""
+        """Return the headers of the present attempt, which replace any of the same name.
+
+        An outside host gets none, because they name the company's services and lanes.
+        """
+        if self.upstream.is_outside:
+            return []
         headers = [("traceparent", self._traceparent or self._start_trace())]
         if self._identity.name:
             headers.append(self._identity.header)
-        if self.timeout_s is not None:
-            headers.append(_timeout_header(floor(self.timeout_s * 1000.0 + _ROUNDING_MS))[0])
+        if self._waits_s is not None:
+            left_ms = floor(self._waits_s * 1000.0 + _ROUNDING_MS)
+            headers.append(("ssg-timeout", str(max(1, min(left_ms, _TIMEOUT_MS_MAX)))))
         if self._has_rare_headers:
             headers += self._rare_headers()
         return headers
 
     def raw_headers(self) -> list[tuple[bytes, bytes]]:
         """Return `headers()` as bytes."""
-        headers = [(b"traceparent", (self._traceparent or self._start_trace()).encode())]
-        if self._identity.name:
-            headers.append(self._identity.raw_header)
-        if self.timeout_s is not None:
-            headers.append(_timeout_header(floor(self.timeout_s * 1000.0 + _ROUNDING_MS))[1])
-        if self._has_rare_headers:
-            headers += [(name.encode(), value.encode()) for name, value in self._rare_headers()]
-        return headers
+        return [(name.encode(), value.encode()) for name, value in self.headers()]
 
     def mirror_headers(self) -> list[tuple[str, str]]:
         """Return the headers for the copy of this request that is sent to `mirror`."""
         return [*self.headers(), ("ssg-mirror", "1")]
+
+    def traced_elsewhere(self) -> None:
+        """Report that instrumentation below the hook records the attempts, so no span is due."""
+        self._is_traced_elsewhere = True
 
     def _rare_headers(self) -> list[tuple[str, str]]:
         context, lane = self._context, self._facts.lane
@@ -446,23 +501,21 @@ class GovernedCall(Passage):
 
     def _start_trace(self) -> str:
         context, surroundings = self._context, self._surroundings
-        parent = contexts.opentelemetry_parent() if _OPENTELEMETRY in sys.modules else None
-        if (
-            parent is None
-            and context.identity is None
-            and (own := self._facts.header("traceparent"))
-        ):
-            parent = contexts.explicit_parent(own)
+        own = self._facts.header("traceparent")
+        # A handler that forwards all its request's headers does not mean to name a parent.
+        parent = contexts.explicit_parent(own) if own and not context.came_with(own) else None
+        if parent is None and _OPENTELEMETRY in sys.modules:
+            parent = contexts.opentelemetry_parent()
         self._parent = parent
         if parent is not None:
             self._has_rare_headers = True
-            traceparent = f"00-{parent.trace_id}-{parent.span_id}-0{parent.is_sampled:d}"
+            traceparent = parent.header(parent.span_id)
         elif context.identity is not None:
             served = context.span()
             if context.baggage or served.tracestate or context.attempt > 1:
                 self._has_rare_headers = True
             span_id = surroundings.rng.getrandbits(64).to_bytes(8).hex()
-            traceparent = f"00-{served.trace_id}-{span_id}-{'01' if context.is_sampled else '00'}"
+            traceparent = served.header(span_id)
         else:
             rng = surroundings.rng
             # 16 bytes for the trace, a dash, and 8 bytes for the span.
@@ -477,16 +530,36 @@ class GovernedCall(Passage):
 
     # --- after an attempt ------------------------------------------------------------------
 
-    def answered(self, status: int) -> float | None:
-        """Report the status of a response.
+    def answered(self, status: int, retry_after: str | None = None) -> float | None:
+        """Report the status of a response, and its header `Retry-After`.
 
         Return the seconds to wait before calling `retry`, or None if the call is not retried.
         """
-        if status in self._target.plain_statuses:
+        target, surroundings = self._target, self._surroundings
+        if status < 500 and status != 429:
+            # These are estimates, so a race between threads does no harm.
+            target.usual_s += (surroundings.clock() - self._attempt_s - target.usual_s) / 8.0
+            if self.upstream.distrust > 0:
+                self.upstream.distrust -= 1
+        if status in target.plain_statuses:
             # Breakers and retries ignore this status, so skip the lock and let `end` record it.
             self._status = status
             return None
+        if retry_after:
+            self._retry_after_s = retry_after_s(retry_after, surroundings.wall_s())
         return self._on_outcome(status, "")
+
+    def cancelled(self) -> None:
+        """Report that the caller stopped waiting for the present attempt.
+
+        Callers bound their calls with `asyncio.timeout` and the like, so an attempt that had
+        already taken clearly longer than usual counts as timed out.
+        """
+        usual_s = self._target.usual_s
+        took_s = self._surroundings.clock() - self._attempt_s
+        if took_s >= max(HUNG_S_MIN, usual_s + min(usual_s, FAIR_ATTEMPT_S)):
+            self._replayable = False
+            self._on_outcome(0, "timeout")
 
     def failed(self, error: AttemptError) -> float | None:
         """Report an attempt that got no response. The result is the same as for `answered`.
@@ -506,14 +579,16 @@ class GovernedCall(Passage):
             if self._is_ended:
                 return
             now_s = self._surroundings.clock()
+            self._update_deadline()
             found = self._retry_candidates(now_s)
             if now_s >= self._deadline_s:
                 found = CallRefusal("deadline", target.name)
             if isinstance(found, CallRefusal):
                 self._settle_breakers(self._status, self._error, now_s)
-                self.refusal = found
+                self.refusal = self._without_instance(found)
                 return
             self._status, self._error, self.mirror = 0, "", None
+            self._retry_after_s = 0.0
             self._start_attempt(
                 target.pool_of(found, self._plan, now_s).pick(facts), NO_PERMIT, now_s
             )
@@ -548,7 +623,7 @@ class GovernedCall(Passage):
             surroundings.counts.add(key, now_s - self._started_s)
         finally:
             lock.release()
-        if surroundings.counts.span_sink is not None:
+        if surroundings.counts.span_sink is not None and not self._is_traced_elsewhere:
             self._maybe_send_span(key, now_s - self._started_s)
 
     def _end_unanswered(self, now_s: float) -> int:
@@ -577,6 +652,11 @@ class GovernedCall(Passage):
             if is_final:
                 return None
             now_s = self._surroundings.clock()
+            self._update_deadline()
+            if status >= 500 or status == 429 or error not in ("", "timeout"):
+                self.upstream.distrust = REFUSAL_MEMORY
+            if status == 503 and self._retry_after_s:
+                self._target.rest(self.upstream, now_s + min(self._retry_after_s, REST_S_MAX))
             circuit, self._circuit = self._circuit, None
             if circuit is not None:
                 group = circuit.group
@@ -642,6 +722,10 @@ class GovernedCall(Passage):
         else:
             jitter = self._surroundings.rng.uniform(0.5, 1.5)
             pause_s = policy.backoff_s * 2.0 ** len(self._tried) * jitter
+            asked_s = self._asked_pause_s(now_s)
+            if asked_s > RETRY_AFTER_S_MAX and self._deadline_s == inf:
+                return None
+            pause_s = max(pause_s, asked_s)
             if self._context.attempt > 1 or now_s + pause_s >= self._deadline_s:
                 return None
             calls, retries = self._target.retries.totals(now_s)
@@ -656,6 +740,19 @@ class GovernedCall(Passage):
         self._is_loading = False
         self.upstream.in_flight -= 1
         return pause_s
+
+    def _asked_pause_s(self, now_s: float) -> float:
+        """Return the pause that `Retry-After` demands before a retry.
+
+        A 503 speaks for one instance, so another one may be tried at once. Other statuses, such as
+        429, speak of the caller.
+        """
+        if self._status != 503 or not self._retry_after_s:
+            return self._retry_after_s
+        found = self._retry_candidates(now_s, (*self._tried, self.upstream.id))
+        if isinstance(found, CallRefusal) or self.upstream in found:
+            return self._retry_after_s
+        return min(each.rests_until_s for each in found) - now_s
 
     def _has_untried(self, now_s: float) -> bool:
         tried = (*self._tried, self.upstream.id)
@@ -685,7 +782,8 @@ class GovernedCall(Passage):
             wider = target.lanes.candidates(lane, self._destination, {*tried, *group.opened})
             if not isinstance(wider, CallRefusal):
                 others = [each for each in wider if each.id not in tried]
-        return others or pool.upstreams
+        found = others or pool.upstreams
+        return [each for each in found if each.rests_until_s <= now_s] or found
 
     # --- counts and spans ------------------------------------------------------------------
 
@@ -705,7 +803,7 @@ class GovernedCall(Passage):
     def _maybe_send_span(self, key: SeriesKey, duration_s: float) -> None:
         surroundings, context = self._surroundings, self._context
         traceparent = self._traceparent or self._start_trace()
-        kept = surroundings.counts.why_kept(key, duration_s, traceparent[-1] == "1")
+        kept = surroundings.counts.why_kept(key, duration_s, traceparent[-1] in "13")
         if self._parent is not None or (not kept and context.identity is None):
             return
         ended = (

@@ -58,6 +58,7 @@ _traceparent = re.compile(
 _INVALID_TRACE_ID, _INVALID_SPAN_ID = "0" * 32, "0" * 16
 _SAMPLED_AT = slice(54, 55)
 _ODD_DIGITS = frozenset("13579bdf")
+_SAMPLED, _RANDOM = 1, 2
 _DIGITS_MAX = 9
 _RAISED_IN = "_ssgovern_request"
 
@@ -65,13 +66,12 @@ _RAISED_IN = "_ssgovern_request"
 class CallerIdentity:
     """The service and instance on whose behalf calls are made."""
 
-    __slots__ = ("header", "labels", "name", "raw_header")
+    __slots__ = ("header", "labels", "name")
 
     def __init__(self, name: str, labels: Mapping[str, str] = NO_LABELS) -> None:
         self.name = name
         self.labels = labels
         self.header = ("ssg-caller", quote(name, safe=":@/", errors="replace"))
-        self.raw_header = (b"ssg-caller", self.header[1].encode())
 
 
 ANONYMOUS = CallerIdentity("")
@@ -85,6 +85,12 @@ class TraceParent(NamedTuple):
     parent_id: str
     is_sampled: bool
     tracestate: str
+    is_random: bool = False
+    """The flag of Trace Context level 2 by which the trace's id is random; it must travel on."""
+
+    def header(self, span_id: str) -> str:
+        """Return the `traceparent` header of a span in this trace."""
+        return f"00-{self.trace_id}-{span_id}-0{self.is_sampled + 2 * self.is_random}"
 
 
 class CallContext:
@@ -152,6 +158,10 @@ class CallContext:
     def __repr__(self) -> str:
         return f"<CallContext lane={self.lane or '-'} {self._span}>"
 
+    def came_with(self, traceparent: str) -> bool:
+        """Whether the request has this `traceparent` header."""
+        return self._carried.get("traceparent") == traceparent
+
     def end_deadline(self) -> None:
         """Free the work that outlives the request's response from the request's deadline."""
         if self.deadline:
@@ -166,17 +176,21 @@ class CallContext:
         """
         if self._span is None:
             ids = self._seed.to_bytes(24).hex()
-            trace_id, parent_id, tracestate = ids[:32], "", ""
+            trace_id, parent_id, tracestate, is_random = ids[:32], "", "", False
             if (sent := explicit_parent(self._carried.get("traceparent", ""))) is not None:
-                trace_id, parent_id = sent.trace_id, sent.span_id
+                trace_id, parent_id, is_random = sent.trace_id, sent.span_id, sent.is_random
                 tracestate = self._carried.get("tracestate", "")
                 tracestate = tracestate and _passable(tracestate, limits.TRACESTATE_CHARS_MAX)
-            self._span = TraceParent(trace_id, ids[32:], parent_id, self.is_sampled, tracestate)
+            self._span = TraceParent(
+                trace_id, ids[32:], parent_id, self.is_sampled, tracestate, is_random
+            )
         return self._span
 
 
 NO_CONTEXT = CallContext(None, {}, 0.0, 0)
 CURRENT = contextvars.ContextVar("ssgovern", default=NO_CONTEXT)
+IS_CARRIED = contextvars.ContextVar("ssgovern carried", default=False)
+"""True in a function that `carry` has bound, which may outlive the request's response."""
 
 
 # --- for applications ----------------------------------------------------------------------
@@ -189,6 +203,7 @@ def carry(function: Callable[P, T]) -> Callable[P, T]:
     context variables are carried too. The result may be called many times, also concurrently.
     """
     captured = contextvars.copy_context()
+    captured.run(IS_CARRIED.set, True)  # noqa: FBT003
 
     @functools.wraps(function)
     def carried(*args: P.args, **kwargs: P.kwargs) -> T:
@@ -264,7 +279,8 @@ def opentelemetry_parent() -> TraceParent | None:
     if current_span is None or not (span := current_span().get_span_context()).is_valid:
         return None
     ids = f"{span.trace_id:032x}", f"{span.span_id:016x}"
-    return TraceParent(*ids, "", span.trace_flags.sampled, span.trace_state.to_header())
+    flags = span.trace_flags
+    return TraceParent(*ids, "", flags.sampled, span.trace_state.to_header(), bool(flags & _RANDOM))
 
 
 def explicit_parent(traceparent: str) -> TraceParent | None:
@@ -272,7 +288,8 @@ def explicit_parent(traceparent: str) -> TraceParent | None:
     found = _traceparent(traceparent)
     if found is None or found[1] == _INVALID_TRACE_ID or found[2] == _INVALID_SPAN_ID:
         return None
-    return TraceParent(found[1], found[2], "", traceparent[_SAMPLED_AT] in _ODD_DIGITS, "")
+    flags = int(traceparent[_SAMPLED_AT], 16)
+    return TraceParent(found[1], found[2], "", bool(flags & _SAMPLED), "", bool(flags & _RANDOM))
 
 
 def split_baggage(header: str) -> tuple[str, str]:

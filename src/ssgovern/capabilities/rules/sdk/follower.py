@@ -22,12 +22,13 @@ from ssgovern.capabilities.rules.sdk.following import RuleFeed
 from ssgovern.capabilities.rules.sdk.guard import ServiceGuard
 from ssgovern.capabilities.rules.sdk.limiting import Limiter
 from ssgovern.capabilities.rules.sdk.link import RegistryLink
+from ssgovern.capabilities.rules.sdk.outside import has_own
 from ssgovern.capabilities.rules.sdk.pairing import RulePairing
 from ssgovern.capabilities.rules.sdk.probing import probe_until_closed
 from ssgovern.capabilities.rules.sdk.shared_limits import SharedLimits
 from ssgovern.capabilities.rules.sdk.target import CallTarget
 from ssgovern.client.following.subscription import CACHE_GRACE_S
-from ssgovern.client.following.watch import Watch
+from ssgovern.client.following.watch import ShardPattern, Watch
 from ssgovern.client.registry import Registry
 from ssgovern.client.values import Change
 from ssgovern.errors import ClosedError
@@ -37,11 +38,11 @@ _logger = logging.getLogger("ssgovern.calls")
 
 FIRST_LIST_S = 5.0
 """How long the first call to a name waits for a node, unless connecting has already failed."""
-FIRST_LIST_DOTTED_S = 1.0
-"""Replaces `FIRST_LIST_S` for a name with a dot, which is most likely a host on the internet."""
+FIRST_LIST_OF_HOST_S = 1.0
+"""Replaces `FIRST_LIST_S` for a name with a dot or a port, which is most likely no service."""
 SILENCE_S = 10.0
 """How long nodes are assumed to be unreachable after a lookup has timed out. During this time, a
-call to a host name with a dot goes ahead without waiting for a lookup.
+call to a name with a dot or a port goes ahead without waiting for a lookup.
 
 The period ends early if that lookup is answered.
 """
@@ -84,6 +85,8 @@ class ServiceFollower:
         self._changed = asyncio.Event()
         self._shared: SharedLimits | None = None
         self._pairing: RulePairing | None = None
+        self._unmarked: ShardPattern | None = None
+        """The rules of a host that has none, which must leave no file in the disk cache."""
 
     def __repr__(self) -> str:
         return f"<ServiceFollower {self.key} ready={self.ready.done()}>"
@@ -108,15 +111,18 @@ class ServiceFollower:
         subject = self.subject
         feed = RuleFeed(self._registry, self.key, self._on_rules, labels=self._labels)
         try:
-            if isinstance(subject, CallTarget):
+            if isinstance(subject, CallTarget) and subject.form != "block":
                 subject.on_opened = partial(self._link.soon, self._probe, subject)
                 await self._follow_instances(subject, feed)
             else:
+                if self._registry._watches.obstacle and not self._is_on_disk(feed):
+                    self._set_ready()
                 await feed.start()
                 self._set_ready()
                 await asyncio.get_running_loop().create_future()
         finally:
             self._unsubscribe()
+            self._keep_on_disk(is_complete=False)
             if isinstance(subject, CallTarget):
                 subject.announce(())
             for task in self._probes.values():
@@ -135,10 +141,27 @@ class ServiceFollower:
             subject.set_rules(rules, self._limiter_for)
             if self._pairing is not None:
                 self._pairing.pass_list()
-        if isinstance(subject, CallTarget) and _has_own(rules, self.key.service):
-            # A name with its own rules is a service even if it has no instances, so that its
-            # switches and fallbacks still work.
-            subject.is_external = False
+        if has_own(rules):
+            self._keep_on_disk(is_complete=True)
+
+    def _is_on_disk(self, feed: RuleFeed) -> bool:
+        cache = self._registry._watches.cache
+        return cache is not None and cache.has_all(feed.pattern_of(self.key.service))
+
+    def _keep_off_disk(self, feed: RuleFeed, watch: Watch) -> None:
+        """Keep no file for a host without rules: a crawler would fill the directory."""
+        if (cache := self._registry._watches.cache) is not None:
+            self._unmarked = feed.pattern_of(self.key.service)
+            cache.skip_marker(self._unmarked, is_skipped=True)
+            if len(watch.readers) == 1:
+                cache.forget(self.key)
+
+    def _keep_on_disk(self, *, is_complete: bool) -> None:
+        cache, pattern, self._unmarked = self._registry._watches.cache, self._unmarked, None
+        if cache is not None and pattern is not None:
+            cache.skip_marker(pattern, is_skipped=False)
+            if is_complete:
+                cache.mark_all(pattern)
 
     def _limiter_for(self, rule: LimitRule) -> Limiter:
         """Return the limiter for a shared limit, which all processes enforce together."""
@@ -156,36 +179,49 @@ class ServiceFollower:
     # --- instances -------------------------------------------------------------------------
 
     async def _follow_instances(self, target: CallTarget, feed: RuleFeed) -> None:
-        watches = self._registry._watches
-        is_dotted = "." in self.key.service
+        is_host = target.form != "label"
         watch = self._subscribe(target, feed)
-        await self._await_first_list(watch, is_dotted)
-        if not watch.views[self.key].instances and (is_dotted or not watch.is_current):
-            # The name is probably an external host. Do not follow its rules or keep a cache file
-            # for it until it has instances.
-            self._set_ready()
-            if is_dotted and watches.cache is not None and len(watch.readers) == 1:
-                watches.cache.forget(self.key)
-            while is_dotted and not watch.views[self.key].instances:
-                watch = await self._next_change(watch, target, feed)
+        await self._await_first_list(watch, is_host)
+        if not watch.views[self.key].instances:
+            if not watch.is_current and not (is_host and self._is_on_disk(feed)):
+                self._set_ready()
+                if is_host:
+                    # Asking for the rules now would log a warning for every host on the internet.
+                    await watch.settled.wait()
+                    while watch.error is not None:
+                        watch = await self._next_change(watch, target, feed)
+            if is_host and not watch.views[self.key].instances:
+                self._keep_off_disk(feed, watch)
         await feed.start()
         self._step()
         if self._pairing is not None and watch.views[self.key].instances:
             # The name has instances, so mark it as a service without waiting for its rules. Until
             # the rules arrive, calls should fail rather than go to an external host of the same
             # name.
-            target.is_external = False
+            target.note_listed()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(FIRST_RULES_S):
                     await self._pairing.has_passed.wait()
+        while not watch.views[self.key].instances:
+            self._set_ready()
+            watch = await self._next_change(watch, target, feed)
+        self._keep_on_disk(is_complete=watch.is_current)
+        if target.form == "with-port":
+            target.note_listed()
+            _logger.warning(
+                "calls to %s are not governed, because the URL has a port; to send them to the "
+                "instances of the service %s, pass services=%r or set SS_GOVERN_SERVICES=%s",
+                *(target.name, self.key.service, {target.name: self.key.service}, target.name),
+            )
+            return
         self._set_ready()
         while True:
             watch = await self._next_change(watch, target, feed)
 
-    async def _await_first_list(self, watch: Watch, is_dotted: bool) -> None:
+    async def _await_first_list(self, watch: Watch, is_host: bool) -> None:
         loop = asyncio.get_running_loop()
         started_s = loop.time()
-        if is_dotted and self._link.unanswered is not None:
+        if is_host and self._link.unanswered is not None:
             answered, abandoned_s = self._link.unanswered
             if not answered.is_set() and started_s - abandoned_s < SILENCE_S:
                 return
@@ -194,11 +230,11 @@ class ServiceFollower:
                 # Connecting to a node has failed. A host name without a dot is probably a service,
                 # so unless its list is already loaded, wait a little while the client tries its
                 # next node.
-                patience_s = 0.0 if is_dotted or watch.is_loaded else CACHE_GRACE_S
+                patience_s = 0.0 if is_host or watch.is_loaded else CACHE_GRACE_S
             elif watch.is_loaded:
                 patience_s = CACHE_GRACE_S
             else:
-                patience_s = FIRST_LIST_DOTTED_S if is_dotted else FIRST_LIST_S
+                patience_s = FIRST_LIST_OF_HOST_S if is_host else FIRST_LIST_S
             if loop.time() - started_s >= patience_s:
                 if patience_s:
                     self._link.unanswered = watch.settled, loop.time()
@@ -221,7 +257,7 @@ class ServiceFollower:
             return watch
         if isinstance(watch.error, ClosedError):
             raise watch.error
-        if target.is_external:
+        if target.is_external and target.form != "with-port":
             _logger.warning("%s is treated as an external host: %s", self.key.service, watch.error)
         self._unsubscribe()
         await asyncio.sleep(RESUBSCRIBE_S)
@@ -258,8 +294,3 @@ class ServiceFollower:
     def on_ended(self) -> None:
         """Wake the task, which handles the error."""
         self._changed.set()
-
-
-def _has_own(rules: RuleSet, service: str) -> bool:
-    every = (*rules.switches, *rules.limits, *rules.breakers, *rules.routes, *rules.calls)
-    return any(rule.document.startswith(f"{service}.") for rule in every)

@@ -109,6 +109,12 @@ class RuleFeed:
 
     # --- subscriptions ---------------------------------------------------------------------
 
+    def pattern_of(self, service: str) -> ShardPattern:
+        """Return the topics that hold the rules of this feed's service, or of `*`."""
+        group = item_group(service, self.service.group)
+        topic = self._client.topic(self.service._replace(group=group, service=item_prefix(service)))
+        return ShardPattern(*topic, features=" ".join(KNOWN_FEATURES))
+
     async def _follow_all(self) -> None:
         async with TaskGroup() as tasks:
             for service in self._tried:
@@ -119,9 +125,7 @@ class RuleFeed:
 
         A node may reject the subscription for a while, for example until a role is granted.
         """
-        group = item_group(service, self.service.group)
-        topic = self._client.topic(self.service._replace(group=group, service=item_prefix(service)))
-        pattern = ShardPattern(*topic, features=" ".join(KNOWN_FEATURES))
+        group, pattern = item_group(service, self.service.group), self.pattern_of(service)
         reported = ""
         while True:
             try:

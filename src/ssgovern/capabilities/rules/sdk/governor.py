@@ -15,7 +15,6 @@ import os
 import time
 import weakref
 from collections.abc import Mapping
-from ipaddress import ip_address
 from random import Random
 from types import MappingProxyType
 from typing import Any
@@ -27,10 +26,12 @@ from ssgovern.capabilities.rules.sdk.counts import CallCounts
 from ssgovern.capabilities.rules.sdk.follower import ServiceFollower
 from ssgovern.capabilities.rules.sdk.guard import ServiceGuard
 from ssgovern.capabilities.rules.sdk.link import RegistryLink
+from ssgovern.capabilities.rules.sdk.names import parse_name
 from ssgovern.capabilities.rules.sdk.probing import LoopLag
 from ssgovern.capabilities.rules.sdk.state import GovernorState, ServedPlace, loads_of, state_of
 from ssgovern.capabilities.rules.sdk.surroundings import Surroundings
 from ssgovern.capabilities.rules.sdk.target import CallTarget
+from ssgovern.capabilities.rules.sdk.unknown import UnknownNames
 from ssgovern.capabilities.telemetry.sdk.reporter import report_for
 from ssgovern.client.registry import Registry
 from ssgovern.errors import ClosedError, SsGovernError
@@ -43,7 +44,8 @@ READY_S = 10.0
 lookup has shorter timeouts of its own, so this one expires only if the client's event loop is
 stuck.
 """
-_GROUP_SEPARATOR = "@@"
+OFFLINE_VARIABLE = "SS_GOVERN_OFFLINE"
+_NO = ("", "0", "false", "no", "off")
 _DEFAULT_CLIENT_NAME = "ssgovern-python/"
 
 
@@ -80,6 +82,7 @@ class Governor:
 
     def _start_afresh(self) -> None:
         self._link = RegistryLink(self._registry, self._options)
+        self.unknown = UnknownNames(self._link)
         self.targets: dict[str, CallTarget] = {}
         """The target of each host whose first lookup has been answered or has timed out. Calls to
         these hosts no longer wait for a lookup.
@@ -164,22 +167,21 @@ class Governor:
         return self._publish(host, target, follower)
 
     def _follow(self, host: str) -> tuple[CallTarget, ServiceFollower | None]:
-        group, _, name = host.rpartition(_GROUP_SEPARATOR)
-        group = group or DEFAULT_GROUP
+        name = parse_name(host)
         link = self._link
-        registry = self._open(link) if _may_be_service(group, name) else None
+        registry = self._open(link) if name.service else None
         with self._surroundings.lock:
             follower = self._followers.get(host)
             if follower is not None and isinstance(follower.subject, CallTarget):
                 return follower.subject, follower
-            target = CallTarget(name, self._surroundings)
+            target = CallTarget(name.shown, self._surroundings, name.form)
             if link is not self._link:
                 # The governor was closed in the meantime. Return a target for this call only, and
                 # do not store it.
                 return target, None
             self._make_room()
             if registry is not None:
-                key = ServiceKey(registry.namespace, group, name)
+                key = ServiceKey(registry.namespace, name.group, name.service)
                 labels = self._surroundings.identity.labels
                 follower = ServiceFollower(link, registry, key, target, labels)
                 follower.start()
@@ -273,8 +275,10 @@ class Governor:
         """
         return self._identities.get(service) or self._surroundings.identity
 
-    def _open(self, link: RegistryLink) -> Registry:
-        registry = link.open()
+    def _open(self, link: RegistryLink) -> Registry | None:
+        if self._registry is None and is_offline():
+            return None
+        registry = self.unknown.registry = link.open()
         surroundings = self._surroundings
         surroundings.zone = surroundings.zone or registry._zone
         name = registry._client_name
@@ -312,18 +316,9 @@ async def _ready(follower: ServiceFollower) -> None:
                 await asyncio.wrap_future(follower.ready)
 
 
-def _may_be_service(group: str, name: str) -> bool:
-    try:
-        check_name("group", group)
-        check_name("service", name)
-    except SsGovernError:
-        return False
-    try:
-        ip_address(name.strip("[]"))
-    except ValueError:
-        _, colon, port = name.rpartition(":")
-        return name.lower() != "localhost" and not (colon and port.isdecimal())
-    return False
+def is_offline() -> bool:
+    """Whether the environment asks governed code without a client to use no registry."""
+    return os.environ.get(OFFLINE_VARIABLE, "").strip().lower() not in _NO
 
 
 _governors: weakref.WeakSet[Governor] = weakref.WeakSet()

@@ -30,10 +30,12 @@ from ssgovern.capabilities.rules.language.matching import (
 from ssgovern.capabilities.rules.language.request import RequestFacts
 from ssgovern.capabilities.rules.sdk.breaking import statuses_of
 from ssgovern.capabilities.rules.sdk.limiting import Bulkhead, Limiter, RateLimiter
+from ssgovern.capabilities.rules.sdk.outside import NO_RETRY
 from ssgovern.capabilities.rules.sdk.refusal import CallRefusal, refusal_by
 from ssgovern.capabilities.rules.sdk.surroundings import Surroundings
 
 DEFAULT_CALL = model.CallRule(document="default", name="call")
+DEFAULT_OUTSIDE_CALL = model.CallRule(document="default", name="call", retry=NO_RETRY)
 DEFAULT_EJECTION = model.BreakerRule(
     document="default", name="ejection", open_when=model.OpenWhen(ratio=0.5, in_a_row=5)
 )

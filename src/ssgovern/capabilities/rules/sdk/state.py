@@ -85,6 +85,10 @@ def loads_of(guards: Iterable[ServiceGuard]) -> dict[str, float]:
     return loads
 
 
+def _is_host(target: CallTarget) -> bool:
+    return target.is_external or target.is_outside
+
+
 def state_of(
     targets: Iterable[CallTarget], guards: Iterable[ServiceGuard], now_s: float
 ) -> GovernorState:
@@ -98,8 +102,8 @@ def state_of(
     ]
     subjects: list[CallTarget | ServiceGuard] = [*by_name, *guards]
     return GovernorState(
-        services=tuple(target.name for target in by_name if not target.is_external),
-        external_hosts=tuple(target.name for target in by_name if target.is_external),
+        services=tuple(target.name for target in by_name if not _is_host(target)),
+        external_hosts=tuple(target.name for target in by_name if _is_host(target)),
         open_breakers=tuple(each for each in opened if each.level != "instance"),
         ejected=tuple(each for each in opened if each.level == "instance"),
         limits=tuple(

@@ -1,4 +1,4 @@
-"""The caller's state for one host: its instances, compiled rules and counters.
+"""The caller's state for one name: its instances, compiled rules and counters.
 
 This module does no I/O. The code that subscribes to the service passes in instances and rules, and
 hooks start calls.
@@ -14,7 +14,7 @@ import logging
 from collections.abc import Callable, Container, Sequence
 from math import inf
 from ssl import SSLContext
-from typing import Protocol
+from typing import Literal, Protocol
 from weakref import WeakValueDictionary
 
 from ssgovern.capabilities.rules.language.matching import Predicate
@@ -26,6 +26,7 @@ from ssgovern.capabilities.rules.sdk.call import GovernedCall
 from ssgovern.capabilities.rules.sdk.context import CURRENT
 from ssgovern.capabilities.rules.sdk.counts import CALLER_SIDE, NO_ANSWER, STATUS_CLASSES
 from ssgovern.capabilities.rules.sdk.limiting import RateLimiter
+from ssgovern.capabilities.rules.sdk.outside import for_outside, has_own
 from ssgovern.capabilities.rules.sdk.passage import GovernedFacts
 from ssgovern.capabilities.rules.sdk.plans import CallPlan, Destination
 from ssgovern.capabilities.rules.sdk.refusal import CallRefusal, refusal_by
@@ -35,7 +36,18 @@ from ssgovern.model import Instance
 
 RETRY_WINDOW_S = 10.0
 _SELECTIONS_MAX = 1024
-_BELOW_500 = frozenset(range(100, 500))
+_ACCEPTED = frozenset(range(100, 500)) - {429}
+
+NameForm = Literal["label", "dotted", "with-port", "block"]
+"""How the caller wrote a name, which decides what instances and rules make of it.
+
+| Form | With instances | With rules of its own, and no instances |
+|---|---|---|
+| `label`, such as `orders` | A service | A service that is down |
+| `dotted`, such as `api.pay.example` | A service | An outside host |
+| `with-port`, such as `llm:8000` | Passes untouched | An outside host |
+| `block`, from `ssgovern.guard` | Like an outside host | Like an outside host |
+"""
 
 
 class AddressListener(Protocol):
@@ -46,11 +58,14 @@ class AddressListener(Protocol):
 
 
 class CallTarget:
-    """One service that this process calls, or an external host."""
+    """One service, outside host or guarded block that this process calls."""
 
     __slots__ = (
         "__weakref__",
         "_has_list",
+        "_is_listed",
+        "_published",
+        "_shared",
         "breaker_levels",
         "breakers",
         "calls",
@@ -58,8 +73,10 @@ class CallTarget:
         "default_ejection",
         "ejections",
         "entrances",
+        "form",
         "instances",
         "is_external",
+        "is_outside",
         "lanes",
         "limits",
         "listeners",
@@ -75,16 +92,19 @@ class CallTarget:
         "surroundings",
         "switches",
         "upstreams",
+        "usual_s",
     )
 
-    def __init__(self, name: str, surroundings: Surroundings) -> None:
+    def __init__(self, name: str, surroundings: Surroundings, form: NameForm = "label") -> None:
         self.name = name
         self.surroundings = surroundings
+        self.form = form
         self.is_external = True
-        """Whether `name` is treated as an external host rather than as a registered service.
-
-        This is true until the client sees an instance or a rule for a service of that name.
-        """
+        """Whether calls pass untouched, because the name has neither instances nor rules."""
+        self.is_outside = False
+        """Whether calls go to the host that they name, and not to an instance."""
+        self.usual_s = 0.125
+        """A moving average of the time until an attempt is answered, starting from a guess."""
         self.instances: tuple[Instance, ...] = ()
         self.upstreams: dict[str, Upstream] = {}
         self.probe_tls: SSLContext | None = None
@@ -99,7 +119,7 @@ class CallTarget:
         self.limits: tuple[plans.LimitPlan, ...] = ()
         self.breakers: dict[tuple[str, str], BreakerGroup] = {}
         self.selections: dict[tuple[str, Destination, CallPlan, BreakerGroup], Selection] = {}
-        self._has_list = False
+        self._has_list = self._is_listed = False
         self.set_rules(NO_RULES)
 
     def __repr__(self) -> str:
@@ -149,6 +169,11 @@ class CallTarget:
         surroundings = self.surroundings
         now_s, wall_s = surroundings.clock(), surroundings.wall_s()
         with surroundings.lock:
+            if instances:
+                self.note_listed()
+            self._has_list, had_list = True, self._has_list
+            if self.is_outside:
+                return
             upstreams = {}
             for instance in instances:
                 upstream = self.upstreams.get(instance.id)
@@ -156,18 +181,23 @@ class CallTarget:
                     # Warm-up depends on an instance's age. For the first list that this process
                     # receives, the age counts from the instance's registration. An instance that
                     # appears in a later list starts at age 0.
-                    age_s = 0.0 if self._has_list else wall_s - instance.registered_at_ms / 1000.0
+                    age_s = 0.0 if had_list else wall_s - instance.registered_at_ms / 1000.0
                     upstream = Upstream(instance, now_s - max(0.0, age_s))
                 elif upstream.instance is not instance:
                     if not upstream.instance.available:
                         upstream.since_s = now_s
                     upstream.update(instance)
                 upstreams[instance.id] = upstream
-            self.upstreams, self.instances, self._has_list = upstreams, instances, True
+            self.upstreams, self.instances = upstreams, instances
             self._on_changed()
-            if instances:
-                self.is_external = False
         self.announce({instance.address for instance in instances})
+
+    def note_listed(self) -> None:
+        """Note that the registry lists instances under this name, which it stays from now on."""
+        with self.surroundings.lock:
+            if not self._is_listed:
+                self._is_listed = True
+                self.set_rules(self._published, self._shared)
 
     def announce(self, addresses: Container[str]) -> None:
         """Tell the listeners which addresses may still be called."""
@@ -180,19 +210,41 @@ class CallTarget:
         """Obey these rules from the next call on."""
         name, surroundings = self.name, self.surroundings
         with surroundings.lock:
-            self.rules = rules
+            self._published, self._shared = rules, shared
+            self._classify(has_own(rules))
+            self.rules = rules = for_outside(rules) if self.is_outside else rules
             self.entrances = plans.plan_entrances(rules.lanes)
             self.switches: Sequence[tuple[Predicate, CallRefusal]] = [
                 plans.plan_switch(name, rule) for rule in rules.switches
             ]
             self.routes = [plans.RoutePlan(name, rule) for rule in rules.routes]
             self.calls = [CallPlan(rule) for rule in rules.calls]
-            self.default_call = CallPlan(plans.DEFAULT_CALL)
+            self.default_call = CallPlan(
+                plans.DEFAULT_OUTSIDE_CALL if self.is_outside else plans.DEFAULT_CALL
+            )
             self.sent_labels = plans.labels_read_by_callee(rules.limits)
             own = [rule for rule in rules.limits if rule.at == "caller"]
             self.limits = plans.plan_limits(name, own, self.limits, surroundings, shared)
             self._set_breakers((*rules.breakers, plans.DEFAULT_EJECTION))
             self._on_changed()
+
+    def _classify(self, has_rules: bool) -> None:
+        """Apply the table of `NameForm`."""
+        was_outside = self.is_outside
+        match self.form:
+            case "label":
+                self.is_external &= not (self._is_listed or has_rules)
+            case "dotted":
+                self.is_outside = not self._is_listed
+                self.is_external = not (self._is_listed or has_rules)
+            case "with-port":
+                self.is_outside, self.is_external = True, self._is_listed or not has_rules
+            case "block":
+                self.is_outside, self.is_external = True, False
+        if self.is_outside != was_outside:
+            itself = Upstream(Instance("", self.name, 0), -inf, is_outside=True)
+            itself.address = self.name
+            self.upstreams = {itself.id: itself} if self.is_outside else {}
 
     def _set_breakers(self, rules: Sequence[BreakerRule]) -> None:
         before, self.breakers = self.breakers, {}
@@ -228,7 +280,7 @@ class CallTarget:
             self.plain_statuses: frozenset[int] = frozenset()
             return
         retried = [plan.retry_statuses for plan in (*self.calls, self.default_call)]
-        self.plain_statuses = _BELOW_500.difference(*retried, *(each.statuses for each in groups))
+        self.plain_statuses = _ACCEPTED.difference(*retried, *(each.statuses for each in groups))
 
     def _on_transition(self, circuit: Circuit, reason: str) -> None:
         self._find_plain_statuses()
@@ -264,6 +316,19 @@ class CallTarget:
             selection = self.selections[key] = self._build(lane, destination, plan, group, now_s)
         return selection
 
+    def rest(self, upstream: Upstream, until_s: float) -> None:
+        """Prefer other instances until this time."""
+        upstream.rests_until_s = until_s
+        self.selections.clear()
+
+    def with_fallback(self, refusal: CallRefusal, facts: GovernedFacts) -> CallRefusal:
+        """Give a call that found no instance the fallback or answer of its first such breaker."""
+        for groups in (*self.breaker_levels, self.ejections):
+            rule = next((group.rule for group in groups if group.matches(facts)), None)
+            if rule is not None and (rule.fallback or rule.answer):
+                return refusal._replace(answer=rule.answer, fallback=rule.fallback)
+        return refusal
+
     def pool_of(self, upstreams: Sequence[Upstream], plan: CallPlan, now_s: float) -> ZonedPool:
         """Build the pool that balances calls over the given instances."""
         return ZonedPool(
@@ -290,5 +355,9 @@ class CallTarget:
             found = refusal_by("breaker", self.name, rule, rule.answer, rule.fallback)
         if isinstance(found, CallRefusal):
             return Selection(found, ejected, owner_of, inf)
+        resting_s = [each.rests_until_s for each in found if each.rests_until_s > now_s]
+        if len(resting_s) * 2 <= len(found):
+            # With more at rest, the few others would be overloaded in turn.
+            found = [each for each in found if each.rests_until_s <= now_s]
         pool = self.pool_of(found, plan, now_s)
-        return Selection(pool, ejected, owner_of, pool.fresh_until_s)
+        return Selection(pool, ejected, owner_of, min([pool.fresh_until_s, *resting_s]))

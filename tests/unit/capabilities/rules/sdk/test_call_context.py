@@ -50,7 +50,7 @@ def passed_on(own: dict[str, str] | None = None, **carried: str) -> dict[str, st
     [
         (PARENT, "01"),
         (f"00-{TRACE}-{SPAN}-00", "00"),
-        (f"00-{TRACE}-{SPAN}-03", "01"),
+        (f"00-{TRACE}-{SPAN}-03", "03"),
         (f"cc-{TRACE}-{SPAN}-01-future", "01"),
         (f"{PARENT}-more", None),
         (f"{PARENT}\n", None),

@@ -1,0 +1,131 @@
+"""Explains a failed call to a name that the registry does not know, and names similar services.
+
+The registry is asked only after such a call has failed, so a host that works costs nothing.
+Invariants: a name is asked about, and logged, once in `REMEMBERED_S`; a call waits `PATIENCE_S` at
+most.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import threading
+from collections.abc import Iterable
+from concurrent.futures import Future, wait
+from difflib import get_close_matches
+from functools import partial
+
+from ssgovern import limits
+from ssgovern.capabilities.rules.sdk.context import monotonic_s
+from ssgovern.capabilities.rules.sdk.link import RegistryLink
+from ssgovern.capabilities.rules.sdk.names import GROUP_SEPARATOR, CalledName, parse_name
+from ssgovern.client.registry import Registry
+from ssgovern.errors import SsGovernError
+from ssgovern.model import DEFAULT_GROUP, ServiceKey
+
+_logger = logging.getLogger("ssgovern.calls")
+
+PATIENCE_S = 1.0
+REMEMBERED_S = 60.0
+GATEWAY_STATUSES = (502, 503)
+"""The statuses with which a proxy, or gRPC, reports a name that it cannot reach."""
+_SIMILAR_MAX = 3
+
+
+class UnknownNames:
+    """The explanations of one governor. Any thread may use it."""
+
+    def __init__(self, link: RegistryLink) -> None:
+        self.registry: Registry | None = None
+        """The governor's client, once it is open."""
+        self._link = link
+        self._lock = threading.Lock()
+        self._asked: dict[str, tuple[float, Future[str]]] = {}
+
+    async def explain(self, host: str) -> str:
+        """Return a sentence for the error of a call to `host`; "" if there is nothing to add."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(PATIENCE_S):
+                return await asyncio.wrap_future(self._ask(host))
+        return ""
+
+    def explain_blocking(self, host: str) -> str:
+        """Like `explain`, from a thread."""
+        answer = self._ask(host)
+        wait([answer], 0.0 if self._link.is_own_thread else PATIENCE_S)
+        return answer.result() if answer.done() else ""
+
+    def warn_soon(self, host: str) -> None:
+        """Log the explanation without waiting for it."""
+        self._ask(host)
+
+    def _ask(self, host: str) -> Future[str]:
+        now_s = monotonic_s()
+        with self._lock:
+            asked = self._asked.get(host)
+            if asked is not None and now_s - asked[0] < REMEMBERED_S:
+                return asked[1]
+            if len(self._asked) >= limits.EXTERNAL_HOSTS_MAX:
+                self._asked.clear()
+            answer: Future[str] = Future()
+            # A running future cannot be cancelled by one of the calls that wait for it.
+            answer.set_running_or_notify_cancel()
+            self._asked[host] = now_s, answer
+        name = parse_name(host)
+        if self.registry is None or not name.service or name.form == "with-port":
+            answer.set_result("")
+        else:
+            work = partial(self._answer, self.registry, name, answer)
+            self._link.soon(self._link.spawn, work, f"names like {host}")
+        return answer
+
+    async def _answer(self, registry: Registry, name: CalledName, answer: Future[str]) -> None:
+        text = ""
+        try:
+            if obstacle := registry._watches.obstacle:
+                text = _unanswered(name, obstacle)
+            else:
+                listed = await registry.services(timeout=PATIENCE_S)
+                text = unknown_text(name, registry.namespace, (each.key for each in listed))
+        except SsGovernError as error:
+            text = _unanswered(name, error.message)
+        finally:
+            if text:
+                _logger.warning("%s", text)
+            answer.set_result(text)
+
+
+def unknown_text(name: CalledName, namespace: str, known: Iterable[ServiceKey]) -> str:
+    """Say that the registry does not know a name. A host on the internet needs no such remark."""
+    by_spelling: dict[str, list[ServiceKey]] = {}
+    for key in known:
+        if (key.group, key.service) == (name.group, name.service):
+            return ""
+        by_spelling.setdefault(key.service.lower(), []).append(key)
+    spellings = get_close_matches(name.service.lower(), by_spelling, _SIMILAR_MAX, cutoff=0.7)
+    if name.form == "dotted" and (first := name.service.partition(".")[0]) in by_spelling:
+        spellings = list(dict.fromkeys([first, *spellings]))
+    similar = [_written(key) for each in spellings for key in by_spelling[each]][:_SIMILAR_MAX]
+    if not similar and name.form == "dotted":
+        return ""
+    text = (
+        f"the registry has no instance of {name.service!r} in the namespace {namespace} and the "
+        f"group {name.group}, so the call went to DNS"
+    )
+    if not similar:
+        return f"{text}; `ss-govern services` lists the names that it knows"
+    text += f"; did you mean {' or '.join(map(repr, similar))}?"
+    if not similar[0].islower() or GROUP_SEPARATOR in similar[0]:
+        text += f" A URL cannot spell that: pass services={ ({name.service: similar[0]}) }"
+    return text
+
+
+def _written(key: ServiceKey) -> str:
+    return key.service if key.group == DEFAULT_GROUP else key.group + GROUP_SEPARATOR + key.service
+
+
+def _unanswered(name: CalledName, reason: str) -> str:
+    if name.form == "dotted":
+        return ""
+    return f"the registry could not look up {name.service!r} ({reason}), so the call went to DNS"
