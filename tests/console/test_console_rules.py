@@ -175,6 +175,18 @@ def test_a_caller_obeys_the_button(caller: httpx.Client, opened: Opened, shot: S
     expect(row).to_contain_text(name)
 
 
+def test_the_review_warns_of_a_route_without_instances(
+    caller: httpx.Client, opened: Opened
+) -> None:
+    """It names the versions that run, and the document can still be published."""
+    assert caller.get("/").is_success
+    page = opened(f"{CART}/edit?kind=route&part=next")
+    rule = "{order: -1, match: {path: '/items/{id}'}, to: {version: v3}}"
+    fill(page, content=f"{{kind: route, service: cart, part: next, rules: [{rule}]}}")
+    expect(page.locator("#reviewed [data-warning]")).to_contain_text("have version=v1|v2")
+    expect(page.locator("#publish")).to_be_enabled()
+
+
 def test_two_people_edit_one_document(guarded: Guarded, opened: Opened, shot: Shot) -> None:
     """A form never publishes over a newer version, merges with it, and yields for its own rule."""
     before = LIMITS.format(service="stock")

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 from urllib.parse import parse_qsl
 
+from ssgovern.capabilities.rules.checking.doubts import labels_text
 from ssgovern.capabilities.rules.language import model
 from ssgovern.capabilities.rules.language.reference import RuleDecision, decide
 from ssgovern.capabilities.rules.language.request import PlainRequest
@@ -89,7 +90,10 @@ def explain(
     steps += _limit_steps("callee", service, decision.callee_limits)
     reached = _ids(each for way in decision.ways for each in way.instances)
     failing = sum(way.share for way in decision.ways if not way.instances)
-    if instances is None:
+    closed = [e for e in (*decision.caller_limits, *decision.callee_limits) if e.concurrency == 0]
+    if closed:
+        result = f"{closed[0].id} rejects the call with status {closed[0].answer.status}"
+    elif instances is None:
         result = f"the call goes to {service}"
     elif reached:
         result = f"the call goes to {'one of ' * (len(reached) > 1)}{_some(reached)}"
@@ -115,6 +119,8 @@ def _limit_steps(step: str, place: str, rules: Sequence[model.LimitRule]) -> lis
 
 
 def _limit(rule: model.LimitRule) -> str:
+    if rule.concurrency == 0:
+        return f"no such call: each gets status {rule.answer.status}"
     if rule.rate is not None:
         amount = f"{rule.rate.calls} calls in {_duration(rule.rate.per_s)}"
     elif rule.adaptive is not None:
@@ -161,7 +167,7 @@ def _route_steps(decision: RuleDecision, *, are_known: bool) -> Iterator[Explain
     route = decision.route or model.RouteRule()
     rule = "" if decision.route is None else route.id
     for way in decision.ways:
-        outcome = f"to {_labels(way.to)}"
+        outcome = f"to {labels_text(way.to)}"
         if len(decision.ways) > 1:
             outcome = f"{_percent(way.share)} of such calls {outcome}"
         elif route.split and route.sticky:
@@ -172,7 +178,7 @@ def _route_steps(decision: RuleDecision, *, are_known: bool) -> Iterator[Explain
             outcome += ": there is none, so to any"
         yield ExplainedStep("route", outcome, rule, _ids(way.instances) if are_known else None)
     if (mirror := route.mirror) is not None:
-        outcome = f"{_percent(mirror.share)} are copied to {_labels(mirror.to)}"
+        outcome = f"{_percent(mirror.share)} are copied to {labels_text(mirror.to)}"
         yield ExplainedStep("route", outcome, rule)
     if (fault := route.fault) is not None:
         effects = [f"are delayed by {_duration(fault.delay_s)}"] if fault.delay_s else []
@@ -207,10 +213,6 @@ def _ids(instances: Iterable[Instance]) -> tuple[str, ...]:
 
 def _some(ids: Sequence[str], most: int = 5) -> str:
     return ", ".join(ids[:most]) + (f" and {len(ids) - most} more" if len(ids) > most else "")
-
-
-def _labels(labels: model.Labels) -> str:
-    return " ".join(f"{name}={'|'.join(each)}" for name, each in labels) or "any instance"
 
 
 def _percent(share: float) -> str:

@@ -17,6 +17,11 @@ from ssgovern.capabilities.configuration.sdk.documents import audience_to_wire
 from ssgovern.capabilities.configuration.sdk.release_publisher import ToRelease
 from ssgovern.capabilities.configuration.sdk.values import Audience, ConfigVersion
 from ssgovern.capabilities.rules.checking.documents import FORMAT, CheckedDocument, check_text
+from ssgovern.capabilities.rules.checking.doubts import (
+    doubts_of,
+    empty_selections,
+    selects_instances,
+)
 from ssgovern.capabilities.rules.checking.switching import with_switch
 from ssgovern.capabilities.rules.explaining import Explanation, explain
 from ssgovern.capabilities.rules.language.features import features_of
@@ -43,6 +48,7 @@ from ssgovern.errors import (
     NotFoundError,
     PermissionDeniedError,
     RevisionConflictError,
+    SsGovernError,
 )
 from ssgovern.model import DEFAULT_GROUP, Reach, ServiceKey, check_name
 from ssgovern.transport.worker_queue import WorkerQueue
@@ -207,6 +213,25 @@ class RuleStore:
         rules = rules_for(service, filter(None, documents.values()), now_s)
         instances = await self._registry.get(service, group=self._group)
         return explain(rules, service, request, instances)
+
+    async def warnings(
+        self, document: RuleDocument, now_s: float, may_read: Callable[[ServiceKey], bool]
+    ) -> list[str]:
+        """List what a document probably gets wrong.
+
+        The warnings quote labels, so they cover instances only if the user may read the service.
+        """
+        found = list(doubts_of(document, now_s))
+        key = ServiceKey(self._registry.namespace, self._group, document.service)
+        if key.service == EVERY_SERVICE or not (
+            selects_instances(document, now_s) and may_read(key)
+        ):
+            return found
+        try:
+            instances = await self._registry.get(key.service, group=key.group)
+        except SsGovernError as error:
+            return [*found, f"not compared with the running instances: {error.message}"]
+        return [*found, *empty_selections(document, instances, now_s)]
 
     # --- writing ---------------------------------------------------------------------------
 

@@ -286,3 +286,16 @@ def test_clients_that_cannot_obey_are_named(monkeypatch: pytest.MonkeyPatch) -> 
             await feed.close()
 
     with_node(body)
+
+
+def test_warnings_quote_labels_only_to_readers_of_the_service() -> None:
+    """The right to publish rules does not reveal a service's instances."""
+
+    async def body(_stage: Stage, _connect: Connect, admin: ssgovern.Registry) -> None:
+        await admin.register("orders", host="127.0.0.2", port=1, version="v1")
+        store, document = RuleStore(admin), check_text(route("to: {version: v2}")).document
+        [warning] = await store.warnings(document, 0.0, ORDERS.__eq__)
+        assert warning.endswith("Instances have version=v1")
+        assert await store.warnings(document, 0.0, ORDERS.__ne__) == []
+
+    with_node(body)

@@ -13,6 +13,8 @@ from ssgovern.capabilities.configuration.commands.config import audience_of, aud
 from ssgovern.capabilities.configuration.commands.output import audience_text
 from ssgovern.capabilities.configuration.commands.text import show_difference
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
+from ssgovern.capabilities.rules.checking.documents import CheckedDocument
+from ssgovern.capabilities.rules.commands.advice import warnings_for
 from ssgovern.capabilities.rules.commands.files import LocalDocument, check_together, read_documents
 from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.capabilities.rules.store import (
@@ -26,6 +28,7 @@ from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import counted, print_json, visible
 from ssgovern.cli.services.drain import missing
+from ssgovern.client.registry import Registry
 from ssgovern.errors import NotFoundError
 
 P = ParamSpec("P")
@@ -77,7 +80,7 @@ async def _plan(
     changes = [
         _RuleChange(name, "change" if name in stored else "add")
         for name, (_, checked) in local.items()
-        if name not in stored or stored[name].text.strip() != checked.text.strip()
+        if name not in stored or _differs(stored[name], checked)
     ]
     # Prune only this group's own documents. Lanes and the rules for `*` are shared by all groups
     # and stored in the default group, so only applying to that group prunes them.
@@ -85,6 +88,21 @@ async def _plan(
     kept = [each.document for name, each in stored.items() if name not in (*local, *gone)]
     check_together(local.values(), list(filter(None, kept)))
     return [*changes, *(_RuleChange(name, "delete") for name in gone)], stored
+
+
+def _differs(stored: StoredDocument, checked: CheckedDocument) -> bool:
+    # An older node compiled `{name:path}` as plain text, so the same text can have a new meaning.
+    return stored.text.strip() != checked.text.strip() or stored.document != checked.document
+
+
+async def _warn(
+    target: Target, registry: Registry, local: Mapping[DocumentName, LocalDocument]
+) -> list[str]:
+    documents = (each.checked.document for each in local.values())
+    found = await warnings_for(registry, target.group_name, documents)
+    for warning in found:
+        click.echo(f"warning: {visible(warning)}", err=True)
+    return found
 
 
 def _texts(
@@ -107,6 +125,7 @@ async def diff(target: Target, paths: tuple[str, ...], prune: bool) -> int:
     local = read_documents(paths)
     async with connected(target) as registry:
         changes, stored = await _plan(RuleStore(registry, target.group_name), local, prune=prune)
+        warnings = await _warn(target, registry, local)
     rows = []
     for change in changes:
         before, after = _texts(change.name, local, stored)
@@ -115,7 +134,7 @@ async def diff(target: Target, paths: tuple[str, ...], prune: bool) -> int:
         if not target.json:
             show_difference(before, after, title, "stored", "local")
     if target.json:
-        print_json({"changes": rows})
+        print_json({"changes": rows, "warnings": warnings})
     return EXIT_FAILED if changes else EXIT_OK
 
 
@@ -152,7 +171,8 @@ async def apply(
 ) -> int:
     """Publish the documents in files and folders that differ from the stored ones.
 
-    All are checked before the first is published.
+    All are checked before the first is published. A route, mirror or lane that selects no running
+    instance is published with a warning; `--dry-run` shows the warnings beforehand.
     """
     local = read_documents(paths)
     audience = audience_of(names, zones, audience_labels, percent)
@@ -200,7 +220,10 @@ async def apply(
         # Wait for unchanged documents too, so that a pipeline that is run again after a time-out
         # still waits for the clients.
         same = [name for name in local if all(name != each.name for each in changes)]
-        return await _finish(target, store, changes, None if dry_run else wait_s, also=same)
+        # Look the instances up last, so that this cannot delay a change in an emergency.
+        warnings = await _warn(target, registry, local)
+        wait_s = None if dry_run else wait_s
+        return await _finish(target, store, changes, wait_s, also=same, warnings=warnings)
 
 
 async def _release(
@@ -332,6 +355,7 @@ async def _finish(
     wait_s: float | None,
     *,
     also: Sequence[DocumentName] = (),
+    warnings: Sequence[str] = (),
 ) -> int:
     """Wait for the clients if asked to, print the JSON, and return the exit code."""
     failures: dict[DocumentName, str] = {}
@@ -348,7 +372,8 @@ async def _finish(
                 click.echo(f"{visible(name.title)}: applied by {clients}")
     if target.json:
         not_applied = {name.title: reason for name, reason in failures.items()}
-        print_json({"changes": list(map(_change_json, changes)), "not_applied": not_applied})
+        rows = list(map(_change_json, changes))
+        print_json({"changes": rows, "not_applied": not_applied, "warnings": warnings})
     else:
         for name, reason in failures.items():
             click.echo(f"{visible(name.title)} is not applied everywhere: {reason}", err=True)

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from importlib import import_module
 
 import click
 
 from ssgovern.capabilities.configuration.commands.output import describe, document, published_at
+from ssgovern.capabilities.rules.checking.doubts import doubts_of
 from ssgovern.capabilities.rules.commands import changing
-from ssgovern.capabilities.rules.commands.files import LocalDocument, read_documents, read_text
+from ssgovern.capabilities.rules.commands.advice import unknown_service
+from ssgovern.capabilities.rules.commands.files import read_documents, read_text
 from ssgovern.capabilities.rules.explaining import explain, request_from
 from ssgovern.capabilities.rules.importers.conversion import convert
 from ssgovern.capabilities.rules.java.checking import left_out
@@ -66,7 +68,7 @@ def check(paths: tuple[str, ...], java: bool, as_json: bool) -> int:
                 "document": name.title,
                 "file": local.file,
                 "rules": len(local.checked.document.rules),
-                "notes": list(_notes(local)),
+                "notes": list(doubts_of(local.checked.document, time.time())),
             }
             for name, local in found.items()
         ]
@@ -76,7 +78,7 @@ def check(paths: tuple[str, ...], java: bool, as_json: bool) -> int:
     for name, local in found.items():
         count = counted(len(local.checked.document.rules), "rule")
         click.echo(visible(f"{local.file}: {name.title} is valid, {count}"))
-        for note in _notes(local):
+        for note in doubts_of(local.checked.document, time.time()):
             click.echo(f"  note: {visible(note)}")
     if java:
         click.echo("\n".join(visible(str(each)) for each in unshown) or "Java receives every rule.")
@@ -84,12 +86,6 @@ def check(paths: tuple[str, ...], java: bool, as_json: bool) -> int:
         count = counted(len({each.rule.id for each in unshown}), "rule")
         click.echo(f"Sentinel or Dubbo cannot express {count}: --java says why.")
     return EXIT_OK
-
-
-def _notes(local: LocalDocument) -> Iterator[str]:
-    for rule in local.checked.document.rules:
-        if rule.on and not rule.in_force(time.time()):
-            yield f"{rule.id} has ended: its 'until' has passed"
 
 
 @rules.command("list")
@@ -293,6 +289,8 @@ async def explain_call(
         async with connected(target) as registry:
             store = RuleStore(registry, target.group_name)
             found = await store.explain(service, request, time.time(), instead=local)
+            if warning := await unknown_service(registry, target.group_name, service):
+                click.echo(f"warning: {visible(warning)}", err=True)
     if target.json:
         print_json({"steps": [each._asdict() for each in found.steps], "result": found.result})
         return EXIT_OK

@@ -60,6 +60,7 @@ class RuleReview(NamedTuple):
     compared: Diff | None = None
     error: InvalidArgumentError | LimitExceededError | RevisionConflictError | None = None
     unable: tuple[UnableClient, ...] = ()
+    warnings: tuple[str, ...] = ()
 
     @property
     def version(self) -> int:
@@ -135,6 +136,9 @@ async def review(site: Site, call: ConsoleCall) -> Response:
             found = found._replace(text=found.text.replace("\n", "\r\n"))
         await store.try_publish(checked)
         found = found._replace(unable=tuple(await store.unable(checked.document)))
+        now_s = site.backend.runtime.wall_ms() / 1000.0
+        warnings = await store.warnings(checked.document, now_s, queries.may_read)
+        found = found._replace(warnings=tuple(warnings))
     except (InvalidArgumentError, LimitExceededError, RevisionConflictError) as error:
         found = found._replace(error=error)
     if found.text and (is_form or found.error is None):

@@ -81,7 +81,11 @@ class RuleQueries:
 
     def may_see_service(self) -> bool:
         """Whether the user may see the service's instances and clients; always False for `*`."""
-        return self.key.service != EVERY_SERVICE and self._allows("read", self.key)
+        return self.key.service != EVERY_SERVICE and self.may_read(self.key)
+
+    def may_read(self, service: ServiceKey) -> bool:
+        """Whether the user may see the instances of some service."""
+        return self._allows("read", service)
 
     def _allows(self, action: str, key: ServiceKey) -> bool:
         return self._site.access is None or self._site.access.allows(self._call.who, action, key)

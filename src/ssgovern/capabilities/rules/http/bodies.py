@@ -117,3 +117,4 @@ class RulesPublished(Body):
     proposal: int | None = Field(description="the proposal that awaits approval, if any")
     unable_total: int
     unable: list[RuleIgnorer]
+    warnings: list[str] = Field(description="such as a route that selects no running instance")

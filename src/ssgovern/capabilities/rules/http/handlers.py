@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from ssgovern import limits
 from ssgovern.api.http.answers import Answer
 from ssgovern.api.http.context import ApiContext
@@ -12,6 +14,7 @@ from ssgovern.capabilities.rules.explaining import request_from
 from ssgovern.capabilities.rules.http import bodies
 from ssgovern.capabilities.rules.language.model import EVERY_SERVICE
 from ssgovern.capabilities.rules.store import RuleStore
+from ssgovern.model import ServiceKey
 from ssgovern.service.access import Principal
 
 
@@ -87,9 +90,9 @@ async def publish(context: ApiContext, request: ApiRequest) -> Answer:
     checked = await store.check(body.content)
     if body.dry_run:
         await store.try_publish(checked)
-        return await _published(store, request, checked, None)
+        return await _published(context, store, request, checked, None)
     version = await store.publish(checked, comment=body.comment, if_version=body.if_version)
-    return await _published(store, request, checked, version)
+    return await _published(context, store, request, checked, version)
 
 
 async def switch(context: ApiContext, request: ApiRequest) -> Answer:
@@ -98,17 +101,22 @@ async def switch(context: ApiContext, request: ApiRequest) -> Answer:
     assert isinstance(body, bodies.SwitchAsk), "parsed as the operation declares"
     store = await store_of(context, request)
     thrown = await store.set_switch(body.service, body.name, on=body.on, comment=body.comment)
-    return await _published(store, request, thrown.checked, thrown.version)
+    return await _published(context, store, request, thrown.checked, thrown.version)
 
 
 async def _published(
-    store: RuleStore, request: ApiRequest, checked: CheckedDocument, version: ConfigVersion | None
+    context: ApiContext,
+    store: RuleStore,
+    request: ApiRequest,
+    checked: CheckedDocument,
+    version: ConfigVersion | None,
 ) -> Answer:
     title = checked.name.title
     if version is not None:
         result = f"version {version.version}" if version.version else f"proposal {version.proposal}"
         note_changed(request.scope, [(title, "", result)])
     unable = await store.unable(checked.document)
+    now_s = context.backend.runtime.wall_ms() / 1000.0
     body = bodies.RulesPublished(
         document=title,
         version=None if version is None else version.version or None,
@@ -118,5 +126,13 @@ async def _published(
             bodies.RuleIgnorer(client_name=client.client_name, address=client.address, reason=why)
             for client, why in unable[: limits.HTTP_PAGE_MAX]
         ],
+        warnings=await store.warnings(checked.document, now_s, partial(_may_read, request)),
     )
     return Answer(body)
+
+
+def _may_read(request: ApiRequest, key: ServiceKey) -> bool:
+    principal: Principal | None = request.scope.get(WHO)
+    if principal is None or "read" in principal.everywhere:
+        return True
+    return "read" in principal.somewhere and principal.somewhere["read"].matches(key)

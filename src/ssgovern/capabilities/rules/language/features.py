@@ -21,6 +21,7 @@ _EXTRAS = {
     "fault": lambda rule: isinstance(rule, RouteRule) and rule.fault is not None,
     "shared": lambda rule: isinstance(rule, LimitRule) and rule.shared,
     "adaptive": lambda rule: isinstance(rule, LimitRule) and rule.adaptive is not None,
+    "concurrency-0": lambda rule: isinstance(rule, LimitRule) and rule.concurrency == 0,
     "probe": lambda rule: isinstance(rule, BreakerRule) and bool(rule.probe.http),
     "path-template": lambda rule: any(map(is_template, paths_of(rule))),
 }

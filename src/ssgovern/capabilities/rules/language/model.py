@@ -206,6 +206,7 @@ class LimitRule(Rule):
     rate: Rate | None = None
     burst: int | None = None
     concurrency: int | None = None
+    """0 rejects every call."""
     wait_s: float = 0.0
     adaptive: AdaptivePolicy | None = None
     shared: bool = False
@@ -341,13 +342,18 @@ class LaneRule(Rule):
     otherwise: Literal["baseline", "fail"] = "baseline"
 
 
-def paths_of(rule: Rule) -> Iterator[str]:
-    """Yield the path patterns of a rule, at any depth of its matches."""
+def matches_of(rule: Rule) -> Iterator[Match]:
+    """Yield the matches of a rule, at any depth."""
     left = [each.match for each in rule.enter] if isinstance(rule, LaneRule) else [rule.match]
     while left:
         match = left.pop()
-        yield from match.path
+        yield match
         left += [*match.any, *([] if match.not_ is None else [match.not_])]
+
+
+def paths_of(rule: Rule) -> Iterator[str]:
+    """Yield the path patterns of a rule, at any depth of its matches."""
+    return (path for match in matches_of(rule) for path in match.path)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -365,7 +365,7 @@ _CALL: Fields = {
 def _limit(**given: Any) -> model.LimitRule:
     _at_most_one(given, "rate", "concurrency", "adaptive")
     rule = model.LimitRule(**given)
-    if not (rule.rate or rule.concurrency or rule.adaptive):
+    if not (rule.rate or rule.adaptive) and rule.concurrency is None:
         raise RuleSyntaxError("a limit needs 'rate', 'concurrency' or 'adaptive'")
     for name in ("burst", "shared"):
         if given.get(name) and rule.rate is None:
@@ -387,7 +387,7 @@ _LIMIT: Fields = {
     "by": ("by", several(_key)),
     "rate": ("rate", rate),
     "burst": ("burst", whole(1)),
-    "concurrency": ("concurrency", whole(1)),
+    "concurrency": ("concurrency", whole(0)),
     "wait": ("wait_s", pause),
     "adaptive": ("adaptive", record(model.AdaptivePolicy, _ADAPTIVE, "median")),
     "shared": ("shared", flag),

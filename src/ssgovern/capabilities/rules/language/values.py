@@ -162,7 +162,7 @@ def rate(value: object) -> Rate:
     if found is None or not float(found[2] or 1):
         raise expected("a rate, such as 100/s, 5/m or 1000/10s", value)
     if not int(found[1]):
-        raise RuleSyntaxError("a rate of 0 rejects every call: use a switch for that")
+        raise RuleSyntaxError("to reject every call, write 'concurrency: 0' or a switch")
     return Rate(int(found[1]), round(float(found[2] or 1) * _UNITS_S[found[3]], 12))
 
 

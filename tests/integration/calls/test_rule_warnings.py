@@ -1,0 +1,108 @@
+"""What the commands and the HTTP API say about rules that do not fit the running instances."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+
+import httpx
+import pytest
+from click.testing import CliRunner, Result
+from processes import NodeProcess, free_port
+
+import ssgovern
+from ssgovern.capabilities.rules.commands.rules import rules
+
+ROUTES = """\
+kind: route
+service: stock
+rules:
+- {name: fine, match: {caller: a}, to: {version: v1}, mirror: {to: {version: v9}}}
+- {name: resting, on: false, to: {version: v8}}
+- {name: disabled, match: {caller: b}, to: {version: v2}}
+- name: strict
+  split: [{to: {app: stock}, weight: 1}, {to: {version: v7}, weight: 0}]
+  otherwise: fail
+"""
+
+
+@pytest.fixture(scope="module")
+def rules_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
+    node = NodeProcess(tmp_path_factory.mktemp("node") / "data", "--http-port", str(free_port()))
+    node.start()
+    yield node
+    node.kill()
+
+
+def run(node: NodeProcess, *words: str, text: str = "") -> Result:
+    words = (*words, "-s", node.address)
+    return CliRunner().invoke(rules, words, input=text, catch_exceptions=False)
+
+
+@pytest.fixture(autouse=True)
+def _instances(registry: ssgovern.blocking.Registry) -> None:
+    registry.register("stock", host="127.0.0.1", port=1, version="v1", metadata={"team": "a"})
+    registry.register("stock", host="127.0.0.1", port=2, version="v2", weight=0)
+    registry.register("billing", host="127.0.0.1", port=3, group="money", metadata={"lane": "gray"})
+
+
+@pytest.mark.parametrize("command", [["diff"], ["apply", "--dry-run"], ["apply"]])
+def test_selections_without_an_instance(rules_node: NodeProcess, command: list[str]) -> None:
+    """Each is named with its effect and with the labels that exist, and is no error."""
+    done = run(rules_node, *command, "-", "--json", text=ROUTES)
+    assert json.loads(done.stdout)["warnings"] == [
+        (
+            "the mirror of stock.route#fine selects no running instance by version=v9: nothing is "
+            "copied. Instances have version=v1|v2 team=a"
+        ),
+        (
+            "stock.route#disabled selects no running instance by version=v2: these calls go to "
+            "any. The instances that fit are unhealthy, drained, disabled or of weight 0"
+        ),
+        (
+            "stock.route#strict selects no running instance by app=stock: these calls fail. "
+            "Instances have team=a version=v1|v2"
+        ),
+    ]
+    assert done.stderr.count("warning: ") == 3
+
+
+def test_publishing_by_http_warns_too(rules_node: NodeProcess) -> None:
+    """A dry run returns the same warnings as the command."""
+    url = f"http://127.0.0.1:{rules_node.arguments[1]}/api/v1/namespaces/default/rules/default"
+    answer = httpx.post(url, json={"content": ROUTES, "dry_run": True}, trust_env=False, timeout=60)
+    said = json.loads(run(rules_node, "diff", "-", "--json", text=ROUTES).stdout)
+    assert answer.json()["warnings"] == said["warnings"] != []
+
+
+@pytest.mark.parametrize(
+    ("document", "warning"),
+    [
+        ("{kind: lane, name: gray}", ""),
+        ("{kind: lane, name: grey}", "leave the lane. Instances have lane=gray"),
+        ("{kind: route, service: '*', rules: [{to: {version: v1}}]}", ""),
+        ("{kind: route, service: new, rules: [{to: {version: v1}}]}", "knows no instance of new"),
+        ("{kind: call, service: Stok, rules: [{timeout: 1s}]}", "did you mean stock?"),
+        ("{kind: call, service: billing, rules: [{timeout: 1s}]}", "billing in the group money"),
+        ("{kind: call, service: api.stripe.com, rules: [{timeout: 1s}]}", ""),
+        ("{kind: limit, service: mysql, rules: [{concurrency: 5}]}", ""),
+        ("{kind: call, service: stock, rules: [{match: {path: '/a/<int:id>'}}]}", "plain text"),
+        ("{kind: call, service: stock, rules: [{match: {path: '/v1/{id}:undo'}}]}", ""),
+        ("{kind: call, service: stock, rules: [{balance: {by: hash, key: ip}}]}", "reads 'ip'"),
+        ("{kind: limit, service: stock, rules: [{by: ip, rate: 5/s}]}", ""),
+    ],
+)
+def test_only_likely_mistakes_warn(
+    rules_node: NodeProcess, tmp_path: Path, document: str, warning: str
+) -> None:
+    """Outside hosts and guarded blocks have no instances, and lanes span all groups."""
+    (tmp_path / "rules.yaml").write_text(document)
+    said = run(rules_node, "apply", str(tmp_path), "--dry-run").stderr
+    assert warning in said if warning else not said
+
+
+def test_explain_names_near_services(rules_node: NodeProcess) -> None:
+    """A mistyped service is not just a service without instances."""
+    assert "did you mean stock?" in run(rules_node, "explain", "--to", "stocks").stderr
+    assert not run(rules_node, "explain", "--to", "stock").stderr
