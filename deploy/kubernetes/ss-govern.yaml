@@ -1,8 +1,13 @@
-# A cluster of three nodes; docs/containers.md says how to start, grow and shrink it.
+# A cluster of three or more nodes; docs/containers.md says how to start, resize and upgrade it.
 #
 #   ss-govern access init --cluster --write shared
 #   kubectl create secret generic ss-govern --from-file=shared
 #   kubectl apply -f deploy/kubernetes/
+#   kubectl scale statefulset ss-govern --replicas=3
+#
+# Over the manifest of version 0.2, run this once before `apply`, or only one pod will be left:
+#
+#   kubectl apply set-last-applied -f deploy/kubernetes/
 apiVersion: v1
 kind: Service
 metadata:
@@ -88,7 +93,7 @@ metadata:
   labels: {app.kubernetes.io/name: ss-govern}
 spec:
   serviceName: ss-govern-nodes
-  replicas: 3
+  # No `replicas`: `kubectl apply` would reset the count, and delete pods that are still members.
   # Founding the cluster needs all three candidates to be running.
   podManagementPolicy: Parallel
   # Time for copies to be in sync again, before the next pod is replaced.
