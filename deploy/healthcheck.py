@@ -16,4 +16,8 @@ if certificate:
     context.verify_mode = ssl.CERT_NONE
     context.load_cert_chain(certificate, os.environ.get("SS_GOVERN_TLS_KEY"))
 scheme = "https" if certificate else "http"
-urllib.request.urlopen(f"{scheme}://127.0.0.1:{port}/healthz/live", timeout=4, context=context)
+# No proxy: Docker passes `http_proxy` to containers, and a proxy's loopback is not this one.
+opener = urllib.request.build_opener(
+    urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=context)
+)
+opener.open(f"{scheme}://127.0.0.1:{port}/healthz/live", timeout=4).close()

@@ -8,9 +8,11 @@ from __future__ import annotations
 import os
 import re
 import shlex
+import socket
 import subprocess
 import sys
 from collections.abc import Iterator
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from typing import Any
 
@@ -126,6 +128,31 @@ def test_the_image_runs_a_reachable_node_as_non_root() -> None:
     assert found["USER"] == "10001:10001"
 
 
+def test_the_health_check_ignores_a_proxy() -> None:
+    """The check asks the node itself and reports its answer, whatever `http_proxy` says."""
+
+    class Node(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            self.send_response(statuses.pop(0) if self.path == "/healthz/live" else 404)
+            self.end_headers()
+
+    statuses = [200, 503]
+    with HTTPServer(("127.0.0.1", 0), Node) as node, socket.socket() as closed:
+        node.timeout = 60
+        closed.bind(("127.0.0.1", 0))
+        environment = {
+            "SS_GOVERN_HTTP_PORT": str(node.server_port),
+            "http_proxy": f"http://127.0.0.1:{closed.getsockname()[1]}",
+        }
+        codes = []
+        for _ in range(2):
+            command = [sys.executable, ROOT / "deploy/healthcheck.py"]
+            with subprocess.Popen(command, env=environment) as check:
+                node.handle_request()
+            codes.append(check.returncode)
+    assert (codes, statuses) == ([0, 1], [])
+
+
 # --- Compose ---------------------------------------------------------------------------------
 
 
@@ -188,3 +215,52 @@ def test_the_manifests_agree_with_each_other() -> None:
     for probe in ("livenessProbe", "readinessProbe"):
         assert container[probe]["httpGet"]["port"] == "http"
     assert container["image"] == f"ss-govern:{ssgovern.__version__}"
+
+
+class StatefulSet:
+    """What `kubectl` does to the number of pods, and which pods are members of the cluster."""
+
+    def __init__(self, pods: int = 0, last_applied: int | None = None) -> None:
+        self.pods = self.members = pods
+        self.last_applied = last_applied
+
+    def run(self, command: str) -> None:
+        wanted = manifests()["StatefulSet", "ss-govern"]["spec"].get("replicas")
+        if command.startswith("kubectl apply set-last-applied "):
+            self.last_applied = wanted
+        elif command.startswith("kubectl apply "):
+            if wanted is not None or self.last_applied is not None or not self.pods:
+                # A field that is new or was removed gets its default.
+                self._scale(wanted or 1)
+            self.last_applied = wanted
+        elif command.startswith("kubectl scale "):
+            self._scale(int(command.rpartition("=")[2]))
+        elif " cluster leave " in command:
+            assert command.endswith(f" leave ss-govern-{self.members - 1} --wait")
+            self.members -= 1
+
+    def _scale(self, pods: int) -> None:
+        assert pods >= self.members, "pods were deleted without `cluster leave`"
+        self.pods = self.members = pods
+
+
+@pytest.mark.parametrize("page", ["containers.md", "containers.zh-CN.md"])
+def test_the_manual_never_deletes_a_member(page: str) -> None:
+    """Its steps remove only pods that have left, also after scaling and from the older manifest."""
+    blocks = (ROOT / "docs" / page).read_text("utf-8").split("```")[1::2]
+    start, grow, shrink, upgrade = (
+        [line for line in block.splitlines() if line.startswith("kubectl ")]
+        for block in blocks
+        if "kubectl " in block
+    )
+
+    def pods_after(stateful: StatefulSet, *commands: str) -> int:
+        for command in commands:
+            stateful.run(command)
+        return stateful.pods
+
+    fresh = StatefulSet()
+    assert pods_after(fresh, *start) == 3
+    assert pods_after(fresh, *grow, *upgrade[1:]) == 5
+    assert pods_after(fresh, *shrink, *upgrade) == 4
+    assert pods_after(StatefulSet(5, last_applied=3), *upgrade) == 5
