@@ -26,6 +26,9 @@ _MOUNTS_MAX = 8
 _NO_LIMIT_BYTES = 1 << 60
 """A memory limit this high means "no limit": cgroups v1 writes that as a number near 2^63."""
 _RESOURCES = ("cpu", "memory", "io")
+_UP_TO_CONTAINER_ID = re.compile(r".*[0-9a-f]{64}[^/]*")
+_NO_CONTAINER = re.compile(r"(\.service|/user\.slice|/init\.scope|/\.\.)(/|$)")
+"""A unit of systemd, on the host or inside a container, or a cgroup outside the visible tree."""
 # Skip virtual devices: their traffic also passes through a real one, or stays on the machine.
 _VIRTUAL_DISKS = ("loop", "ram", "zram", "dm-", "md")
 _VIRTUAL_LINKS = ("lo", "veth", "docker", "br-", "cni", "cali", "flannel", "lxc", "virbr", "bond")
@@ -91,10 +94,7 @@ class MachineSampler:
             parts += [self._network(), self._container_cpu(), self._container_memory()]
             for each in _RESOURCES:
                 parts.append(self._pressure("system", f"proc/pressure/{each}", each))
-                if (self._root / "sys/fs/cgroup/cpu.max").exists():
-                    parts.append(
-                        self._pressure("container", f"sys/fs/cgroup/{each}.pressure", each)
-                    )
+                parts.append(self._container_pressure(each))
         elif (psutil := psutil_or_none()) is not None:
             parts.append(self._by_psutil(psutil))
         readings: list[Measurement] = []
@@ -197,18 +197,39 @@ class MachineSampler:
             yield from self._growth("system.disk.io", disks.write_bytes, direction="write")
 
     # --- the container ---------------------------------------------------------------------
-    # In a container, /sys/fs/cgroup describes that container. Outside one, it sets no limits.
+
+    def _cgroup(self, controller: str = "") -> str:
+        """Return the folder of this container's cgroup: in v2, or for a `controller` of v1.
+
+        Most containers see their cgroup as the top folder, but privileged ones see the host's whole
+        tree. Outside a container this returns the top folder, which sets no limits.
+        """
+        top = f"sys/fs/cgroup/{controller}".rstrip("/")
+        with contextlib.suppress(*UNREADABLE):
+            for line in self._text("proc/self/cgroup").splitlines():
+                _, controllers, path = line.split(":", 2)
+                if controller in controllers.split(","):
+                    folder = top + _of_container(path)
+                    return folder if (self._root / folder).is_dir() else top
+        return top
+
+    def _container_pressure(self, resource: str) -> Iterator[Measurement]:
+        folder = self._cgroup()
+        if (self._root / folder / "cpu.max").exists():
+            yield from self._pressure("container", f"{folder}/{resource}.pressure", resource)
 
     def _container_cpu(self) -> Iterator[Measurement]:
-        if (self._root / "sys/fs/cgroup/cpu.max").exists():
-            quota, period = self._text("sys/fs/cgroup/cpu.max").split()
-            table = self._table("sys/fs/cgroup/cpu.stat")
+        folder = self._cgroup()
+        if (self._root / folder / "cpu.max").exists():
+            quota, period = self._text(f"{folder}/cpu.max").split()
+            table = self._table(f"{folder}/cpu.stat")
             used_s = table["usage_usec"] / 1e6
         else:
-            quota = self._text("sys/fs/cgroup/cpu/cpu.cfs_quota_us").strip()
-            period = self._text("sys/fs/cgroup/cpu/cpu.cfs_period_us")
-            table = self._table("sys/fs/cgroup/cpu/cpu.stat")
-            used_s = int(self._text("sys/fs/cgroup/cpuacct/cpuacct.usage")) / 1e9
+            folder = self._cgroup("cpu")
+            quota = self._text(f"{folder}/cpu.cfs_quota_us").strip()
+            period = self._text(f"{folder}/cpu.cfs_period_us")
+            table = self._table(f"{folder}/cpu.stat")
+            used_s = int(self._text(f"{self._cgroup('cpuacct')}/cpuacct.usage")) / 1e9
         if quota in ("max", "-1"):
             return
         cores = int(quota) / int(period)
@@ -220,9 +241,9 @@ class MachineSampler:
         yield from self._growth("container.cpu.throttled", throttled, periods)
 
     def _container_memory(self) -> Iterator[Measurement]:
-        folder, limit, usage, cache = "sys/fs/cgroup", "max", "current", "inactive_file"
+        folder, limit, usage, cache = self._cgroup(), "max", "current", "inactive_file"
         if not (self._root / folder / "memory.max").exists():
-            folder, cache = "sys/fs/cgroup/memory", "total_inactive_file"
+            folder, cache = self._cgroup("memory"), "total_inactive_file"
             limit, usage = "limit_in_bytes", "usage_in_bytes"
         size = self._text(f"{folder}/memory.{limit}").strip()
         if size != "max" and int(size) < _NO_LIMIT_BYTES:
@@ -238,3 +259,10 @@ def _filling(name: str, used_bytes: int, size_bytes: int, **labels: str) -> list
     return [
         Measurement(f"{name}.{key}", each, tuple(labels.items())) for key, each in values.items()
     ]
+
+
+def _of_container(path: str) -> str:
+    """Return the start of a process's cgroup path that names its container; "" if none does."""
+    if found := _UP_TO_CONTAINER_ID.match(path):
+        return found[0]
+    return "" if _NO_CONTAINER.search(path) else path

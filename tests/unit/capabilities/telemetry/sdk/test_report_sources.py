@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 import logging
 import os
+import re
 from collections.abc import Iterator
 from dataclasses import fields
 from pathlib import Path
@@ -246,6 +247,38 @@ def test_linux_is_read_from_its_files(tmp_path: Path, version: int) -> None:
     }
     assert {name: found[name] for name in expected} == expected
     assert [each for each in found if "filesystem.usage" in each] == ["system.filesystem.usage /"]
+
+
+POD = f"/kubepods.slice/kubepods-pod1.slice/cri-containerd-{'5a' * 32}.scope"
+
+
+@pytest.mark.parametrize("version", [1, 2])
+@pytest.mark.parametrize(
+    ("own", "limited", "is_reported"),
+    [
+        pytest.param(POD, POD, True, id="privileged pod"),
+        pytest.param(f"{POD}/system.slice/app.service", POD, True, id="with systemd inside"),
+        pytest.param("/lxc.payload.web", "/lxc.payload.web", True, id="container without an id"),
+        pytest.param(POD, "", True, id="only its own cgroup is mounted"),
+        pytest.param("/", "", True, id="cgroup namespace"),
+        pytest.param("/init.scope", "", True, id="cgroup namespace with systemd"),
+        pytest.param(POD, "/kubepods.slice", False, id="only all pods together have a limit"),
+        pytest.param("/system.slice/a.service", "/system.slice/a.service", False, id="host"),
+    ],
+)
+def test_a_container_finds_its_own_cgroup(
+    tmp_path: Path, version: int, own: str, limited: str, is_reported: bool
+) -> None:
+    """The limits are those of the process's container, wherever in the tree its cgroup is."""
+    files = {
+        re.sub(r"^(sys/fs/cgroup.*)/", rf"\1{limited}/", name): text
+        for name, text in linux_at(1, version).items()
+    }
+    lines = [f"4:memory:{own}", f"3:cpu,cpuacct:{own}", "0::/"] if version == 1 else [f"0::{own}"]
+    write(tmp_path, files | {"proc/self/cgroup": "\n".join(lines)})
+    found = values_of(MachineSampler(tmp_path).read(1.0))
+    limits = found.get("container.cpu.limit"), found.get("container.memory.limit")
+    assert limits == ((2, 1000) if is_reported else (None, None))
 
 
 @given(st.sampled_from(sorted(linux_at(1, 2))), st.text("0 -:\nmax\\7é", max_size=30))
