@@ -38,6 +38,7 @@ from ssgovern.capabilities.rules.sdk.counts import (
     template_of,
 )
 from ssgovern.capabilities.rules.sdk.limiting import Ticket
+from ssgovern.capabilities.rules.sdk.names import NameForm
 from ssgovern.capabilities.rules.sdk.passage import GovernedFacts, Passage
 from ssgovern.capabilities.rules.sdk.plans import (
     ANYWHERE,
@@ -86,7 +87,7 @@ class CalledService(Protocol):
     """The part of `CallTarget` that a call reads."""
 
     name: str
-    is_outside: bool
+    form: NameForm
     usual_s: float
     surroundings: Surroundings
     entrances: tuple[EntrancePlan, ...]
@@ -136,6 +137,7 @@ class GovernedCall(Passage):
         "_has_rare_headers",
         "_idempotent",
         "_identity",
+        "_inherited",
         "_is_ended",
         "_is_loading",
         "_is_traced_elsewhere",
@@ -215,7 +217,12 @@ class GovernedCall(Passage):
         self._circuit = self._stalled = None
 
         self._context = context = CURRENT.get()
-        self._identity = identity = context.identity or surroundings.identity
+        # A block may be the commit of work that was already done, so it runs however late it is.
+        self._inherited = None if target.form == "block" else context.deadline
+        identity = context.identity
+        if identity is None or not identity.name:
+            identity = surroundings.identity
+        self._identity = identity
         facts.caller = identity.name
         facts.caller_labels = identity.labels
         facts.lane = context.lane
@@ -283,16 +290,16 @@ class GovernedCall(Passage):
     @property
     def inherits_deadline(self) -> bool:
         """Whether the request that is being served has a deadline, and no response yet."""
-        return bool(self._context.deadline)
+        return bool(self._inherited)
 
     def _update_deadline(self) -> None:
-        self._deadline_s = min((self._own_deadline_s, *(self._context.deadline or ())))
+        self._deadline_s = min((self._own_deadline_s, *(self._inherited or ())))
 
     # --- before an attempt -----------------------------------------------------------------
 
     def _proceed(self, now_s: float) -> None:
         target, facts = self._target, self._facts
-        if self._context.deadline is not None:
+        if self._inherited is not None:
             self._update_deadline()
         if now_s >= self._deadline_s:
             if self._stalled is not None:
@@ -696,7 +703,7 @@ class GovernedCall(Passage):
         return (
             error in ("timeout", "connect")
             and now_s >= self._deadline_s - _TIMER_SLACK_S
-            and self._deadline_s in (self._context.deadline or ())
+            and self._deadline_s in (self._inherited or ())
         )
 
     def _maybe_plan_retry(self, now_s: float) -> float | None:

@@ -162,6 +162,16 @@ class CallContext:
         """Whether the request has this `traceparent` header."""
         return self._carried.get("traceparent") == traceparent
 
+    @property
+    def caller(self) -> str:
+        """The service that claims to have sent the request."""
+        return read_caller(self._carried.get("ssg-caller", ""))
+
+    def continue_sender(self) -> None:
+        """Make calls the children of the sender's span, for work that reports no span itself."""
+        span = self.span()
+        self._span = span._replace(span_id=span.parent_id or span.span_id)
+
     def end_deadline(self) -> None:
         """Free the work that outlives the request's response from the request's deadline."""
         if self.deadline:
@@ -235,6 +245,11 @@ def lane(name: str) -> Iterator[None]:
 def current_lane() -> str:
     """Return the lane of the request that is being served; "" if it has none."""
     return CURRENT.get().lane
+
+
+def current_caller() -> str:
+    """Return the service that sent the present request or message, by its own claim; else ""."""
+    return CURRENT.get().caller
 
 
 def current_trace_id() -> str:

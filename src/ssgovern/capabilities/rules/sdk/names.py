@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from ipaddress import ip_address
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
-from ssgovern.capabilities.rules.sdk.target import NameForm
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, check_name
 
@@ -14,6 +13,17 @@ SERVICES_VARIABLE = "SS_GOVERN_SERVICES"
 BLOCK = "block "
 """Precedes the name of a guarded block. No host has a space."""
 GROUP_SEPARATOR = "@@"
+
+NameForm = Literal["label", "dotted", "with-port", "block"]
+"""How the caller wrote a name, which decides what instances and rules make of it.
+
+| Form | With instances | With rules of its own, and no instances |
+|---|---|---|
+| `label`, such as `orders` | A service | A service that is down |
+| `dotted`, such as `api.pay.example` | A service | An outside host |
+| `with-port`, such as `llm:8000` | Passes untouched | An outside host |
+| `block`, from `ssgovern.guard` | Like an outside host | Like an outside host |
+"""
 
 
 class CalledName(NamedTuple):
@@ -56,9 +66,8 @@ def services_by_host(given: Mapping[str, str] | None, environ: Mapping[str, str]
                 field="services",
             )
         services[host] = service or _without_port(host)
-        if host.endswith((":80", ":443")):
-            services.setdefault(_without_port(host), services[host])
-    return services
+    usual = {_without_port(k): name for k, name in services.items() if k.endswith((":80", ":443"))}
+    return usual | services
 
 
 def _without_port(name: str) -> str:

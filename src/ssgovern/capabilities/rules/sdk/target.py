@@ -12,9 +12,10 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Container, Sequence
+from dataclasses import replace
 from math import inf
 from ssl import SSLContext
-from typing import Literal, Protocol
+from typing import Protocol
 from weakref import WeakValueDictionary
 
 from ssgovern.capabilities.rules.language.matching import Predicate
@@ -26,6 +27,7 @@ from ssgovern.capabilities.rules.sdk.call import GovernedCall
 from ssgovern.capabilities.rules.sdk.context import CURRENT
 from ssgovern.capabilities.rules.sdk.counts import CALLER_SIDE, NO_ANSWER, STATUS_CLASSES
 from ssgovern.capabilities.rules.sdk.limiting import RateLimiter
+from ssgovern.capabilities.rules.sdk.names import NameForm
 from ssgovern.capabilities.rules.sdk.outside import for_outside, has_own
 from ssgovern.capabilities.rules.sdk.passage import GovernedFacts
 from ssgovern.capabilities.rules.sdk.plans import CallPlan, Destination
@@ -37,17 +39,6 @@ from ssgovern.model import Instance
 RETRY_WINDOW_S = 10.0
 _SELECTIONS_MAX = 1024
 _ACCEPTED = frozenset(range(100, 500)) - {429}
-
-NameForm = Literal["label", "dotted", "with-port", "block"]
-"""How the caller wrote a name, which decides what instances and rules make of it.
-
-| Form | With instances | With rules of its own, and no instances |
-|---|---|---|
-| `label`, such as `orders` | A service | A service that is down |
-| `dotted`, such as `api.pay.example` | A service | An outside host |
-| `with-port`, such as `llm:8000` | Passes untouched | An outside host |
-| `block`, from `ssgovern.guard` | Like an outside host | Like an outside host |
-"""
 
 
 class AddressListener(Protocol):
@@ -212,7 +203,13 @@ class CallTarget:
         with surroundings.lock:
             self._published, self._shared = rules, shared
             self._classify(has_own(rules))
-            self.rules = rules = for_outside(rules) if self.is_outside else rules
+            if self.is_outside:
+                rules = for_outside(rules)
+            if self.form == "block" and rules.calls:
+                text = f"{name}: a guarded block is never cut or repeated: `call` rules are ignored"
+                surroundings.log(logging.WARNING, text)
+                rules = replace(rules, calls=())
+            self.rules = rules
             self.entrances = plans.plan_entrances(rules.lanes)
             self.switches: Sequence[tuple[Predicate, CallRefusal]] = [
                 plans.plan_switch(name, rule) for rule in rules.switches
