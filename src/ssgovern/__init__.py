@@ -20,6 +20,7 @@ from ssgovern.version import __version__
 if TYPE_CHECKING:
     from ssgovern import aiohttp as aiohttp
     from ssgovern import asgi, blocking, wsgi
+    from ssgovern import celery as celery
     from ssgovern import grpc as grpc
     from ssgovern import httpx as httpx
     from ssgovern import httpx2 as httpx2
@@ -34,6 +35,7 @@ if TYPE_CHECKING:
         ConfigRelease,
         ConfigVersion,
     )
+    from ssgovern.capabilities.rules.hooks.blocks import guard
     from ssgovern.capabilities.rules.hooks.declared.api import (
         Api,
         delete,
@@ -45,8 +47,10 @@ if TYPE_CHECKING:
     )
     from ssgovern.capabilities.rules.hooks.declared.operation import InBody, InHeader, InQuery
     from ssgovern.capabilities.rules.hooks.fallbacks import fallback
+    from ssgovern.capabilities.rules.hooks.messages import message_context, message_headers
     from ssgovern.capabilities.rules.sdk.context import (
         carry,
+        current_caller,
         current_lane,
         current_trace_id,
         lane,
@@ -173,14 +177,18 @@ __all__ = [
     "carry",
     "configure_reporting",
     "connect",
+    "current_caller",
     "current_lane",
     "current_trace_id",
     "delete",
     "fallback",
     "flush_reports",
     "get",
+    "guard",
     "head",
     "lane",
+    "message_context",
+    "message_headers",
     "patch",
     "post",
     "put",
@@ -253,14 +261,18 @@ _HOMES = {
     "carry": "ssgovern.capabilities.rules.sdk.context",
     "configure_reporting": "ssgovern.capabilities.telemetry.sdk.reporter",
     "connect": "ssgovern.client.registry",
+    "current_caller": "ssgovern.capabilities.rules.sdk.context",
     "current_lane": "ssgovern.capabilities.rules.sdk.context",
     "current_trace_id": "ssgovern.capabilities.rules.sdk.context",
     "delete": "ssgovern.capabilities.rules.hooks.declared.api",
     "fallback": "ssgovern.capabilities.rules.hooks.fallbacks",
     "flush_reports": "ssgovern.capabilities.telemetry.sdk.reporter",
     "get": "ssgovern.capabilities.rules.hooks.declared.api",
+    "guard": "ssgovern.capabilities.rules.hooks.blocks",
     "head": "ssgovern.capabilities.rules.hooks.declared.api",
     "lane": "ssgovern.capabilities.rules.sdk.context",
+    "message_context": "ssgovern.capabilities.rules.hooks.messages",
+    "message_headers": "ssgovern.capabilities.rules.hooks.messages",
     "patch": "ssgovern.capabilities.rules.hooks.declared.api",
     "post": "ssgovern.capabilities.rules.hooks.declared.api",
     "put": "ssgovern.capabilities.rules.hooks.declared.api",
@@ -269,7 +281,7 @@ _HOMES = {
 """The module of each export. Exports are imported lazily, so that `--version` and `--help` start
 quickly.
 """
-_MODULES = ("aiohttp", "asgi", "blocking", "grpc", "httpx", "httpx2", "requests", "wsgi")
+_MODULES = ("aiohttp", "asgi", "blocking", "celery", "grpc", "httpx", "httpx2", "requests", "wsgi")
 """The submodules that are imported on first use.
 
 `__all__` omits the submodules that need a third-party library, so that `import *` always works.
