@@ -21,7 +21,7 @@ from ssgovern.client.operating.listing import Listed, list_all
 from ssgovern.client.operating.subscribers import Delivery, ServiceSubscribers
 from ssgovern.client.values import Change
 from ssgovern.errors import UnavailableError
-from ssgovern.model import DEFAULT_GROUP, LogPosition, NodeId, ServiceKey, check_name, shard_of
+from ssgovern.model import DEFAULT_GROUP, LogPosition, ServiceKey, check_name
 from ssgovern.model.topics import topic_of
 from ssgovern.wire.capability import request_to
 from ssgovern.wire.frames import MessageType
@@ -75,10 +75,6 @@ class CapabilityClient:
         """Return a timeout in seconds; None selects the client's default."""
         return self._client._seconds(timeout)
 
-    def wall_ms(self) -> int:
-        """Return the time of day, in milliseconds since the Unix epoch."""
-        return self._client._runtime.wall_ms()
-
     def tries(self, deadline: float) -> RetrySchedule:
         """Return the retry schedule for an operation that spans several requests."""
         return self._client._session.tries(deadline)
@@ -107,32 +103,6 @@ class CapabilityClient:
             self._client._deadline(timeout),
             repeatable=repeatable,
             key=None if key is None else self.topic(key),
-        )
-
-    def primary_of(self, key: ServiceKey) -> NodeId:
-        """Return the primary of the key's shard, or 0 if it currently has none."""
-        return self._client._session.primary_of(self.topic(key))
-
-    def copies_of(self, key: ServiceKey) -> list[NodeId]:
-        """Return the live, in-sync nodes of the key's shard, with the primary first.
-
-        All clients with the same map get the same order.
-        """
-        known = self._client._session.map
-        row = None if known.is_single else known.rows.get(shard_of(*self.topic(key)))
-        nodes = () if row is None else dict.fromkeys((row.primary, *sorted(row.in_sync)))
-        return [node for node in nodes if known.is_live(node)]
-
-    async def ask_node(
-        self, node: NodeId, operation: str, request: Message, answer: type[M], *, timeout: float
-    ) -> M:
-        """Send a request to one node, once. Raises as `ask` does."""
-        return await self._client._session.ask(
-            node,
-            MessageType.CAPABILITY,
-            request_to(self.name, operation, request),
-            answer,
-            self._client._deadline(timeout),
         )
 
     def note_written(self, key: ServiceKey, epoch: int, revision: int) -> None:

@@ -1,44 +1,50 @@
-"""The arithmetic of a counter, which nodes and clients must do alike. Pure."""
+"""The arithmetic of a token bucket, which nodes and clients must do alike. Pure."""
 
 from __future__ import annotations
 
 import math
 from typing import NamedTuple
 
-_MEMORY_S = 5.0
-_MEMORY_CALLS = 20
+from ssgovern import limits
+from ssgovern.capabilities.rules.language.model import LimitRule
+
+_MEMORY_S, _MEMORY_CALLS = 5.0, 20
+"""A count of recent requests covers about this time, or the time of this many calls if longer."""
 _ROUNDING = 1e-9
 
 
-class Bucket(NamedTuple):
-    """The parameters of a counter, which works as a leaky bucket.
+class CallVerdict(NamedTuple):
+    """Whether a call is admitted, and how long it waits before it starts or should be retried."""
 
-    Each admitted call raises the counter by one. The counter drains at `calls_per_s`, and has room
-    for `burst` calls.
+    admitted: bool
+    delay_s: float = 0.0
+
+
+ADMITTED = CallVerdict(admitted=True)
+CLOSED = CallVerdict(admitted=False, delay_s=limits.QUOTA_LEASE_MS / 1000.0)
+
+
+class Bucket(NamedTuple):
+    """The settings of a token bucket, whose state is the number of `used` tokens.
+
+    Each admitted call uses one of `burst` tokens, and used tokens drain at `calls_per_s`.
     """
 
     calls_per_s: float
     burst: float
     wait_s: float = 0.0
-    cold_calls: float = 0.0
-    cold_s: float = 0.0
-    """In its first `cold_s` seconds, a new counter admits only `cold_calls` calls in total."""
-    ceiling: int = 0
-    """The most calls that are admitted in a second of the clock; 0 for no cap.
 
-    The cap applies only while the counter is overloaded. Even then calls pause by chance, and the
-    next second would admit the room gained in a pause on top of the rate.
-    """
+    @classmethod
+    def of(cls, rule: LimitRule) -> Bucket:
+        """Return the bucket of a rule, with the same default burst as an unshared limit."""
+        assert rule.rate is not None, "only rate limits are shared"
+        calls, per_s = rule.rate
+        return cls(calls / per_s, rule.burst or max(1, calls), rule.wait_s)
 
     @property
     def capacity(self) -> float:
         """The highest level: the burst, and the calls that may queue for `wait_s`."""
         return self.burst + self.wait_s * self.calls_per_s
-
-    @property
-    def is_spaced(self) -> bool:
-        """Whether the rate is stated for less than a second, which asks for even calls."""
-        return 0.0 < self.cold_s < 1.0
 
     def has_room(self, used: float) -> bool:
         """Whether one more call is admitted, possibly after a delay."""
@@ -54,9 +60,4 @@ class Bucket(NamedTuple):
 
     def faded(self, asked: float, seconds: float) -> float:
         """Return a count of recent requests, reduced exponentially for the time that has passed."""
-        return asked * math.exp(-seconds / self.memory_s)
-
-    @property
-    def memory_s(self) -> float:
-        """The time in which `faded` reduces a count by the factor e."""
-        return max(_MEMORY_S, _MEMORY_CALLS / self.calls_per_s)
+        return asked * math.exp(-seconds / max(_MEMORY_S, _MEMORY_CALLS / self.calls_per_s))

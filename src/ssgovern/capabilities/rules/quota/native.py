@@ -26,14 +26,7 @@ def _take(side: LimitSide, call: NativeRequest[quota_pb2.TakeRequest]) -> None:
     # The client's call waits for this answer, and gives up sooner than a parked socket is read.
     call.keep_unparked()
     service: QuotaService = call.service
-    call.reply(service.take(side, call.session_id, call.request, call.now_ms / 1000.0))
-
-
-def _record(side: LimitSide, call: NativeRequest[quota_pb2.TakeRequest]) -> None:
-    # A record that is read late would count against the wrong second.
-    call.keep_unparked()
-    service: QuotaService = call.service
-    call.reply(service.record(side, call.session_id, call.request, call.now_ms / 1000.0))
+    call.reply(service.take(side, call.request, call.now_ms / 1000.0))
 
 
 OPERATIONS: dict[str, NativeOperation[Any]] = {
@@ -44,6 +37,5 @@ OPERATIONS: dict[str, NativeOperation[Any]] = {
     for verb, request, answer in (
         ("share", quota_pb2.SharesRequest, _share),
         ("take", quota_pb2.TakeRequest, _take),
-        ("record", quota_pb2.TakeRequest, _record),
     )
 }

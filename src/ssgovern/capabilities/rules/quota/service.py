@@ -1,5 +1,5 @@
 """The node's side of shared limits: validates clients' requests, and answers them for the shards
-that the node holds.
+that the node leads.
 """
 
 from __future__ import annotations
@@ -10,9 +10,8 @@ from typing import Literal
 
 from ssgovern import limits
 from ssgovern.capabilities.rules.quota.bucket import Bucket
-from ssgovern.capabilities.rules.quota.counters import CounterClaim, CounterTable, Reading
-from ssgovern.capabilities.rules.quota.seconds import second_left_s
-from ssgovern.capabilities.rules.quota.shares import NO_GRANT, ShareTable, Usage
+from ssgovern.capabilities.rules.quota.counters import CounterState, CounterTable
+from ssgovern.capabilities.rules.quota.shares import NO_GRANT, ShareTable
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
 from ssgovern.model import ServiceKey, shard_of
 from ssgovern.service import checks
@@ -48,7 +47,7 @@ class QuotaService:
         if len(request.reports) > limits.QUOTA_REPORTS_MAX:
             most = limits.QUOTA_REPORTS_MAX
             raise LimitExceededError(f"report at most {most} limits at once", limit=most)
-        key = self._led(request.service)
+        key = self._checked_key(request.service)
         reports = request.reports[:]
         for report in reports:
             _check_digest("limit", report.limit)
@@ -60,44 +59,37 @@ class QuotaService:
                 self.shares.on_leave(limit, session)
                 grant = NO_GRANT
             else:
-                usage = Usage(report.unused_us, report.rejected_us, report.asks, report.votes)
                 grant = self.shares.on_report(
-                    limit, session, report.demand, report.held, now_s, took_over_s, usage
+                    limit, session, report.demand, report.held, now_s, took_over_s
                 )
                 self.answers["share" if grant.holders else "no-room"] += 1
-            response.grants.add(**grant._asdict())
+            response.grants.add(**grant._asdict(), legacy_holders=min(1, grant.holders))
         return response
 
     def take(
-        self, side: LimitSide, session: bytes, request: quota_pb2.TakeRequest, now_s: float
+        self, side: LimitSide, request: quota_pb2.TakeRequest, now_s: float
     ) -> quota_pb2.TakeResponse:
         """Decide on one call."""
-        key = self._led(request.service, replica_too=request.stand_in)
-        bucket, claim = _parsed(session, request)
-        if self.counters.is_counted_by_primary((key, side), request.counter, claim.silent_s, now_s):
-            # The primary's clients fill this counter, so this client must use its own part.
-            return quota_pb2.TakeResponse(declined=True)
-        left_s = second_left_s(self._registry.wall_ms())
-        admitted, reading = self.counters.on_take(
-            (key, side), request.counter, bucket, claim, now_s, left_s
+        key = self._checked_key(request.service)
+        _check_digest("counter", request.counter)
+        bucket = Bucket(
+            _number("calls_per_s", request.calls_per_s, 1.0 / _NUMBER_MAX),
+            _number("burst", request.burst, 1.0),
+            _number("wait_s", request.wait_s, 0.0),
+        )
+        estimate = CounterState(
+            _number("used", request.used, 0.0), _number("asked", request.asked, 0.0)
+        )
+        admitted, state = self.counters.on_take(
+            (key, side), request.counter, bucket, estimate, now_s, was_alone=request.taken > 0
         )
         self.answers["admitted" if admitted else "rejected"] += 1
-        return quota_pb2.TakeResponse(
-            admitted=admitted, rejected=claim.rejected, **reading._asdict()
-        )
+        return quota_pb2.TakeResponse(admitted=admitted, used=state.used, asked=state.asked)
 
-    def record(
-        self, side: LimitSide, session: bytes, request: quota_pb2.TakeRequest, now_s: float
-    ) -> quota_pb2.TakeResponse:
-        """Count a call that another node has admitted."""
-        key = self._led(request.service, replica_too=True)
-        bucket, claim = _parsed(session, request)
-        self.counters.on_record((key, side), request.counter, bucket, claim, now_s)
-        return quota_pb2.TakeResponse()
-
-    def _led(self, service: model_pb2.ServiceKey, *, replica_too: bool = False) -> ServiceKey:
+    def _checked_key(self, service: model_pb2.ServiceKey) -> ServiceKey:
+        """Return the key of a service, or raise unless this node is the primary of its shard."""
         key = checks.service_key(service)
-        self._registry.placement.check_read(shard_of(*key), replica_too=replica_too)
+        self._registry.placement.check_read(shard_of(*key), replica_too=False)
         return key
 
     def _took_over_s(self, key: ServiceKey) -> float | None:
@@ -105,31 +97,6 @@ class QuotaService:
         claimed_ms = self._registry.claimed_ms.get(state.shard)
         # In a shard's first epoch there was no earlier primary, so no client holds old shares.
         return None if claimed_ms is None or state.position.epoch <= 1 else claimed_ms / 1000.0
-
-
-def _parsed(session: bytes, request: quota_pb2.TakeRequest) -> tuple[Bucket, CounterClaim]:
-    _check_digest("counter", request.counter)
-    bucket = Bucket(
-        _number("calls_per_s", request.calls_per_s, 1.0 / _NUMBER_MAX),
-        _number("burst", request.burst, 1.0),
-        _number("wait_s", request.wait_s, 0.0),
-        _number("cold_calls", request.cold_calls, 0.0),
-        _number("cold_s", request.cold_s, 0.0),
-        request.ceiling if request.ceiling <= limits.QUOTA_CEILING_CALLS_MAX else 0,
-    )
-    estimate = Reading(_number("used", request.used, 0.0), _number("asked", request.asked, 0.0))
-    share = _number("share", request.share, 0.0)
-    return bucket, CounterClaim(
-        session,
-        estimate,
-        share,
-        taken=request.taken,
-        stand_in=request.stand_in,
-        moved=request.moved,
-        full=request.full,
-        rejected=_number("rejected", request.rejected, 0.0),
-        silent_s=_number("silent_s", request.silent_s, 0.0),
-    )
 
 
 def _check_digest(field: str, digest: bytes) -> None:

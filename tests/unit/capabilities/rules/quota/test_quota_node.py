@@ -18,6 +18,7 @@ from ssgovern import limits
 from ssgovern.api.native import capabilities
 from ssgovern.capabilities.rules.language.model import LimitRule, Rate
 from ssgovern.capabilities.rules.quota.metrics import families
+from ssgovern.capabilities.rules.quota.service import QuotaService
 from ssgovern.capabilities.rules.sdk import shared_limits
 from ssgovern.capabilities.rules.sdk.limiting import Ticket
 from ssgovern.capabilities.rules.sdk.shared_limits import SharedLimiter, SharedLimits
@@ -35,7 +36,7 @@ TAKE: dict[str, Any] = {"service": SERVICE, "counter": b"k", "calls_per_s": 1.0,
 @pytest.fixture(autouse=True)
 def _patient(monkeypatch: pytest.MonkeyPatch) -> None:
     """Wait for the node however loaded the machine is."""
-    for name in ("_ASK_S", "_SWITCH_S", "_SILENT_S", "_REQUEST_S"):
+    for name in ("_ASK_S", "_SILENT_S", "_REQUEST_S"):
         monkeypatch.setattr(shared_limits, name, 60.0)
 
 
@@ -108,6 +109,38 @@ def test_clients_share_the_counter_of_each_key(tmp_path: Path) -> None:
     with_protocols(tmp_path, "", body)
 
 
+def test_older_clients_never_learn_of_other_holders(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """They would ask a counter for the whole limit, on top of the shares of newer clients."""
+    monkeypatch.setattr(limits, "QUOTA_LEASE_MS", 600_000)
+
+    async def body(served: Served) -> None:
+        request = pb.SharesRequest(service=SERVICE, reports=[pb.ShareReport(limit=b"l")])
+        await served.registry.capability("rules").ask("share-at-callee", request, pb.SharesResponse)
+        async with ssgovern.connect(served.registry.connection.address) as other:
+            ask = other.capability("rules").ask
+            (grant,) = (await ask("share-at-callee", request, pb.SharesResponse)).grants
+        assert (grant.holders, grant.legacy_holders) == (2, 1)
+
+    with_protocols(tmp_path, "", body)
+
+
+def test_the_grants_of_an_older_node_are_used(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Such a node sends the number of holders only in the legacy field."""
+    response = pb.SharesResponse(grants=[pb.ShareGrant(share=125_000, legacy_holders=4)])
+    monkeypatch.setattr(QuotaService, "share", lambda *_: response)
+
+    async def body(served: Served) -> None:
+        async with limiter(served.registry, rate=Rate(1000, 1.0)) as found:
+            assert await passes(found)
+            await until(lambda: "share=12.5%" in repr(found))
+
+    with_protocols(tmp_path, "", body)
+
+
 def test_requests_need_rights_and_valid_numbers(tmp_path: Path) -> None:
     """A caller cannot use up the callee's limit, and nonsense is rejected by name."""
 
@@ -120,16 +153,13 @@ def test_requests_need_rights_and_valid_numbers(tmp_path: Path) -> None:
             assert (await ask("take-at-caller", pb.TakeRequest(**TAKE), pb.TakeResponse)).admitted
             with pytest.raises(PermissionDeniedError, match="register"):
                 await ask("take-at-callee", pb.TakeRequest(**TAKE), pb.TakeResponse)
-            with pytest.raises(PermissionDeniedError, match="register"):
-                await ask("record-at-callee", pb.TakeRequest(**TAKE), pb.TakeResponse)
             other = pb.SharesRequest(service=key_to_wire(ORDERS._replace(service="payments")))
             with pytest.raises(PermissionDeniedError):
                 await ask("share-at-caller", other, pb.SharesResponse)
         ask = served.registry.capability("rules").ask
         assert (await ask("take-at-callee", pb.TakeRequest(**TAKE), pb.TakeResponse)).admitted
         wrong: list[tuple[str, object]] = [("counter", b""), ("counter", bytes(33))]
-        settings = ("calls_per_s", "burst", "wait_s")
-        for name in (*settings, "used", "asked", "share", "silent_s", "rejected"):
+        for name in ("calls_per_s", "burst", "wait_s", "used", "asked"):
             wrong += [(name, value) for value in (math.nan, math.inf, -1.0)]
         for name, value in [*wrong, ("calls_per_s", 0.0)]:
             with pytest.raises(InvalidArgumentError, match=name):
