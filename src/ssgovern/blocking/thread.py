@@ -14,6 +14,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
 from ssgovern.errors import ClosedError
+from ssgovern.runtime.threads import NativeExecutor, NativeThread, result_of
 
 T = TypeVar("T")
 
@@ -26,25 +27,24 @@ class LoopThread:
     """A thread that runs an event loop until `end`."""
 
     def __init__(self) -> None:
-        self._loop = asyncio.new_event_loop()
         # Create the executor for DNS lookups here, so that this class can shut it down directly.
         # asyncio's way of shutting down its executor starts a new thread, and Python may refuse to
         # start one at interpreter exit.
-        self._names = concurrent.futures.ThreadPoolExecutor(thread_name_prefix="ssgovern names")
-        self._loop.set_default_executor(self._names)
+        self._names = NativeExecutor(thread_name_prefix="ssgovern names")
         self._process = os.getpid()
         self._lock = threading.Lock()
         self._ending = False
-        self._thread = threading.Thread(target=self._run, name="ssgovern client", daemon=True)
-        self._thread.start()
+        made: concurrent.futures.Future[asyncio.AbstractEventLoop] = concurrent.futures.Future()
+        self._thread = NativeThread(lambda: self._run(made), "ssgovern client")
+        self._loop = result_of(made)
 
     @property
     def is_alive(self) -> bool:
-        return self._thread.is_alive()
+        return self._process == os.getpid() and self._thread.is_alive
 
     def check_caller(self) -> None:
         """Raise if a call would hang: from the loop's own thread, or in a forked child."""
-        if threading.current_thread() is self._thread:
+        if self._thread.is_current:
             raise RuntimeError("a blocking call from within a callback would wait for itself")
         if os.getpid() != self._process:
             raise ClosedError(
@@ -68,7 +68,7 @@ class LoopThread:
                 raise ClosedError("the client was closed")
             future = asyncio.run_coroutine_threadsafe(coroutine, self._loop)
         try:
-            return future.result(timeout)
+            return result_of(future, timeout)
         except concurrent.futures.CancelledError:
             raise ClosedError("the client was closed") from None
         finally:
@@ -105,7 +105,15 @@ class LoopThread:
                 self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join(CLOSE_TIMEOUT_S)
 
-    def _run(self) -> None:
+    def _run(self, made: concurrent.futures.Future[asyncio.AbstractEventLoop]) -> None:
+        # Under gevent, a loop's sockets and selector belong to the thread that creates them.
+        try:
+            self._loop = asyncio.new_event_loop()
+        except Exception as error:  # noqa: BLE001 - the constructor raises it
+            made.set_exception(error)
+            return
+        self._loop.set_default_executor(self._names)
+        made.set_result(self._loop)
         asyncio.set_event_loop(self._loop)
         try:
             self._loop.run_forever()

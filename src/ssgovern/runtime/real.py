@@ -17,13 +17,15 @@ import signal
 import sys
 import threading
 import time
+from _queue import SimpleQueue  # gevent replaces `queue.SimpleQueue` by one for greenlets
 from collections.abc import Callable, Sequence
-from queue import SimpleQueue
+from functools import partial
 from typing import Final, TypeAlias, TypeVar, TypeVarTuple
 
 from ssgovern import limits
 from ssgovern.errors import StorageFailedError
 from ssgovern.runtime import Disk, Rng, SyncError
+from ssgovern.runtime.threads import NativeThread
 from ssgovern.runtime.worker import WorkerProcess
 
 _OPEN_FILES_MAX: Final = 16
@@ -69,7 +71,7 @@ class RealDisk:
                 ) from error
         self._files: dict[str, _OpenFile] = {}
         self._jobs: SimpleQueue[_Job | None] = SimpleQueue()
-        self._thread: threading.Thread | None = None
+        self._thread: NativeThread | None = None
         self._closed = False
 
     def __repr__(self) -> str:
@@ -185,10 +187,7 @@ class RealDisk:
             raise OSError(errno.EROFS, f"the directory is {state}", self._path)
         if self._thread is None:
             # A daemon thread, so that a slow disk cannot delay a forced exit.
-            self._thread = threading.Thread(
-                target=_work, args=(self._jobs,), name=f"disk {self._path}", daemon=True
-            )
-            self._thread.start()
+            self._thread = NativeThread(partial(_work, self._jobs), f"disk {self._path}")
         future = asyncio.get_running_loop().create_future()
         self._jobs.put((operation, future))
         return future

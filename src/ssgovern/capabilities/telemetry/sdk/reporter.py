@@ -29,6 +29,7 @@ from ssgovern.capabilities.telemetry.sdk.settings import (
 from ssgovern.capabilities.telemetry.sdk.source import ReportedGovernor, ReportSource
 from ssgovern.client import arguments
 from ssgovern.client.registry import Registry
+from ssgovern.runtime.threads import NativeThread
 
 _logger = logging.getLogger("ssgovern.reporter")
 
@@ -56,7 +57,7 @@ class ProcessReporter:
         """One source for each reporting governor. The list is replaced, never mutated."""
         self._settings: ReportSettings | None = None
         self._lock = threading.RLock()
-        self._thread: threading.Thread | None = None
+        self._thread: NativeThread | None = None
         self._woken = threading.Event()
         self._flushes: list[threading.Event] = []
         self._rng = Random()
@@ -113,13 +114,11 @@ class ProcessReporter:
         return done.wait(timeout_s)
 
     def _start(self) -> None:
-        thread = threading.Thread(target=self._run, name="ssgovern reporter", daemon=True)
         try:
-            thread.start()
+            self._thread = NativeThread(self._run, "ssgovern reporter")
         except RuntimeError as error:
             _logger.warning("this process does not report: %s", error)
             return
-        self._thread = thread
         # Register the handler again, so that the flush runs before the client is closed. `atexit`
         # runs its handlers in reverse order of registration.
         atexit.unregister(flush_reports)

@@ -1,0 +1,110 @@
+"""Threads of the operating system, also in a program that gevent has patched.
+
+gevent turns `threading.Thread` into a greenlet, but asyncio records its running loop per system
+thread. A loop in a greenlet would therefore seem to run in every request: Django would reject its
+queries, and no second loop could start. gevent is never imported here.
+"""
+
+from __future__ import annotations
+
+import _thread
+import concurrent.futures
+import sys
+import threading
+from collections.abc import Callable
+from typing import Any, ParamSpec, TypeVar
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+_YEARS_S = 1e9
+
+
+def is_patched() -> bool:
+    """Return whether gevent has replaced threads by greenlets."""
+    # The module may be half imported in another thread.
+    check = getattr(sys.modules.get("gevent.monkey"), "is_module_patched", None)
+    return check is not None and bool(check("threading"))
+
+
+def _original(name: str) -> Any:
+    find = getattr(sys.modules.get("gevent.monkey"), "get_original", None)
+    return getattr(_thread, name) if find is None else find("_thread", name)
+
+
+def thread_id() -> int:
+    """Return the id of the calling system thread, as `signal.pthread_kill` needs it."""
+    return int(_original("get_ident")())
+
+
+def result_of(future: concurrent.futures.Future[T], timeout_s: float | None = None) -> T:
+    """Wait for the result of a future that another system thread completes."""
+    if not is_patched():
+        return future.result(timeout_s)
+    # Without a pending timer, gevent takes the wait for a deadlock and raises LoopExit.
+    with sys.modules["gevent"].Timeout(_YEARS_S):
+        return future.result(timeout_s)
+
+
+class NativeThread:
+    """A daemon thread that starts when it is created."""
+
+    def __init__(self, run: Callable[[], object], name: str) -> None:
+        self._id: int | None = None
+        self._running = _original("allocate_lock")()
+        self._running.acquire()
+        self._thread: threading.Thread | None = None
+        if is_patched():
+            _original("start_new_thread")(self._run, (run,))
+        else:
+            self._thread = threading.Thread(target=self._run, args=(run,), name=name, daemon=True)
+            self._thread.start()
+
+    @property
+    def is_alive(self) -> bool:
+        """Whether the thread runs. Undefined in a forked child."""
+        return bool(self._running.locked())
+
+    @property
+    def is_current(self) -> bool:
+        """Whether the caller runs in this thread."""
+        return self._id == thread_id()
+
+    def join(self, timeout_s: float | None = None) -> None:
+        """Wait for the thread to end. Under gevent, other greenlets wait too."""
+        if self._thread is not None:
+            self._thread.join(timeout_s)
+        elif self._running.acquire(timeout=-1 if timeout_s is None else timeout_s):
+            self._running.release()
+
+    def _run(self, run: Callable[[], object]) -> None:
+        self._id = thread_id()
+        try:
+            run()
+        finally:
+            self._id = None
+            self._running.release()
+
+
+class NativeExecutor(concurrent.futures.ThreadPoolExecutor):
+    """The executor of a loop in a `NativeThread`, which uses it to look up names."""
+
+    def submit(
+        self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs
+    ) -> concurrent.futures.Future[T]:
+        """Run a function in the pool or, under gevent, in a thread of its own."""
+        if not is_patched():
+            return super().submit(fn, *args, **kwargs)
+        # The pool's workers would be greenlets of the loop's thread, which the main thread cannot
+        # join at exit.
+        future: concurrent.futures.Future[T] = concurrent.futures.Future()
+
+        def run() -> None:
+            if future.set_running_or_notify_cancel():
+                try:
+                    future.set_result(fn(*args, **kwargs))
+                except Exception as error:  # noqa: BLE001 - raised where the future is awaited
+                    future.set_exception(error)
+
+        NativeThread(run, "ssgovern names")
+        return future
