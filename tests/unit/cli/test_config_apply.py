@@ -7,15 +7,23 @@ from pathlib import Path
 
 import pytest
 
-from ssgovern.capabilities.configuration.commands.apply import read_files, wanted_of
+from ssgovern.capabilities.configuration.commands.apply import read_files, validations, wanted_of
 from ssgovern.capabilities.configuration.commands.sync import changes
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
+from ssgovern.capabilities.configuration.validating.validation import validate
 from ssgovern.errors import InvalidArgumentError
 
 
 def version(text: str) -> ConfigVersion:
     checksum = hashlib.sha256(text.encode()).hexdigest()
     return ConfigVersion(3, "text", None, len(text), checksum, 0, "", "", "", {}, False, 0, 9)
+
+
+def checked_files(folder: Path) -> dict[str, str]:
+    files = read_files(folder)
+    for each in validations(files, {}):
+        validate(each)
+    return files
 
 
 def test_items_are_named_after_their_files(tmp_path: Path) -> None:
@@ -29,27 +37,21 @@ def test_items_are_named_after_their_files(tmp_path: Path) -> None:
     assert read_files(tmp_path) == {"b.toml": "b = 1\n", "shop/a.yaml": "a: 1\n"}
 
 
-def test_an_invalid_file_aborts_before_any_change(tmp_path: Path) -> None:
-    (tmp_path / "b.toml").write_text("b = \n")
-    with pytest.raises(InvalidArgumentError, match=r"b\.toml: not valid toml: .*line 1"):
-        read_files(tmp_path)
-
-
 def test_files_fit_their_schemas(tmp_path: Path) -> None:
     """Files are validated against their schemas, including the group's dot-named schema."""
     (tmp_path / "a.yaml").write_text("size: 1\n")
     (tmp_path / "a.yaml.schema.json").write_text('{"required": ["size"]}')
     (tmp_path / ".schema.json").write_text("{}")
-    assert [*read_files(tmp_path)] == [".schema.json", "a.yaml", "a.yaml.schema.json"]
+    assert [*checked_files(tmp_path)] == [".schema.json", "a.yaml", "a.yaml.schema.json"]
     (tmp_path / "a.yaml").write_text("siz: 1\n")
     with pytest.raises(InvalidArgumentError, match="'size' is a required property"):
-        read_files(tmp_path)
+        checked_files(tmp_path)
     (tmp_path / "a.yaml.schema.json").unlink()
     (tmp_path / "a.txt").write_text("any")
-    assert len(read_files(tmp_path)) == 3
+    assert len(checked_files(tmp_path)) == 3
     (tmp_path / ".schema.json").write_text('{"required": ["name"]}')
     with pytest.raises(InvalidArgumentError, match=r"a.yaml does not fit \.schema\.json: .*'name'"):
-        read_files(tmp_path)
+        checked_files(tmp_path)
 
 
 def test_a_schema_is_changed_before_its_items() -> None:

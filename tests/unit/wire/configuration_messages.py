@@ -158,6 +158,16 @@ PARTS: dict[str, Message] = {
     "config-release-read-response": pb.ReadConfigReleaseResponse(
         epoch=9, revision=301, attempt=ATTEMPT, released=RELEASED
     ),
+    "config-publish-request-keeping": pb.PublishConfigRequest(
+        item=KEY,
+        version=pb.ConfigVersion(keep=pb.ConfigKeep(type=True, description=True, labels=True)),
+    ),
+    "record-config-purged": pb.ConfigEntry(purged=pb.ConfigPurged(item=KEY, before=299)),
+    "config-purge-response": pb.PurgeConfigResponse(versions=98, oldest=299),
+    "config-search-request": pb.ListConfigRequest(search="pool", with_left_out=True),
+    "config-search-response": pb.ListConfigResponse(
+        items=[pb.ConfigItem(item=KEY, left_out="secret")]
+    ),
     "config-list-response": pb.ListConfigResponse(
         items=[
             pb.ConfigItem(item=KEY, version=VERSION, trial=5, found_line=3, found_text="pool: 3")

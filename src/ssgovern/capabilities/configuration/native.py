@@ -112,9 +112,10 @@ def _validated(
         then(call, draft)
         return
     if validation.secret and not is_publish:
-        # In a dry run, do not check the content of a secret item against a new schema. Otherwise a
-        # caller could probe the secret with crafted schemas and leave no audit entry.
-        validation = validation._replace(present=None)
+        # In a dry run, do not check a stored secret against a schema. Otherwise a caller could
+        # probe the secret with crafted schemas and leave no audit entry.
+        schema = None if version.restores else validation.schema
+        validation = validation._replace(present=None, schema=schema)
 
     def on_valid(compiled: bytes) -> None:
         draft.entry.published.version.compiled = compiled

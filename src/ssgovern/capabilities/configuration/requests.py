@@ -12,6 +12,9 @@ from ssgovern.errors import InvalidArgumentError, LimitExceededError
 from ssgovern.model import check_text
 from ssgovern.wire.pb import configuration_pb2 as pb
 
+_DATA_KEY_LABEL = "encryptedDataKey"
+"""The label with which Nacos clients decrypt one particular content."""
+
 
 def check_search(text: str) -> None:
     if len(text) > limits.CONFIG_SEARCH_CHARS_MAX:
@@ -50,6 +53,21 @@ def copy_checked(sent: pb.ConfigVersion, version: pb.ConfigVersion) -> None:
     version.content = content
     version.size_bytes = len(content)
     version.checksum = hashlib.sha256(content).digest()
+
+
+def copy_kept(keep: pb.ConfigKeep, newest: pb.ConfigVersion, version: pb.ConfigVersion) -> None:
+    """Copy the fields that a publisher did not state from the item's newest version."""
+    if newest.deleted or version.deleted or version.restores:
+        return
+    if keep.type:
+        version.type = newest.type
+    if keep.description:
+        version.description = newest.description
+    if keep.labels:
+        version.labels.clear()
+        version.labels.update(newest.labels)
+        if version.checksum != newest.checksum:
+            version.labels.pop(_DATA_KEY_LABEL, None)
 
 
 def _check_labels(labels: Mapping[str, str]) -> None:

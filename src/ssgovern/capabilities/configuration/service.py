@@ -26,7 +26,7 @@ from ssgovern.capabilities.configuration.item import (
 from ssgovern.capabilities.configuration.log import Items
 from ssgovern.capabilities.configuration.plain import PlainText, plain_entry
 from ssgovern.capabilities.configuration.releasing.release_steps import ReleaseSteps
-from ssgovern.capabilities.configuration.requests import check_search, copy_checked
+from ssgovern.capabilities.configuration.requests import check_search, copy_checked, copy_kept
 from ssgovern.capabilities.configuration.secrets import Keys, used_keys
 from ssgovern.capabilities.configuration.settings import ConfigurationSettings
 from ssgovern.capabilities.configuration.validating.formats import (
@@ -150,9 +150,9 @@ class ConfigService:
         self.publishes += 1
 
     def draft(self, request: pb.PublishConfigRequest, author: str, now_ms: float) -> VersionDraft:
-        """Propose the log entry that `plain_draft` built.
+        """Build the log entry for a request, with the validation that it must pass.
 
-        Call both methods in the same iteration of the event loop.
+        Changes nothing. Raises NotCachedError if the group's schema must be fetched first.
         """
         name, sent = request.item, request.version
         location = locate(name.namespace, name.group, name.service)
@@ -177,6 +177,9 @@ class ConfigService:
             published.if_version = request.if_version
         self._registry.placement.check_write(shard)
         items = self._items(shard)
+        item = items.get(key)
+        if sent.HasField("keep") and item is not None and (newest := item.decoded(item.last)):
+            copy_kept(sent.keep, newest, version)
         other = items.get(counterpart)
         claim = claim_on(key.service)
         is_plain = version.type == "text" and claim is None and not key.service.endswith(SCHEMA)
@@ -252,33 +255,26 @@ class ConfigService:
             raise InvalidArgumentError(
                 f"{key.service} is a schema, which cannot be secret", field="secret"
             )
-        text = self._text_to_validate(key, item, version)
-        if text is None:
+        source = _source_of(item, version)
+        text = self._decrypted_text(key, source)
+        if source is None or text is None:
             return None
+        # An item that is not secret now may still have secret versions to restore.
+        is_secret = is_secret or source.secret
+        is_stored = bool(version.restores) or (item is not None and _repeats(item, version))
         compared = self._decrypted_text(counterpart, compared_with)
         if key.service.endswith(SCHEMA):
             is_secret = compared_with is not None and compared_with.secret
-            return Validation(text, present=None if request.force else compared, secret=is_secret)
+            present = None if request.force else compared
+            return Validation(text, present=present, secret=is_secret, is_stored=is_stored)
         if compared is None and text.type in WITH_SCHEMA:
             compared = self.group_schemas.of(key, now_ms)
-        return Validation(text, schema=compared, secret=is_secret)
+        return Validation(text, schema=compared, secret=is_secret, is_stored=is_stored)
 
     def _decrypted_text(self, key: ServiceKey, version: pb.ConfigVersion | None) -> Text | None:
         if version is not None:
             self.keys.open(key, version)
         return text_of(key, version)
-
-    def _text_to_validate(
-        self, key: ServiceKey, item: Item | None, version: pb.ConfigVersion
-    ) -> Text | None:
-        """Return the text to validate, or None if the version needs no validation."""
-        if not version.restores:
-            return text_of(key, version)
-        if item is None or version.restores == item.number_of(PRESENT):
-            # Restoring the present version is always allowed, even if the item's schema has changed
-            # since.
-            return None
-        return self._decrypted_text(key, item.decoded(version.restores))
 
     def publish(
         self, request: pb.PublishConfigRequest, draft: VersionDraft, waiter: Waiter
@@ -638,7 +634,25 @@ def _is_secret(item: Item | None, request: pb.PublishConfigRequest) -> bool:
     """Whether the new version is secret. By default the item keeps its current setting."""
     if request.HasField("secret"):
         return request.secret
-    return item is not None and item.is_secret
+    # A forwarding node has encrypted the version if the item was secret a moment ago.
+    return request.version.secret or (item is not None and item.is_secret)
+
+
+def _source_of(item: Item | None, version: pb.ConfigVersion) -> pb.ConfigVersion | None:
+    """Return the version whose content must be validated, if any."""
+    if not version.restores:
+        return version
+    if item is None or version.restores == item.number_of(PRESENT):
+        # Restoring the present version is always allowed, even if the item's schema has changed
+        # since.
+        return None
+    return item.decoded(version.restores)
+
+
+def _repeats(item: Item, version: pb.ConfigVersion) -> bool:
+    """Whether a new version has the content and type of the item's newest one."""
+    newest = item.decoded(item.last) if version.checksum == item.checksum else None
+    return newest is not None and newest.type == version.type
 
 
 def _add_history(response: pb.ReadConfigResponse, item: Item, before: int) -> None:

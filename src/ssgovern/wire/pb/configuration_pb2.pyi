@@ -9,7 +9,7 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class ConfigVersion(_message.Message):
-    __slots__ = ("id", "version", "type", "content", "size_bytes", "checksum", "content_elsewhere", "published_at_ms", "author", "comment", "description", "labels", "deleted", "restores", "revision", "audience", "secret", "key_id", "proposal", "approved_by", "release", "prepared_for", "compiled", "service_revision")
+    __slots__ = ("id", "version", "type", "content", "size_bytes", "checksum", "content_elsewhere", "published_at_ms", "author", "comment", "description", "labels", "deleted", "restores", "revision", "audience", "secret", "key_id", "proposal", "approved_by", "release", "prepared_for", "compiled", "service_revision", "keep")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -41,6 +41,7 @@ class ConfigVersion(_message.Message):
     PREPARED_FOR_FIELD_NUMBER: _ClassVar[int]
     COMPILED_FIELD_NUMBER: _ClassVar[int]
     SERVICE_REVISION_FIELD_NUMBER: _ClassVar[int]
+    KEEP_FIELD_NUMBER: _ClassVar[int]
     id: str
     version: int
     type: str
@@ -65,7 +66,18 @@ class ConfigVersion(_message.Message):
     prepared_for: str
     compiled: bytes
     service_revision: int
-    def __init__(self, id: _Optional[str] = ..., version: _Optional[int] = ..., type: _Optional[str] = ..., content: _Optional[bytes] = ..., size_bytes: _Optional[int] = ..., checksum: _Optional[bytes] = ..., content_elsewhere: _Optional[bool] = ..., published_at_ms: _Optional[int] = ..., author: _Optional[str] = ..., comment: _Optional[str] = ..., description: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., deleted: _Optional[bool] = ..., restores: _Optional[int] = ..., revision: _Optional[int] = ..., audience: _Optional[_Union[ConfigAudience, _Mapping]] = ..., secret: _Optional[bool] = ..., key_id: _Optional[str] = ..., proposal: _Optional[int] = ..., approved_by: _Optional[str] = ..., release: _Optional[_Union[ConfigRelease, _Mapping]] = ..., prepared_for: _Optional[str] = ..., compiled: _Optional[bytes] = ..., service_revision: _Optional[int] = ...) -> None: ...
+    keep: ConfigKeep
+    def __init__(self, id: _Optional[str] = ..., version: _Optional[int] = ..., type: _Optional[str] = ..., content: _Optional[bytes] = ..., size_bytes: _Optional[int] = ..., checksum: _Optional[bytes] = ..., content_elsewhere: _Optional[bool] = ..., published_at_ms: _Optional[int] = ..., author: _Optional[str] = ..., comment: _Optional[str] = ..., description: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., deleted: _Optional[bool] = ..., restores: _Optional[int] = ..., revision: _Optional[int] = ..., audience: _Optional[_Union[ConfigAudience, _Mapping]] = ..., secret: _Optional[bool] = ..., key_id: _Optional[str] = ..., proposal: _Optional[int] = ..., approved_by: _Optional[str] = ..., release: _Optional[_Union[ConfigRelease, _Mapping]] = ..., prepared_for: _Optional[str] = ..., compiled: _Optional[bytes] = ..., service_revision: _Optional[int] = ..., keep: _Optional[_Union[ConfigKeep, _Mapping]] = ...) -> None: ...
+
+class ConfigKeep(_message.Message):
+    __slots__ = ("type", "description", "labels")
+    TYPE_FIELD_NUMBER: _ClassVar[int]
+    DESCRIPTION_FIELD_NUMBER: _ClassVar[int]
+    LABELS_FIELD_NUMBER: _ClassVar[int]
+    type: bool
+    description: bool
+    labels: bool
+    def __init__(self, type: _Optional[bool] = ..., description: _Optional[bool] = ..., labels: _Optional[bool] = ...) -> None: ...
 
 class ConfigRelease(_message.Message):
     __slots__ = ("name", "members")
@@ -121,18 +133,28 @@ class ConfigAudience(_message.Message):
     def __init__(self, names: _Optional[_Iterable[str]] = ..., zones: _Optional[_Iterable[str]] = ..., labels: _Optional[_Mapping[str, str]] = ..., percent: _Optional[int] = ...) -> None: ...
 
 class ConfigEntry(_message.Message):
-    __slots__ = ("published", "resealed", "proposed", "decided", "release")
+    __slots__ = ("published", "resealed", "proposed", "decided", "release", "purged")
     PUBLISHED_FIELD_NUMBER: _ClassVar[int]
     RESEALED_FIELD_NUMBER: _ClassVar[int]
     PROPOSED_FIELD_NUMBER: _ClassVar[int]
     DECIDED_FIELD_NUMBER: _ClassVar[int]
     RELEASE_FIELD_NUMBER: _ClassVar[int]
+    PURGED_FIELD_NUMBER: _ClassVar[int]
     published: ConfigPublished
     resealed: ConfigResealed
     proposed: ConfigPublished
     decided: ConfigDecided
     release: ConfigReleaseEntry
-    def __init__(self, published: _Optional[_Union[ConfigPublished, _Mapping]] = ..., resealed: _Optional[_Union[ConfigResealed, _Mapping]] = ..., proposed: _Optional[_Union[ConfigPublished, _Mapping]] = ..., decided: _Optional[_Union[ConfigDecided, _Mapping]] = ..., release: _Optional[_Union[ConfigReleaseEntry, _Mapping]] = ...) -> None: ...
+    purged: ConfigPurged
+    def __init__(self, published: _Optional[_Union[ConfigPublished, _Mapping]] = ..., resealed: _Optional[_Union[ConfigResealed, _Mapping]] = ..., proposed: _Optional[_Union[ConfigPublished, _Mapping]] = ..., decided: _Optional[_Union[ConfigDecided, _Mapping]] = ..., release: _Optional[_Union[ConfigReleaseEntry, _Mapping]] = ..., purged: _Optional[_Union[ConfigPurged, _Mapping]] = ...) -> None: ...
+
+class ConfigPurged(_message.Message):
+    __slots__ = ("item", "before")
+    ITEM_FIELD_NUMBER: _ClassVar[int]
+    BEFORE_FIELD_NUMBER: _ClassVar[int]
+    item: _model_pb2.ServiceKey
+    before: int
+    def __init__(self, item: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., before: _Optional[int] = ...) -> None: ...
 
 class ConfigReleaseEntry(_message.Message):
     __slots__ = ("begun", "prepared", "decided", "settled")
@@ -322,6 +344,14 @@ class ReleaseConfigResponse(_message.Message):
     member: ConfigMember
     def __init__(self, epoch: _Optional[int] = ..., revision: _Optional[int] = ..., member: _Optional[_Union[ConfigMember, _Mapping]] = ...) -> None: ...
 
+class PurgeConfigResponse(_message.Message):
+    __slots__ = ("versions", "oldest")
+    VERSIONS_FIELD_NUMBER: _ClassVar[int]
+    OLDEST_FIELD_NUMBER: _ClassVar[int]
+    versions: int
+    oldest: int
+    def __init__(self, versions: _Optional[int] = ..., oldest: _Optional[int] = ...) -> None: ...
+
 class ReadConfigReleaseRequest(_message.Message):
     __slots__ = ("release",)
     RELEASE_FIELD_NUMBER: _ClassVar[int]
@@ -371,7 +401,7 @@ class ReadConfigResponse(_message.Message):
     def __init__(self, epoch: _Optional[int] = ..., revision: _Optional[int] = ..., versions: _Optional[_Iterable[_Union[ConfigVersion, _Mapping]]] = ..., oldest: _Optional[int] = ..., present: _Optional[int] = ..., trial: _Optional[int] = ..., prepared: _Optional[bool] = ...) -> None: ...
 
 class ListConfigRequest(_message.Message):
-    __slots__ = ("namespace", "group", "prefix", "page_size", "page_token", "shards", "reach", "search")
+    __slots__ = ("namespace", "group", "prefix", "page_size", "page_token", "shards", "reach", "search", "with_left_out")
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     GROUP_FIELD_NUMBER: _ClassVar[int]
     PREFIX_FIELD_NUMBER: _ClassVar[int]
@@ -380,6 +410,7 @@ class ListConfigRequest(_message.Message):
     SHARDS_FIELD_NUMBER: _ClassVar[int]
     REACH_FIELD_NUMBER: _ClassVar[int]
     SEARCH_FIELD_NUMBER: _ClassVar[int]
+    WITH_LEFT_OUT_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     group: str
     prefix: str
@@ -388,7 +419,8 @@ class ListConfigRequest(_message.Message):
     shards: bytes
     reach: _containers.RepeatedCompositeFieldContainer[_model_pb2.ServiceKey]
     search: str
-    def __init__(self, namespace: _Optional[str] = ..., group: _Optional[str] = ..., prefix: _Optional[str] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., shards: _Optional[bytes] = ..., reach: _Optional[_Iterable[_Union[_model_pb2.ServiceKey, _Mapping]]] = ..., search: _Optional[str] = ...) -> None: ...
+    with_left_out: bool
+    def __init__(self, namespace: _Optional[str] = ..., group: _Optional[str] = ..., prefix: _Optional[str] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., shards: _Optional[bytes] = ..., reach: _Optional[_Iterable[_Union[_model_pb2.ServiceKey, _Mapping]]] = ..., search: _Optional[str] = ..., with_left_out: _Optional[bool] = ...) -> None: ...
 
 class ListConfigGroupsRequest(_message.Message):
     __slots__ = ("namespace", "reach")
@@ -407,18 +439,20 @@ class ListConfigGroupsResponse(_message.Message):
     def __init__(self, groups: _Optional[_Iterable[str]] = ..., next_page_token: _Optional[str] = ...) -> None: ...
 
 class ConfigItem(_message.Message):
-    __slots__ = ("item", "version", "trial", "found_line", "found_text")
+    __slots__ = ("item", "version", "trial", "found_line", "found_text", "left_out")
     ITEM_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     TRIAL_FIELD_NUMBER: _ClassVar[int]
     FOUND_LINE_FIELD_NUMBER: _ClassVar[int]
     FOUND_TEXT_FIELD_NUMBER: _ClassVar[int]
+    LEFT_OUT_FIELD_NUMBER: _ClassVar[int]
     item: _model_pb2.ServiceKey
     version: ConfigVersion
     trial: int
     found_line: int
     found_text: str
-    def __init__(self, item: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., version: _Optional[_Union[ConfigVersion, _Mapping]] = ..., trial: _Optional[int] = ..., found_line: _Optional[int] = ..., found_text: _Optional[str] = ...) -> None: ...
+    left_out: str
+    def __init__(self, item: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., version: _Optional[_Union[ConfigVersion, _Mapping]] = ..., trial: _Optional[int] = ..., found_line: _Optional[int] = ..., found_text: _Optional[str] = ..., left_out: _Optional[str] = ...) -> None: ...
 
 class ListConfigResponse(_message.Message):
     __slots__ = ("items", "next_page_token")

@@ -3,15 +3,27 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from importlib.util import find_spec
 from pathlib import Path
 
 import click
 
-from ssgovern.capabilities.configuration.commands.sync import DesiredItem, ItemSync
-from ssgovern.capabilities.configuration.commands.text import checked_text, encoding_option
-from ssgovern.capabilities.configuration.sdk.content import check_size, type_of
+from ssgovern.capabilities.configuration.commands.sync import (
+    DesiredItem,
+    ItemSync,
+    check_patterns,
+    is_named,
+    secret_option,
+)
+from ssgovern.capabilities.configuration.commands.text import (
+    encoding_option,
+    hiding_secrets,
+    read_text,
+)
+from ssgovern.capabilities.configuration.sdk.content import type_of
+from ssgovern.capabilities.configuration.sdk.drafts import about_item
+from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capabilities.configuration.validating.validation import (
     WITH_SCHEMA,
     Text,
@@ -32,61 +44,63 @@ Examples:
   ss-govern config apply config/prod -n prod --dry-run    preview the changes
   ss-govern config apply config/prod -n prod --prune --wait 30
   ss-govern config apply config/prod -n prod --as-release 2026-12-21
+  ss-govern config apply config/prod -n prod --secret 'db-*'
 Each item is named by its file's path below DIR: shop/limits.yaml. Files and folders whose names
 begin with a dot are skipped, except .schema.json. All files are checked before anything is
-published.
+published. Items keep their type, description and labels, and secret items stay secret.
 """
 
 
 def read_files(folder: Path, encoding: str = "") -> dict[str, str]:
-    """Return the text of every file under a folder, by item name."""
+    """Return the text of every file under a folder, by item name.
+
+    Raises InvalidArgumentError with every file whose name, size or encoding fits no item.
+    """
     found: dict[str, str] = {}
+    faults = []
     for path in sorted(folder.rglob("*")):
         parts = path.relative_to(folder).parts
         name = "/".join(parts)
         is_hidden = any(part.startswith(".") for part in parts) and name != SCHEMA
-        if path.is_file() and not is_hidden:
-            # Skip editor backup files.
-            if name.endswith("~"):
-                continue
-            found[name] = checked_text(str(path), path.read_bytes(), type_of(name), encoding)
-    _check_items(found)
-    _check_schemas(found)
+        is_editor_backup = name.endswith("~")
+        if path.is_file() and not (is_hidden or is_editor_backup):
+            try:
+                check_name("item", name)
+                found[name] = read_text(path, encoding)
+            except SsGovernError as error:
+                faults.append(error.message)
+    if faults:
+        raise InvalidArgumentError("\n".join(["nothing was published:", *faults]), field="DIR")
     return found
 
 
-def _check_items(files: Mapping[str, str]) -> None:
-    """Check every file's name and size before anything is published."""
-    faults = []
-    for name, text in files.items():
-        try:
-            check_name("item", name)
-            check_size(text.encode())
-        except SsGovernError as error:
-            faults.append(f"{name}: {error.message}")
-    if faults:
-        raise InvalidArgumentError("\n".join(["nothing was published:", *faults]), field="DIR")
+def validations(
+    files: Mapping[str, str], present: Mapping[str, ConfigVersion]
+) -> Iterator[Validation]:
+    """Yield the check of each file's syntax and schema, with the type that its item will have.
 
-
-def _check_schemas(files: Mapping[str, str]) -> None:
-    """Validate files against their schemas.
-
-    Skipped if jsonschema is not installed; nodes validate every publish in any case.
+    Schemas are skipped if jsonschema is not installed; nodes validate every publish in any case.
     """
-    if find_spec("jsonschema") is None:
-        return
-    for name, text in files.items():
-        item = Text(name, type_of(name), text.encode())
+    has_library = find_spec("jsonschema") is not None
+    # Schemas come first, because a broken one would be blamed on the item that it describes.
+    for name in sorted(files, key=lambda each: not each.endswith(SCHEMA)):
+        version = present.get(name)
+        type_ = type_of(name) if version is None else version.type
         own = name + SCHEMA
-        if own not in files and item.type in WITH_SCHEMA and not name.endswith(SCHEMA):
+        if own not in files and type_ in WITH_SCHEMA and not name.endswith(SCHEMA):
             # Fall back to the group's schema.
             own = SCHEMA
-        schema = Text(own, "json", files[own].encode()) if own in files else None
-        if schema is not None or name.endswith(SCHEMA):
-            validate(Validation(item, schema))
+        schema = Text(own, "json", files[own].encode()) if own in files and has_library else None
+        is_stored = version is not None and version.checksum == _checksum(files[name])
+        if has_library or not name.endswith(SCHEMA):
+            yield Validation(Text(name, type_, files[name].encode()), schema, is_stored=is_stored)
 
 
-def wanted_of(files: Mapping[str, str]) -> dict[str, DesiredItem]:
+def _checksum(text: str) -> str:
+    return hashlib.sha256(text.encode()).hexdigest()
+
+
+def wanted_of(files: Mapping[str, str], secrets: Sequence[str] = ()) -> dict[str, DesiredItem]:
     """Return the desired state of the item for each file."""
 
     def reading(text: str) -> Callable[[], Awaitable[bytes]]:
@@ -96,7 +110,7 @@ def wanted_of(files: Mapping[str, str]) -> dict[str, DesiredItem]:
         return read
 
     return {
-        name: DesiredItem(hashlib.sha256(text.encode()).hexdigest(), reading(text))
+        name: DesiredItem(_checksum(text), reading(text), secret=is_named(name, secrets))
         for name, text in files.items()
     }
 
@@ -108,6 +122,7 @@ def wanted_of(files: Mapping[str, str]) -> dict[str, DesiredItem]:
 @click.option(
     "--as-release", "release", metavar="NAME", help="Publish all changes as one atomic release."
 )
+@secret_option
 @click.option("-c", "--comment", default="", help="Comment for the history.")
 @click.option(
     "--wait",
@@ -124,6 +139,7 @@ async def apply(
     dry_run: bool,
     prune: bool,
     release: str | None,
+    secrets: tuple[str, ...],
     comment: str,
     wait_s: float | None,
     encoding: str,
@@ -132,10 +148,19 @@ async def apply(
     files = read_files(Path(folder), encoding)
     if not files:
         raise InvalidArgumentError(f"there are no files in {folder}", field="DIR")
+    check_patterns(files, secrets)
     async with connected(target) as registry:
         configuration, group = registry.configuration, target.group_name
+        present = {each.name: each.version for each in await configuration.items(group=group)}
+        for validation in validations(files, present):
+            name = validation.text.name
+            async with hiding_secrets(configuration, group, name, secret=is_named(name, secrets)):
+                try:
+                    validate(validation)
+                except InvalidArgumentError as error:
+                    raise about_item(name, error) from None
         sync = ItemSync(target, configuration, "file", dry_run=dry_run, comment=comment)
-        await sync.make(group, wanted_of(files), prune=prune, release=release)
+        await sync.make(group, wanted_of(files, secrets), prune=prune, release=release)
         code = sync.report()
         if dry_run or wait_s is None:
             return code

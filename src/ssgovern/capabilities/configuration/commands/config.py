@@ -26,13 +26,14 @@ from ssgovern.capabilities.configuration.commands.proposals import approve, prop
 from ssgovern.capabilities.configuration.commands.release import release
 from ssgovern.capabilities.configuration.commands.render import render
 from ssgovern.capabilities.configuration.commands.text import (
-    checked_text,
     encoding_option,
+    is_secret,
+    read_text,
     show_difference,
     show_side_by_side,
 )
 from ssgovern.capabilities.configuration.commands.transfer import copy, export_items, import_items
-from ssgovern.capabilities.configuration.sdk.content import type_of
+from ssgovern.capabilities.configuration.sdk.drafts import about_item
 from ssgovern.capabilities.configuration.sdk.values import Audience, ConfigVersion
 from ssgovern.cli.connection import ConnectionReport, connected
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
@@ -49,7 +50,7 @@ from ssgovern.cli.output import (
 )
 from ssgovern.cli.services.drain import missing, print_unconfirmed, show_subscribers
 from ssgovern.client.registry import Registry
-from ssgovern.errors import InvalidArgumentError, NotFoundError, SsGovernError
+from ssgovern.errors import InvalidArgumentError, LimitExceededError, NotFoundError, SsGovernError
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -205,9 +206,13 @@ def audience_of(
 @config.command()
 @click.argument("file", type=click.Path(exists=True, dir_okay=False, allow_dash=True))
 @click.option("--as", "name", help="Name of the item.  [default: the file name]")
-@click.option("--type", "type_", help="text, json, yaml, toml, properties or xml.")
+@click.option(
+    "--type",
+    "type_",
+    help="text, json, yaml, toml, properties or xml.  [default: unchanged, or by the extension]",
+)
 @click.option("-c", "--comment", default="", help="Comment for the history.")
-@click.option("--description", default="", help="What the item is for.")
+@click.option("--description", help="What the item is for; '' clears it.  [default: unchanged]")
 @click.option(
     "-l",
     "--label",
@@ -215,8 +220,9 @@ def audience_of(
     multiple=True,
     callback=pairs,
     metavar="KEY=VALUE",
-    help="Repeatable.",
+    help="Repeatable; replaces all labels.  [default: unchanged]",
 )
+@click.option("--no-labels", is_flag=True, help="Remove all labels.")
 @click.option(
     "--if-version",
     type=click.IntRange(min=0),
@@ -244,8 +250,9 @@ async def publish(
     name: str | None,
     type_: str | None,
     comment: str,
-    description: str,
+    description: str | None,
     labels: dict[str, str],
+    no_labels: bool,
     if_version: int | None,
     secret: bool | None,
     names: tuple[str, ...],
@@ -263,24 +270,28 @@ async def publish(
     """
     if file == "-" and name is None:
         raise InvalidArgumentError("standard input has no name: pass --as NAME", field="name")
+    if labels and no_labels:
+        raise InvalidArgumentError("pass either --label or --no-labels", field="labels")
     name = name or Path(file).name
-    raw = sys.stdin.buffer.read() if file == "-" else Path(file).read_bytes()
-    text = checked_text(file, raw, type_ or type_of(name), encoding)
+    text = read_text(file, encoding)
     async with connected(target) as registry:
         before = await _present(registry, target, name)
-        version = await registry.configuration.publish(
-            name,
-            text,
-            group=target.group_name,
-            type=type_,
-            comment=comment,
-            description=description,
-            labels=labels,
-            if_version=if_version,
-            audience=audience_of(names, zones, audience_labels, percent),
-            force=force,
-            secret=secret,
-        )
+        try:
+            version = await registry.configuration.publish(
+                name,
+                text,
+                group=target.group_name,
+                type=type_,
+                comment=comment,
+                description=description,
+                labels=labels if labels or no_labels else None,
+                if_version=if_version,
+                audience=audience_of(names, zones, audience_labels, percent),
+                force=force,
+                secret=secret,
+            )
+        except InvalidArgumentError as error:
+            raise about_item(name, error) from None
         print_published(target, name, version, before)
         return (
             EXIT_OK
@@ -386,12 +397,10 @@ async def edit(target: Target, name: str, comment: str) -> int:
                     click.echo(f"{editor} failed: nothing was published.", err=True)
                     return EXIT_FAILED
                 try:
-                    type_ = type_of(name) if before is None else before.type
-                    new = checked_text(name, path.read_bytes(), type_)
+                    new = read_text(path)
                     if new != old:
-                        group = target.group_name
-                        await registry.configuration.check(name, new, group=group, type=type_)
-                except InvalidArgumentError as error:
+                        await registry.configuration.check(name, new, group=target.group_name)
+                except (InvalidArgumentError, LimitExceededError) as error:
                     click.echo(f"Error: {error.message}.", err=True)
                     click.confirm("Edit it again?", default=True, abort=True, err=True)
                     continue
@@ -399,17 +408,14 @@ async def edit(target: Target, name: str, comment: str) -> int:
         if new == old:
             click.echo("Nothing changed.", err=True)
             return EXIT_OK
-        if before is None or not before.secret:
+        if not await is_secret(registry.configuration, target.group_name, name):
             show_difference(old, new, name)
         try:
             version = await registry.configuration.publish(
                 name,
                 new,
                 group=target.group_name,
-                type=None if before is None else before.type,
                 comment=comment,
-                description="" if before is None else before.description,
-                labels={} if before is None else before.labels,
                 if_version=0 if before is None else before.version,
             )
         except SsGovernError:

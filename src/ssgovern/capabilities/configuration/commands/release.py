@@ -6,8 +6,7 @@ from pathlib import Path
 
 import click
 
-from ssgovern.capabilities.configuration.commands.text import checked_text, encoding_option
-from ssgovern.capabilities.configuration.sdk.content import type_of
+from ssgovern.capabilities.configuration.commands.text import encoding_option, read_text
 from ssgovern.capabilities.configuration.sdk.values import ConfigRelease
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_OK
@@ -51,7 +50,7 @@ async def release(
         item = Path(file).name
         if item in contents:
             raise InvalidArgumentError(f"two files are called {item}", field="FILES")
-        contents[item] = checked_text(file, Path(file).read_bytes(), type_of(item), encoding)
+        contents[item] = read_text(file, encoding)
     async with connected(target) as registry:
         configuration, group = registry.configuration, target.group_name
         if roll_back:

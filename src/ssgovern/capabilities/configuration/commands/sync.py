@@ -6,7 +6,9 @@ is shown before it is applied; an item that was changed concurrently is not over
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections import Counter
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
+from fnmatch import fnmatchcase
 from typing import NamedTuple
 
 import click
@@ -14,7 +16,7 @@ import click
 from ssgovern.capabilities.configuration.commands.output import print_published
 from ssgovern.capabilities.configuration.commands.text import show_difference
 from ssgovern.capabilities.configuration.sdk.configuration import Configuration
-from ssgovern.capabilities.configuration.sdk.content import type_of
+from ssgovern.capabilities.configuration.sdk.drafts import new_version
 from ssgovern.capabilities.configuration.sdk.release_publisher import ToRelease
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capabilities.configuration.validating.formats import claim_on
@@ -24,6 +26,34 @@ from ssgovern.cli.output import counted, print_json, visible
 from ssgovern.errors import InvalidArgumentError, PermissionDeniedError
 from ssgovern.model.topics import SCHEMA
 from ssgovern.wire.pb import configuration_pb2 as pb
+
+secret_option = click.option(
+    "--secret",
+    "secrets",
+    multiple=True,
+    metavar="PATTERN",
+    help="Store the items with such names encrypted, as in 'db-*.yaml' or '*'. Repeatable.",
+)
+
+
+def is_named(name: str, secrets: Sequence[str]) -> bool | None:
+    """Return True if `--secret` selects an item, else None, which keeps the item's setting.
+
+    Schemas and traffic rules cannot be secret, so no pattern selects them.
+    """
+    if name.endswith(SCHEMA) or claim_on(name) is not None:
+        return None
+    return any(each == name or fnmatchcase(name, each) for each in secrets) or None
+
+
+def check_patterns(names: Collection[str], secrets: Sequence[str]) -> None:
+    """Raise if a pattern of `--secret` selects no item: a typo must not publish a secret."""
+    for pattern in secrets:
+        if not any(is_named(name, [pattern]) for name in names):
+            raise InvalidArgumentError(
+                f"--secret {pattern!r} matches no item that can be secret: nothing was published",
+                field="secret",
+            )
 
 
 class DesiredItem(NamedTuple):
@@ -38,9 +68,10 @@ class DesiredItem(NamedTuple):
     secret: bool | None = None
 
     def equals(self, present: ConfigVersion) -> bool:
-        """Whether a version already has this state."""
+        """Whether a version is known to have this state. A secret's checksum is hidden."""
         return (
             self.checksum == present.checksum
+            and not (self.secret or present.secret)
             and self.type in (None, present.type)
             and self.description in (None, present.description)
             and (self.labels is None or dict(self.labels) == dict(present.labels))
@@ -117,6 +148,8 @@ class ItemSync:
         self._dry_run = dry_run
         self._comment = comment
         self._looked_at = 0
+        self._outcomes: Counter[str] = Counter()
+        """The number of items that were added, changed, deleted or proposed."""
         self.done: list[tuple[str, PlannedChange]] = []
         """(group, change) pairs processed so far."""
         self.proposed: dict[tuple[str, str], int] = {}
@@ -135,8 +168,8 @@ class ItemSync:
         released: dict[str, ToRelease] = {}
         items = await self._configuration.items(group=group)
         present = {each.name: each.version for each in items}
-        self._looked_at += len(wanted)
         found = list(changes(wanted, present, prune=prune))
+        self._looked_at += len(wanted) + sum(each.wanted is None for each in found)
         names = {each.name for each in found}
         for change in found:
             content = None if change.wanted is None else await change.wanted.read()
@@ -146,6 +179,7 @@ class ItemSync:
                 released[change.name] = self._to_release(change, content)
             elif not self._dry_run:
                 made = await self._publish(group, change, content)
+                self._count(change, made.version)
                 if not made.version:
                     self.proposed[group, change.name] = made.proposal
                     if not self._target.json:
@@ -154,10 +188,26 @@ class ItemSync:
                 await self._check(group, change, content)
             self.done.append((group, change))
         if release and released:
-            await self._configuration.release_versions(release, released, group=group)
+            published = await self._configuration.release_versions(release, released, group=group)
+            versions = {each.item: each.version for each in published.members}
+            for change in found:
+                self._count(change, versions[change.name])
 
-    def report(self) -> int:
-        """Print a summary and return the exit code."""
+    def _count(self, change: PlannedChange, version: int) -> None:
+        """Count a change by its outcome. A compared secret that was equal keeps its version."""
+        if not version:
+            self._outcomes["proposed"] += 1
+        elif change.present is None:
+            self._outcomes["added"] += 1
+        elif version != change.present.version:
+            self._outcomes["deleted" if change.wanted is None else "changed"] += 1
+
+    def report(self, left_out: Sequence[tuple[str, str]] = ()) -> int:
+        """Print a summary and return the exit code.
+
+        `left_out` holds the (name, reason) of the inputs that the caller skipped, for the JSON.
+        """
+        unchanged = self._looked_at - (len(self.done) if self._dry_run else self._outcomes.total())
         if self._target.json:
             documents = [
                 {
@@ -168,11 +218,22 @@ class ItemSync:
                 }
                 for group, each in self.done
             ]
-            print_json({"changes": documents, "applied": not self._dry_run})
+            print_json(
+                {
+                    "changes": documents,
+                    "applied": not self._dry_run,
+                    "unchanged": unchanged,
+                    "left_out": [{"name": name, "reason": reason} for name, reason in left_out],
+                }
+            )
         elif not self.done:
             click.echo(f"Nothing to change: {counted(self._looked_at, 'item')} already up to date.")
         elif self._dry_run:
             click.echo(f"{counted(len(self.done), 'change')} not made: --dry-run.", err=True)
+        else:
+            counts = [*sorted(self._outcomes.items()), ("unchanged", unchanged)]
+            summary = ", ".join(f"{count} {what}" for what, count in counts if count)
+            click.echo(f"{summary}.", err=True)
         return EXIT_FAILED if self._refused else EXIT_OK
 
     async def _show(self, group: str, change: PlannedChange, content: bytes | None) -> None:
@@ -191,7 +252,12 @@ class ItemSync:
         assert change.wanted is not None, "a change with content is not a deletion"
         try:
             await self._configuration.check(
-                change.name, content, group=group, type=change.wanted.type, force=change.force
+                change.name,
+                content,
+                group=group,
+                type=_completed(change.wanted, change.present).type,
+                secret=change.is_secret or None,
+                force=change.force,
             )
         except PermissionDeniedError:
             # A read-only user cannot run the check, but still gets the diff.
@@ -210,15 +276,15 @@ class ItemSync:
             return await self._configuration.delete(
                 name, group=group, comment=self._comment, if_version=number
             )
-        description, labels = _described(wanted, present)
+        wanted = _completed(wanted, present)
         return await self._configuration.publish(
             name,
             content,
             group=group,
             type=wanted.type,
             comment=self._comment,
-            description=description,
-            labels=labels,
+            description=wanted.description,
+            labels=wanted.labels,
             if_version=number,
             secret=wanted.secret,
             force=change.force,
@@ -233,22 +299,24 @@ class ItemSync:
         number = 0 if present is None else present.version
         if wanted is None or content is None:
             return ToRelease(pb.ConfigVersion(deleted=True, comment=self._comment), number)
-        description, labels = _described(wanted, present)
-        version = pb.ConfigVersion(
-            type=wanted.type or type_of(change.name),
-            content=content,
+        wanted = _completed(wanted, present)
+        version = new_version(
+            change.name,
+            content,
+            type_=wanted.type,
+            description=wanted.description,
+            labels=wanted.labels,
             comment=self._comment,
-            description=description,
-            labels=labels,
         )
         return ToRelease(version, number, change.force, wanted.secret)
 
 
-def _described(wanted: DesiredItem, present: ConfigVersion | None) -> tuple[str, Mapping[str, str]]:
-    """Return the desired description and labels, defaulting to the current ones."""
-    description, labels = wanted.description, wanted.labels
-    if description is None:
-        description = "" if present is None else present.description
-    if labels is None:
-        labels = {} if present is None else present.labels
-    return description, labels
+def _completed(wanted: DesiredItem, present: ConfigVersion | None) -> DesiredItem:
+    """Fill in the unstated type, description and labels, which a node of 0.2 would not keep."""
+    if present is None:
+        return wanted
+    return wanted._replace(
+        type=wanted.type or present.type,
+        description=present.description if wanted.description is None else wanted.description,
+        labels=present.labels if wanted.labels is None else wanted.labels,
+    )

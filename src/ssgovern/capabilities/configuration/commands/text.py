@@ -5,24 +5,38 @@ from __future__ import annotations
 import difflib
 import shutil
 import sys
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, nullcontext
 from itertools import zip_longest
+from pathlib import Path
 
 import click
 
+from ssgovern import limits
 from ssgovern.capabilities.configuration.content.difference import (
     DiffLine,
     difference,
     side_by_side,
 )
 from ssgovern.capabilities.configuration.content.saved_files import read_saved
+from ssgovern.capabilities.configuration.sdk.configuration import Configuration
+from ssgovern.capabilities.configuration.sdk.content import check_size
 from ssgovern.capabilities.configuration.sdk.syntax import check_syntax
+from ssgovern.capabilities.configuration.validating.validation import hidden
 from ssgovern.cli.output import columns_of, toned, visible
-from ssgovern.errors import InvalidArgumentError
+from ssgovern.errors import (
+    InvalidArgumentError,
+    LimitExceededError,
+    NotFoundError,
+    PermissionDeniedError,
+)
 
 _TONES = {"+": "good", "-": "bad", "@": "dim"}
 _GUTTER = " | "
 _MARGIN_COLUMNS = 7
 """The width of the margin that shows a line's number and its `+` or `-`."""
+_FILE_BYTES_MAX = 4 * limits.CONFIG_CONTENT_BYTES_MAX
+"""The longest file that is decoded. UTF-16 with CRLF needs up to four bytes for one of ours."""
 
 
 encoding_option = click.option(
@@ -33,15 +47,65 @@ encoding_option = click.option(
 )
 
 
-def checked_text(file: str, raw: bytes, type_: str, encoding: str = "") -> str:
-    """Decode a file and normalize line endings; raise if it is invalid for its type."""
+def read_text(file: str | Path, encoding: str = "") -> str:
+    """Decode a file, or standard input for the string `-`, and normalize its line endings.
+
+    Raises LimitExceededError if the text is too long for an item, without reading all of it.
+    """
+    with nullcontext(sys.stdin.buffer) if file == "-" else Path(file).open("rb") as opened:
+        raw = opened.read(_FILE_BYTES_MAX + 1)
+    if len(raw) <= _FILE_BYTES_MAX:
+        try:
+            text, form = read_saved(raw, encoding)
+        except InvalidArgumentError as error:
+            raise InvalidArgumentError(f"{file}: {error.message}", field="content") from error
+        if len(text.encode()) <= limits.CONFIG_CONTENT_BYTES_MAX:
+            show_form(str(file), form)
+            return text
+    limit = limits.CONFIG_CONTENT_BYTES_MAX
+    raise LimitExceededError(
+        f"{file} is too long: an item holds at most {limit >> 10} KiB ({limit} bytes). Split it",
+        field="content",
+        limit=limit,
+    )
+
+
+async def check_file(
+    configuration: Configuration,
+    group: str,
+    name: str,
+    content: bytes,
+    type_: str,
+    *,
+    secret: bool | None = None,
+) -> None:
+    """Raise unless the content of an item has a permitted size and valid syntax."""
+    check_size(content)
+    async with hiding_secrets(configuration, group, name, secret=secret):
+        check_syntax(content, type_)
+
+
+@asynccontextmanager
+async def hiding_secrets(
+    configuration: Configuration, group: str, name: str, *, secret: bool | None = None
+) -> AsyncIterator[None]:
+    """Hide the details of a validation error in the block if the item is or becomes secret."""
     try:
-        text, form = read_saved(raw, encoding)
-        show_form(file, form)
-        check_syntax(text.encode(), type_)
+        yield
     except InvalidArgumentError as error:
-        raise InvalidArgumentError(f"{file}: {error.message}", field="content") from error
-    return text
+        if secret or await is_secret(configuration, group, name):
+            raise hidden(name, error) from None
+        raise
+
+
+async def is_secret(configuration: Configuration, group: str, name: str) -> bool:
+    """Whether an item's next version may be secret. A deleted item stays secret."""
+    try:
+        return (await configuration.history(name, group=group))[0].secret
+    except NotFoundError:
+        return False
+    except PermissionDeniedError:
+        return True
 
 
 def show_form(file: str, form: str) -> None:

@@ -262,7 +262,7 @@ class ConfigPages:
         except InvalidArgumentError as error:
             fault = error.message
         changed = None
-        if not present.secret:
+        if not (present.secret or _secret_of(form)):
             changed = await self._compare(text_of(present) or "", wanted.content.decode())
         began = _number(_field(form, "version"))
         is_same = present.version > 0 and _fingerprint(present) == _fingerprint(wanted)

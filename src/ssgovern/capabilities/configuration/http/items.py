@@ -22,7 +22,8 @@ from ssgovern.api.http.problems import RefusedError
 from ssgovern.api.http.request import WHO, ApiRequest, note_changed, wanted_revision, wants_absent
 from ssgovern.capabilities.configuration.http import bodies, parameters
 from ssgovern.capabilities.configuration.item import CONFIG, without_content
-from ssgovern.capabilities.configuration.sdk.content import check_size, type_of
+from ssgovern.capabilities.configuration.sdk.content import check_size
+from ssgovern.capabilities.configuration.sdk.drafts import new_version
 from ssgovern.capabilities.configuration.secrets import Keys
 from ssgovern.client.operating.pages import merge_pages
 from ssgovern.errors import InvalidArgumentError, NotFoundError, RevisionConflictError
@@ -302,14 +303,16 @@ async def publish(context: ApiContext, request: ApiRequest) -> Answer:
     body = request.body
     assert isinstance(body, parameters.ConfigAsk), "parsed as the operation declares"
     key = item_of(request)
-    version = pb.ConfigVersion(
-        type=body.type or type_of(key.service),
-        content=body.content.encode(),
-        comment=body.comment,
+    version = new_version(
+        key.service,
+        body.content,
+        type_=body.type,
         description=body.description,
         labels=body.labels,
-        audience=_audience_of(body.audience),
+        comment=body.comment,
     )
+    if (audience := _audience_of(body.audience)) is not None:
+        version.audience.CopyFrom(audience)
     return await _changed(context, request, key, version, secret=body.secret, force=body.force)
 
 
@@ -377,6 +380,7 @@ async def check(
 
     `secret` has the same meaning as in `change`.
     """
+    check_size(version.content)
     request = pb.PublishConfigRequest(item=key_to_wire(key), version=version, secret=secret)
     await seal_if_secret(backend, key, request.version, secret)
     await backend.gateway.call(

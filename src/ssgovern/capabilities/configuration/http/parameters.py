@@ -77,6 +77,10 @@ class ConfigDeletionQuery(Query):
 
 # --- bodies -------------------------------------------------------------------------------
 
+Type = Annotated[
+    ConfigType | None,
+    Field(description="default: unchanged, or for a new item from the name's extension"),
+]
 Audience = Annotated[
     ConfigAudience | None,
     Field(
@@ -89,7 +93,7 @@ Audience = Annotated[
 
 
 class ConfigAsk(Ask):
-    """A version to publish. It replaces every field of the current version."""
+    """A version to publish. The item keeps the type, description and labels that it omits."""
 
     # The content may hold a secret.
     in_audit = False
@@ -97,12 +101,18 @@ class ConfigAsk(Ask):
     content: str = Field(
         description=f"at most {limits.CONFIG_CONTENT_BYTES_MAX >> 10} KiB of UTF-8"
     )
-    type: ConfigType | None = Field(default=None, description="default: from the name's extension")
+    type: Type = None
     comment: Comment = ""
-    description: str = Field(
-        default="", max_length=limits.CONFIG_COMMENT_BYTES_MAX, description="what the item is for"
+    description: str | None = Field(
+        default=None,
+        max_length=limits.CONFIG_COMMENT_BYTES_MAX,
+        description="what the item is for; default: unchanged",
     )
-    labels: dict[str, str] = Field(default={}, max_length=limits.CONFIG_LABELS_MAX)
+    labels: dict[str, str] | None = Field(
+        default=None,
+        max_length=limits.CONFIG_LABELS_MAX,
+        description="replace all labels; default: unchanged",
+    )
     audience: Audience = None
     force: bool = Field(
         default=False, description="publish a schema even if its item does not match it"
@@ -142,7 +152,7 @@ class ConfigReleaseItem(Ask):
 
     name: Name = Field(min_length=1)
     content: str | None = Field(description="null: the item is deleted")
-    type: ConfigType | None = Field(default=None, description="default: from the name's extension")
+    type: Type = None
     if_version: int | None = Field(
         default=None,
         ge=0,

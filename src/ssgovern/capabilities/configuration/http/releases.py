@@ -13,7 +13,7 @@ from ssgovern.api.http.context import ApiContext
 from ssgovern.api.http.request import WHO, ApiRequest, note_changed
 from ssgovern.capabilities.configuration.http import bodies, parameters
 from ssgovern.capabilities.configuration.http.items import item_of, seal_if_secret
-from ssgovern.capabilities.configuration.sdk.content import check_size, type_of
+from ssgovern.capabilities.configuration.sdk.drafts import new_version
 from ssgovern.capabilities.configuration.sdk.release_publisher import ToRelease
 from ssgovern.capabilities.configuration.sdk.releases import rolled_back
 from ssgovern.capabilities.configuration.sdk.values import ConfigRelease
@@ -62,11 +62,7 @@ async def publish(context: ApiContext, request: ApiRequest) -> Answer:
 def _wanted(item: parameters.ConfigReleaseItem, comment: str) -> ToRelease:
     if item.content is None:
         return ToRelease(pb.ConfigVersion(deleted=True, comment=comment), item.if_version)
-    content = item.content.encode()
-    check_size(content)
-    version = pb.ConfigVersion(
-        type=item.type or type_of(item.name), content=content, comment=comment
-    )
+    version = new_version(item.name, item.content, type_=item.type, comment=comment)
     return ToRelease(version, item.if_version)
 
 

@@ -13,11 +13,11 @@ from ssgovern.capabilities.configuration.sdk.approving import Approving
 from ssgovern.capabilities.configuration.sdk.atomicity import ItemState
 from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity
 from ssgovern.capabilities.configuration.sdk.config import Config
-from ssgovern.capabilities.configuration.sdk.content import bytes_of, type_of
 from ssgovern.capabilities.configuration.sdk.documents import (
     audience_to_wire,
     version_from_wire,
 )
+from ssgovern.capabilities.configuration.sdk.drafts import new_version
 from ssgovern.capabilities.configuration.sdk.following import ItemSource
 from ssgovern.capabilities.configuration.sdk.layers import ConfigLayers, scoped_items
 from ssgovern.capabilities.configuration.sdk.prefix import ConfigPrefix
@@ -63,7 +63,7 @@ class Configuration(Approving, ReleaseCalls):
         group: str = DEFAULT_GROUP,
         type: str | None = None,  # noqa: A002 - what everybody calls it
         comment: str = "",
-        description: str = "",
+        description: str | None = None,
         labels: Mapping[str, str] | None = None,
         if_version: int | None = None,
         audience: Audience | None = None,
@@ -73,9 +73,12 @@ class Configuration(Approving, ReleaseCalls):
     ) -> ConfigVersion:
         """Publish a new version of an item and return it, without its content.
 
-        `type` defaults to the name's extension, such as `.yaml`. `if_version` must be the newest
-        version, or 0 if the item must not exist; otherwise RevisionConflictError is raised.
-        Publishing the present version unchanged creates no new one.
+        The item keeps its `type`, `description` and `labels` unless you pass them; "" and {} clear
+        the last two. A new item has the type of its name's extension, such as `.yaml`.
+
+        `if_version` must be the newest version, or 0 if the item must not exist; otherwise
+        RevisionConflictError is raised. Publishing the present version unchanged creates no new
+        one.
 
         With an `audience`, only matching programs receive the version, until you call `promote` or
         `abandon`, or publish without an audience. With `secret`, nodes store the content encrypted
@@ -87,14 +90,11 @@ class Configuration(Approving, ReleaseCalls):
         If the item requires approval, the result has `proposal` set and `version` 0. The same
         holds for every other call that changes an item.
         """
-        version = pb.ConfigVersion(
-            content=bytes_of(content),
-            type=type_of(name) if type is None else arguments.text("type", type).lower(),
-            comment=arguments.text("comment", comment),
-            description=arguments.text("description", description),
-            labels=arguments.pairs("labels", labels),
-            audience=None if audience is None else audience_to_wire(audience),
+        version = new_version(
+            name, content, type_=type, description=description, labels=labels, comment=comment
         )
+        if audience is not None:
+            version.audience.CopyFrom(audience_to_wire(audience))
         return await self._publish(
             name, group, version, if_version, timeout, secret=secret, force=force
         )
@@ -106,16 +106,16 @@ class Configuration(Approving, ReleaseCalls):
         *,
         group: str = DEFAULT_GROUP,
         type: str | None = None,  # noqa: A002 - what everybody calls it
+        secret: bool | None = None,
         force: bool = False,
         timeout: float | None = None,
     ) -> None:
         """Validate content as `publish` does, without publishing. Raises InvalidArgumentError."""
         key = self._client.key(name, group)
-        version = pb.ConfigVersion(
-            content=content.encode() if isinstance(content, str) else content,
-            type=type_of(name) if type is None else arguments.text("type", type).lower(),
+        version = new_version(name, content, type_=type)
+        request = pb.PublishConfigRequest(
+            item=key_to_wire(key), version=version, secret=secret, force=force
         )
-        request = pb.PublishConfigRequest(item=key_to_wire(key), version=version, force=force)
         await self._client.ask(
             "check", request, pb.PublishConfigResponse, key=key, repeatable=True, timeout=timeout
         )
@@ -398,7 +398,9 @@ class Configuration(Approving, ReleaseCalls):
         """Publish a version that is given as a protobuf message.
 
         A node that publishes on a user's behalf names that user in the version's `author` field.
+        The item keeps its description and labels unless the version has its own.
         """
+        version.keep.description, version.keep.labels = not version.description, not version.labels
         return await self._publish(name, group, version, if_version, None, force=force)
 
     async def _publish(

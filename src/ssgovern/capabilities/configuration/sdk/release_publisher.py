@@ -17,6 +17,7 @@ from typing import NamedTuple, TypeVar
 from google.protobuf.message import Message
 
 from ssgovern.capabilities.configuration.sdk.documents import release_from_wire
+from ssgovern.capabilities.configuration.sdk.drafts import about_item
 from ssgovern.capabilities.configuration.sdk.values import ConfigRelease
 from ssgovern.client.capability import CapabilityClient
 from ssgovern.errors import (
@@ -115,7 +116,10 @@ class ReleasePublisher:
                 force=force,
             )
             request = pb.PrepareConfigRequest(publish=publish, attempt=attempt)
-            return (await self._send("prepare_release", key, request)).member
+            try:
+                return (await self._send("prepare_release", key, request)).member
+            except InvalidArgumentError as error:
+                raise about_item(key.service, error) from None
 
         members: list[pb.ConfigMember] = []
         failed: list[SsGovernError] = []

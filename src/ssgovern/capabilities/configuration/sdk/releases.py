@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from ssgovern.capabilities.configuration.sdk.content import bytes_of, type_of
 from ssgovern.capabilities.configuration.sdk.documents import release_from_wire
+from ssgovern.capabilities.configuration.sdk.drafts import new_version
 from ssgovern.capabilities.configuration.sdk.release_publisher import ReleasePublisher, ToRelease
 from ssgovern.capabilities.configuration.sdk.values import ConfigRelease
 from ssgovern.client import arguments
@@ -50,7 +50,7 @@ class ReleaseCalls:
 
         A content of None deletes the item. `name` must be unused, and appears in each item's
         history. `if_versions` maps items to an `if_version` as in `publish`; if any condition
-        fails, nothing changes.
+        fails, nothing changes. Each item keeps its type, description and labels.
         """
         comment = arguments.text("comment", comment)
         conditions = if_versions or {}
@@ -62,9 +62,7 @@ class ReleaseCalls:
             item: ToRelease(
                 pb.ConfigVersion(deleted=True, comment=comment)
                 if content is None
-                else pb.ConfigVersion(
-                    content=bytes_of(content), type=type_of(item), comment=comment
-                ),
+                else new_version(item, content, comment=comment),
                 conditions.get(item),
             )
             for item, content in contents.items()

@@ -41,6 +41,11 @@ class Validation(NamedTuple):
     """Whether the item is secret. If so, errors omit their details, which may quote the content."""
     compilation: Compilation | None = None
     """Set if another capability defines the item's format."""
+    is_stored: bool = False
+    """Whether `text` is already a version of the item.
+
+    Its syntax is then not checked again, because the check may have become stricter since.
+    """
 
     @property
     def is_long(self) -> bool:
@@ -63,26 +68,39 @@ def validate(validation: Validation) -> bytes:
             format_, key, siblings = validation.compilation
             compiled = format_.compile(key, validation.text.content, siblings)
         if not compiled or validation.schema is not None:
-            _validate(validation.text, validation.schema, validation.present)
+            _validate(validation)
     except (ArithmeticError, AttributeError, LookupError, RecursionError, TypeError) as error:
         # Parser libraries raise these errors on unexpected input.
         why = "" if validation.secret else f" ({error!r:.200})"
         raise InvalidArgumentError(
             f"{name} cannot be checked{why}: make it simpler", field="content"
         ) from None
-    except InvalidArgumentError:
+    except InvalidArgumentError as error:
         if not validation.secret:
             raise
-        raise InvalidArgumentError(
-            f"{name} is not valid, or does not fit its schema. Details are hidden because a "
-            "secret is involved: validate the source file",
-            field="content",
-        ) from None
+        # A position is harmless only in a text that the caller has sent.
+        is_sent = validation.present is None and not validation.is_stored
+        raise hidden(name, error if is_sent else None) from None
     return compiled
 
 
-def _validate(text: Text, schema: Text | None, present: Text | None) -> None:
-    check_syntax(text.content, text.type)
+def hidden(name: str, error: InvalidArgumentError | None) -> InvalidArgumentError:
+    """Return the error for an invalid secret. It keeps only the position of `error`."""
+    fields = {} if error is None else error.fields
+    position = {each: fields[each] for each in ("line", "column") if each in fields}
+    where = ", ".join(f"{each} {number}" for each, number in position.items())
+    return InvalidArgumentError(
+        f"{name} is not valid, or does not fit its schema{f' ({where})' if where else ''}. Details "
+        "are hidden because a secret is involved: validate the source file",
+        field="content",
+        **position,
+    )
+
+
+def _validate(validation: Validation) -> None:
+    text, schema, present = validation.text, validation.schema, validation.present
+    if not validation.is_stored:
+        check_syntax(text.content, text.type)
     if text.name.endswith(SCHEMA):
         if text.type != "json":
             raise InvalidArgumentError(
