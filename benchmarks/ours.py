@@ -39,6 +39,7 @@ class Registering(ClosedLoop):
 
     answer_bytes_max = 64
     """An error response includes a message, so it is longer than this."""
+    token = ""
 
     def __init__(self, services: Sequence[int], tally: Tally, in_flight: int) -> None:
         super().__init__(tally, in_flight)
@@ -52,7 +53,7 @@ class Registering(ClosedLoop):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
         assert self.transport is not None
-        self.transport.write(hello())
+        self.transport.write(hello(self.token))
 
     def issue(self, count: int) -> None:
         assert self.transport is not None
@@ -102,8 +103,9 @@ class OurNode:
     warm_up_s = 2.0
     settings = "one node, defaults (durability = sync)"
 
-    def __init__(self, flags: Sequence[str] = ()) -> None:
+    def __init__(self, flags: Sequence[str] = (), token: str = "") -> None:
         self._flags = flags
+        self._token = token
 
     def absent(self) -> str | None:
         return None
@@ -117,7 +119,7 @@ class OurNode:
         argv = [sys.executable, "-m", "ssgovern.cli.main", "server"]
         argv += ["--data-dir", str(place.directory / "data"), "--listen-port", str(port)]
         async with running([*argv, *self._flags], place) as process:
-            server = OurServer(process, port)
+            server = OurServer(process, port, self._token)
             await process.until_serving(server.open)
             yield server
 
@@ -125,7 +127,8 @@ class OurNode:
 class OurServer:
     """A running node."""
 
-    def __init__(self, process: Process, port: int) -> None:
+    def __init__(self, process: Process, port: int, token: str = "") -> None:
+        self.token = token
         self.pid = process.pid
         self.pids = [process.pid]
         self.process = process
@@ -162,7 +165,7 @@ class OurServer:
 
     async def status(self) -> native_pb2.StatusResponse:
         """Fetch the node's status."""
-        return await status(self.address)
+        return await status(self.address, self.token)
 
 
 async def until_quiet(address: Address) -> None:
@@ -173,7 +176,7 @@ async def until_quiet(address: Address) -> None:
         await asyncio.sleep(_QUIET_S)
 
 
-async def status(address: Address) -> native_pb2.StatusResponse:
+async def status(address: Address, token: str = "") -> native_pb2.StatusResponse:
     """Fetch a node's status."""
     found: list[native_pb2.StatusResponse] = []
 
@@ -182,7 +185,7 @@ async def status(address: Address) -> native_pb2.StatusResponse:
             super().connection_made(transport)
             assert self.transport is not None
             ask = encode_frame(Kind.REQUEST, MessageType.STATUS, 1, b"")
-            self.transport.write(hello() + ask)
+            self.transport.write(hello(token) + ask)
 
         def data_received(self, data: bytes) -> None:
             reader.receive_data(data)

@@ -25,9 +25,8 @@ SANITIZE = ("-O1", "-g", "-Werror", "-fsanitize=address,undefined", "-fno-saniti
 def seeds() -> bytes:
     """Return valid and nearly valid inputs for each parser, as `fuzz_parse.c` reads them."""
     sys.path.insert(0, str(TESTS))
-    from random_requests import field, frame, instance, otlp_span, publish
+    from random_requests import field, frame, instance, otlp_span
 
-    from ssgovern.capabilities.configuration.plain import plain_entry
     from ssgovern.model import ServiceKey
     from ssgovern.wire.handmade import registered_record
     from ssgovern.wire.pb import model_pb2
@@ -36,8 +35,7 @@ def seeds() -> bytes:
         return field(1, field(1, b"") + field(2, encoded))
 
     rng, key = random.Random(0), ServiceKey("prod", "default", "pay")
-    found = [plain_entry(key, b"text", "author", 100, 1_700_000_000_000)]
-    found.append(field(1, b"config") + field(2, b"publish") + field(3, publish(rng)))
+    found = []
     # These two exceed the capacities of the parser's arrays.
     for host, pairs in (("h" * 318, 0), ("h", 65)):
         metadata = dict.fromkeys(map(str, range(pairs)), "")
@@ -46,7 +44,7 @@ def seeds() -> bytes:
     for _ in range(300):
         encoded = instance(rng)
         record = registered_record(1_700_000_000_000, key, encoded, bytes(16), 2)
-        found += (frame(rng), request(encoded), record, publish(rng), otlp_span(rng))
+        found += (frame(rng), request(encoded), record, otlp_span(rng))
     return b"".join(len(each).to_bytes(2) + each for each in found if len(each) <= 4096)
 
 

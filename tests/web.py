@@ -18,8 +18,7 @@ from ssgovern.api.native import replies
 from ssgovern.api.native.services import changes_of, page_of_namespaces
 from ssgovern.api.remote_changes import RemoteChanges
 from ssgovern.capabilities.checks.service import CheckService
-from ssgovern.capabilities.configuration.native import encoded_changes, step_response
-from ssgovern.capabilities.configuration.plain import published
+from ssgovern.capabilities.configuration.native import add_changes, published, step_response
 from ssgovern.capabilities.configuration.sdk.content import bytes_of
 from ssgovern.capabilities.configuration.service import ConfigService
 from ssgovern.capabilities.configuration.validating.validation import validate
@@ -236,13 +235,10 @@ class FarNodes:
         [(proposal, outcome)] = heard.outcomes
         if outcome.error is not None:
             raise outcome.error
-        response = configuration_pb2.PublishConfigResponse.FromString(published(proposal, outcome))
+        response = published(proposal, outcome)
         if not response.unchanged:
-            response.MergeFromString(
-                encoded_changes(
-                    self._rig.configuration.changes_of(key_from_wire(request.item), outcome)
-                )
-            )
+            changes = self._rig.configuration.changes_of(key_from_wire(request.item), outcome)
+            add_changes(response, changes)
         return response
 
     def _decide(
@@ -254,13 +250,10 @@ class FarNodes:
         [(proposal, outcome)] = heard.outcomes
         if outcome.error is not None:
             raise outcome.error
-        response = configuration_pb2.PublishConfigResponse.FromString(published(proposal, outcome))
+        response = published(proposal, outcome)
         if not request.refused:
-            response.MergeFromString(
-                encoded_changes(
-                    self._rig.configuration.changes_of(key_from_wire(request.item), outcome)
-                )
-            )
+            changes = self._rig.configuration.changes_of(key_from_wire(request.item), outcome)
+            add_changes(response, changes)
         return response
 
     def _change(

@@ -12,7 +12,6 @@ import pytest
 from ssgovern.api.foreign.callers import Caller
 from ssgovern.api.foreign.catalogue import Catalogue, Followed
 from ssgovern.api.foreign.keeper import Keeper, LeaseName, Lifetime
-from ssgovern.api.foreign.shortcut import Shortcut
 from ssgovern.client.registering.registrar import Registrar
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey
@@ -68,8 +67,8 @@ class Fronts:
             tasks.create_task(node.run())
             await ready.wait()
             catalogue = Catalogue(node.gateway, runtime.wall_ms)
-            registrar, shortcut = Registrar(node.gateway), Shortcut(node.server)
-            keeper = Keeper("test", registrar, shortcut, catalogue, node.access, node.audit)
+            registrar = Registrar(node.gateway)
+            keeper = Keeper("test", registrar, catalogue, node.access, node.audit)
             for name in NAMES:
                 tasks.create_task(self._beat(number, name, keeper, catalogue))
             while True:

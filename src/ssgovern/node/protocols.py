@@ -14,7 +14,6 @@ from ssgovern.api.foreign.callers import Callers
 from ssgovern.api.foreign.catalogue import Catalogue
 from ssgovern.api.foreign.context import PortTls, ProtocolContext
 from ssgovern.api.foreign.keeper import Keeper
-from ssgovern.api.foreign.shortcut import Shortcut
 from ssgovern.api.foreign.tickets import Tickets
 from ssgovern.api.http.endpoints.leases import registrar_of
 from ssgovern.api.http.port.proxies import ProxySettings
@@ -76,7 +75,6 @@ def _context(
 ) -> ProtocolContext:
     backend = NodeBackend(node, node.gateway, runtime)
     roles = config.protocols[name].anonymous_roles
-    registrar, shortcut = registrar_of(backend), Shortcut(node.server)
     accepted = partial(keys.accepted, also_older=name == _ISSUED_OLDER_TICKETS)
     tickets = Tickets(node.access, runtime.wall_ms, keys.current, accepted)
     tls = None
@@ -91,7 +89,7 @@ def _context(
         node.audit,
         Callers(name, node.access, node.access_commands.passwords, tickets, runtime, roles),
         catalogue,
-        Keeper(name, registrar, shortcut, catalogue, node.access, node.audit),
+        Keeper(name, registrar_of(backend), catalogue, node.access, node.audit),
         ProxySettings("", config.http.trusted_proxies),
         connections_max(config, node.descriptors.most),
         node.descriptors,

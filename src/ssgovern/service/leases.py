@@ -14,14 +14,14 @@ from __future__ import annotations
 from typing import Protocol
 
 from ssgovern.errors import InvalidArgumentError, OutcomeUnknownError, SsGovernError
-from ssgovern.model import Outcome, ServiceKey, SessionId, ShardId, shard_of
+from ssgovern.model import Outcome, SessionId, ShardId, shard_of
 from ssgovern.registry.sessions import ServerSession, SessionTable, shards_of
 from ssgovern.registry.state import ShardState
 from ssgovern.replication.primary import Proposal, Waiter
 from ssgovern.service import checks
 from ssgovern.service.placement import Placement
 from ssgovern.wire.codec import error_to_wire
-from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2
+from ssgovern.wire.pb import log_pb2, native_pb2
 
 
 class SessionRegistry(Protocol):
@@ -39,16 +39,6 @@ class SessionRegistry(Protocol):
         sender: checks.Sender | None = None,
     ) -> list[Proposal]:
         """Propose every registration of the request, or none."""
-
-    def register_one(
-        self,
-        session: ServerSession | None,
-        key: ServiceKey,
-        instance: model_pb2.Instance,
-        waiter: Waiter,
-        lease_ms: int = 0,
-    ) -> None:
-        """Propose one registration."""
 
     def end_session(
         self, session: ServerSession, reason: log_pb2.SessionEnd, waiter: Waiter
@@ -106,27 +96,6 @@ class Leases:
             raise
         lease.in_flight += len(proposals)
         return proposals
-
-    def register_one(
-        self,
-        lease_id: SessionId,
-        ttl_ms: int,
-        key: ServiceKey,
-        instance: model_pb2.Instance,
-        waiter: Waiter,
-        end_waiter: Waiter,
-        now_ms: float,
-    ) -> None:
-        """Like `register`, for a caller in this process. See `RegistryService.register_one`."""
-        lease = self._open(lease_id, shard_of(*key), ttl_ms, now_ms, end_waiter)
-        try:
-            self._registry.register_one(
-                lease, key, instance, _LeaseWaiter(self, lease, waiter), ttl_ms
-            )
-        except SsGovernError:
-            self._table.drop_idle(lease)
-            raise
-        lease.in_flight += 1
 
     def owner(self, lease: native_pb2.Lease) -> SessionId:
         """Check the secret of a lease, and return the lease's id. Raises SessionForeignError."""

@@ -244,26 +244,6 @@ class RegistryService:
             sender,
         )
 
-    def register_one(
-        self,
-        session: ServerSession | None,
-        key: ServiceKey,
-        instance: model_pb2.Instance,
-        waiter: Waiter,
-        lease_ms: int = 0,
-    ) -> None:
-        """Like `register`, but faster for callers in this process: it needs no request message.
-
-        The key must be valid, and the instance must have no checks.
-        """
-        owner = NO_SESSION if session is None else session.id
-        record = checks.registered(
-            key, instance, owner, self.wall_ms(), lease_ms, None, self.placement.rules
-        )
-        shard = self._admit(record, instance.host)
-        self._proposer.check_room(1, len(record.instance))
-        self._propose_registration(session, shard, record, waiter)
-
     def _admit(self, record: InstanceToRegister, host: str) -> ShardId:
         """Return the shard of a registration; raise unless the shard accepts it here and now."""
         shard = shard_of(*record.key)

@@ -8,19 +8,18 @@ any simulation that patches one. `tests/unit/compiled/test_bypassed.py` keeps th
 _NAMES = """
     _check _check_printable _check_word _has_everywhere _register _registered_of
     _WriteReply.__init__ _WriteReply._before batch check_instance check_instance_id check_metadata
-    check_registered check_text check_weight clear_content decode encode encode_frame encode_result
+    check_registered check_text check_weight decode encode encode_frame encode_result
     FrameConnection.is_open FrameConnection.send FrameReader.buffered_bytes FrameReader.next_frame
     FrameReader.receive_data Hosts.check instance_id InstanceToRegister.__init__ is_idle_read
-    Item.append Item.encoded Item.forget_superseded Items._early_outcome Items._item
-    Items._published Items.put Items.refusal NativeConnection._on_push NativeConnection._on_register
-    NativeConnection.can_push NativeConnection.flush NativeConnection.on_frame
-    NativeConnection.send_push NativeConnection.take_slot Outcome.__init__ Part.update_companion
-    part_record Proposal.__init__ Proposal.answer pushed_version PushService.deliver
-    RecentEvents.note register_response registered registered_instance registered_record
-    RegistryService._admit RegistryService._propose_registration RegistryService._record_of
-    RegistryService.register ReplicatedPrimary.propose service_key ShardLog.append ShardState._own
-    ShardState._put ShardState._registered ShardState.part StoredInstance.__init__
-    TopicChange.__init__ TopicChange.note Topics.note unpack varint why_uncallable without_brackets
+    NativeConnection._on_push NativeConnection._on_register NativeConnection.can_push
+    NativeConnection.flush NativeConnection.on_frame NativeConnection.send_push
+    NativeConnection.take_slot Outcome.__init__ part_record Proposal.__init__ Proposal.answer
+    PushService.deliver RecentEvents.note register_response registered registered_instance
+    registered_record RegistryService._admit RegistryService._propose_registration
+    RegistryService._record_of RegistryService.register ReplicatedPrimary.propose service_key
+    ShardLog.append ShardState._own ShardState._put ShardState._registered ShardState.part
+    StoredInstance.__init__ TopicChange.__init__ TopicChange.note Topics.note varint why_uncallable
+    without_brackets
 """
 BYPASSED = frozenset(_NAMES.split())
 """The qualified names of the bypassed functions, without their modules."""

@@ -14,7 +14,7 @@ typedef struct {
 
 static Input corpus[CORPUS_CAPACITY];
 static size_t corpus_size;
-static uint64_t accepted[7];
+static uint64_t accepted[4];
 
 // --- coverage --------------------------------------------------------------------------------
 
@@ -70,9 +70,6 @@ static void check_parsers(Span input) {
     Frame frame;
     Registration registration;
     RegisteredRecord record;
-    Envelope envelope;
-    PlainText text;
-    PublishedEntry entry;
     OtlpSpan span;
     for (Span rest = input; parse_frame(&rest, 1000, &frame); accepted[0]++) {
         check_within(frame.body, input);
@@ -86,29 +83,13 @@ static void check_parsers(Span input) {
         check_within(record.instance.id, record.encoded_instance);
         check_within(record.session_id, input);
     }
-    if (parse_envelope(input, &envelope)) {
-        accepted[5]++;
-        check_within(envelope.operation, input);
-        check_within(envelope.body, input);
-    }
-    if (parse_plain_text(input, &text)) {
-        accepted[3]++;
-        check_within(text.name, input);
-        check_within(text.content, input);
-    }
     if (parse_otlp_span(input, &span)) {
-        accepted[6]++;
+        accepted[3]++;
         check_within(span.name, input);
         for (Span rest = input, whole, key; parse_next_attribute(&rest, &whole, &key);) {
             check_within(whole, input);
             check_within(key, whole);
         }
-    }
-    if (parse_published_entry(input, &entry)) {
-        accepted[4]++;
-        check_within(entry.checksum, entry.size_and_checksum);
-        check_within(entry.content, input);
-        check_within(entry.texts, input);
     }
 }
 

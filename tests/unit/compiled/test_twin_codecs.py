@@ -11,17 +11,15 @@ import random_requests
 from random_histories import dump
 
 from ssgovern import compiled, limits
-from ssgovern.capabilities.configuration.log import Items
-from ssgovern.capabilities.configuration.plain import plain_entry, plain_text_of
 from ssgovern.capabilities.telemetry.ingest.span_groups import group_spans
-from ssgovern.model import LogPosition, ServiceKey, ShardId
+from ssgovern.model import ServiceKey, ShardId
 from ssgovern.replication.primary import NO_WAITER, Proposal
 from ssgovern.replication.runs import decode_runs, encode_run
 from ssgovern.storage.format import LogEntry, encode_records
 from ssgovern.storage.wal import _note_ends
 from ssgovern.wire.codec import encode
 from ssgovern.wire.handmade import registered_record
-from ssgovern.wire.pb import configuration_pb2, log_pb2
+from ssgovern.wire.pb import log_pb2
 from ssgovern.wire.records import PartRecord, decode_record, encode_record
 
 ROUNDS = 1_500
@@ -60,14 +58,6 @@ def test_records_are_decoded_alike() -> None:
 
 
 @pytest.mark.usefixtures("twins")
-def test_publishes_are_decoded_alike() -> None:
-    """A publish is plain text for both, or for neither."""
-    rng = random.Random(2)
-    for _ in range(ROUNDS):
-        assert_agree(plain_text_of, maybe_damaged(rng, random_requests.publish(rng)))
-
-
-@pytest.mark.usefixtures("twins")
 def test_spans_are_read_alike() -> None:
     """Spans give the same groups or the same error, and the twin takes part."""
     rng, before = random.Random(9), compiled.handled_calls()["group_spans"]
@@ -77,45 +67,6 @@ def test_spans_are_read_alike() -> None:
         earliest_us, latest_us = rng.choice((0, 0, 0, 1, 2, -1)), rng.choice((1, 2, *[1 << 50] * 9))
         assert_agree(group_spans, spans, earliest_us, 1 << 40, latest_us, rng.choice((0, 1, 7)))
     assert compiled.handled_calls()["group_spans"] > before + ROUNDS // 4
-
-
-def config_entry(rng: random.Random) -> bytes:
-    """Return an entry about an item or its schema: a publish, a trial, or a step of a release."""
-    name = "pay.schema.json" if rng.random() < 0.04 else "pay"
-    key = ServiceKey("prod", "default", name)
-    body = plain_entry(key, rng.randbytes(rng.randrange(2)), "ann", rng.randrange(9), 0)
-    entry = configuration_pb2.ConfigEntry.FromString(body)
-    published, attempt = entry.published, configuration_pb2.ConfigAttempt(release="r")
-    match rng.randrange(25):
-        case 0:
-            published.version.deleted = True
-        case 1:
-            published.version.audience.percent = 10
-        case 2:
-            published.compared_with = 1
-        case 3:
-            prepared = configuration_pb2.ConfigPrepared(published=published, attempt=attempt)
-            return encode(configuration_pb2.ConfigEntry(release={"prepared": prepared}))
-        case 4 | 5:
-            settled = configuration_pb2.ConfigSettled(item=published.item, attempt=attempt)
-            return encode(configuration_pb2.ConfigEntry(release={"settled": settled}))
-    return encode(entry)
-
-
-@pytest.mark.usefixtures("twins")
-def test_entries_of_configuration_are_applied_alike() -> None:
-    """Publishes that race with schemas, trials and releases have the same outcomes and effects."""
-
-    def result(seed: int) -> object:
-        rng, items = random.Random(seed), Items()
-        outcomes = [items.apply(LogPosition(1, n), n, config_entry(rng)) for n in range(1, 40)]
-        errors = [str(each.error) for each in outcomes]
-        return errors, dump([each for each in outcomes if each.error is None], {}), dump(items, {})
-
-    for seed in range(60):
-        with compiled.references_only():
-            expected = result(seed)
-        assert result(seed) == expected, seed
 
 
 @pytest.mark.usefixtures("twins")

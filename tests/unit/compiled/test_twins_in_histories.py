@@ -14,7 +14,6 @@ import pytest
 from random_histories import Seen, play
 
 from ssgovern import compiled
-from ssgovern.capabilities.configuration import shortcut
 
 FIRST, LAST = map(int, os.environ.get("TWIN_SEEDS", "0-19").split("-"))
 
@@ -52,14 +51,6 @@ def test_twins_change_nothing_that_can_be_seen() -> None:
     compare(range(FIRST, LAST + 1))
     idle = [name for name, count in compiled.handled_calls().items() if count < before[name] + 20]
     assert [name for name in idle if name not in (*OUTSIDE_NODES, *OF_SOCKETS)] == []
-
-
-def test_the_shortcut_of_publishes_changes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Plain text is published, rejected and audited as if it had taken the general path."""
-    found = {seed: play(seed) for seed in range(FIRST, LAST + 1, 4)}
-    monkeypatch.setattr(shortcut, "plain_text_of", lambda _body: None)
-    for seed, each in found.items():
-        assert_same(seed, each, play(seed))
 
 
 @pytest.mark.usefixtures("twins")

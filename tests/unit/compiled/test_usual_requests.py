@@ -9,15 +9,13 @@ import pytest
 from nodes import Stage, for_real
 
 import ssgovern
-from ssgovern.capabilities.configuration.log import Items
-from ssgovern.capabilities.configuration.service import ConfigService
 from ssgovern.controller.access import AccessState, Grant, Role, Token
 from ssgovern.errors import PermissionDeniedError
 from ssgovern.registry.state import ShardState
 from ssgovern.service.access import new_token
 from ssgovern.service.registry import RegistryService
 
-ROLE = Role("payers", (Grant("default", "pay*", ("register", "read", "config-publish")),))
+ROLE = Role("payers", (Grant("default", "pay*", ("register", "read")),))
 
 
 def must_not_run(*_arguments: object) -> None:
@@ -29,7 +27,7 @@ def must_not_run(*_arguments: object) -> None:
 def test_usual_requests_do_not_fall_back(
     is_guarded: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Only the first write of a service or item needs the general path; rights still apply."""
+    """Only the first write of a service needs the general path; rights still apply."""
 
     async def body(stage: Stage) -> None:
         new = new_token(os.urandom)
@@ -39,16 +37,12 @@ def test_usual_requests_do_not_fall_back(
         address = f"{stage.ready.host}:{stage.ready.port}"
         async with ssgovern.connect(address, token=new.text) as registry:
             await registry.register("pay", host="10.0.0.1", port=1)
-            await registry.configuration.publish("pay.txt", "first")
             with monkeypatch.context() as patched:
                 patched.setattr(RegistryService, "register", must_not_run)
                 patched.setattr(ShardState, "_registered", must_not_run)
-                patched.setattr(ConfigService, "draft", must_not_run)
-                patched.setattr(Items, "_published", must_not_run)
                 await registry.register(
                     "pay", host="10.0.0.2", port=1, metadata={"b": "", "a": "1"}
                 )
-                assert (await registry.configuration.publish("pay.txt", "second")).version == 2
                 if is_guarded:
                     with pytest.raises(PermissionDeniedError):
                         await registry.register("orders", host="10.0.0.1", port=1)

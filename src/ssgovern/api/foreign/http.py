@@ -13,7 +13,6 @@ import json
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager
-from functools import lru_cache
 from typing import NamedTuple, TypeAlias
 from urllib.parse import parse_qsl, unquote
 
@@ -189,23 +188,6 @@ def answer_together(requests: Iterable[Request], response: Response) -> None:
         cycle.on_response()
 
 
-def _answer_empty(request: Request, response: Response) -> bool:
-    """Send a status-only response with one direct write, if possible.
-
-    Most registrations and renewals get such a response, and sending it through ASGI is slower.
-    """
-    if response.body or response.media_type or response.headers:
-        return False
-    cycle = _writable_cycle(request)
-    if cycle is None:
-        return False
-    cycle.transport.write(_encoded_status(response.status, *cycle.default_headers))
-    cycle.response_started = cycle.response_complete = True
-    cycle.message_event.set()
-    cycle.on_response()
-    return True
-
-
 def _writable_cycle(request: Request) -> RequestResponseCycle | None:
     """Return uvicorn's object for a request, or None if the response cannot be written directly."""
     cycle = getattr(request._receive, "__self__", None)
@@ -215,11 +197,6 @@ def _writable_cycle(request: Request) -> RequestResponseCycle | None:
     if is_gone or cycle.response_started or cycle.flow.write_paused or not cycle.keep_alive:
         return None
     return cycle
-
-
-@lru_cache(maxsize=16)
-def _encoded_status(status: int, *default_headers: tuple[bytes, bytes]) -> bytes:
-    return _encoded(Response(status), default_headers)
 
 
 def _encoded(response: Response, default_headers: Iterable[tuple[bytes, bytes]]) -> bytes:
@@ -259,26 +236,6 @@ class Router:
                 node = node._fixed.setdefault(segment, Router())
         for method in methods.split():
             (node._here if table is None else table)[method] = handler, names
-
-    def route(self, method: str, raw_path: str) -> tuple[Handler, dict[str, str]] | None:
-        """Return the same result as `find(raw_path).get(method)`, but faster.
-
-        The path is first matched without backtracking. `find` is called only if that fails.
-        """
-        node, values = self, []
-        for segment in filter(None, raw_path.split("/")):
-            if segment in node._fixed:
-                node = node._fixed[segment]
-            elif node._one is not None:
-                node = node._one
-                values.append(_decoded(segment) if "%" in segment else segment)
-            else:
-                break
-        else:
-            if method in node._here:
-                handler, names = node._here[method]
-                return handler, dict(zip(names, values, strict=True))
-        return self.find(raw_path).get(method)
 
     def find(self, raw_path: str) -> dict[str, tuple[Handler, dict[str, str]]]:
         """Return, by method, each matching handler and its placeholders."""
@@ -378,17 +335,13 @@ class ForeignApp:
             response = text_response("internal error; see the node's log", 500)
         if not request.is_answered:
             self.count(f"{response.status // 100}xx")
-            if not _answer_empty(request, response):
-                await _send(send, response)
+            await _send(send, response)
 
     async def _answer(self, request: Request, scope: Scope, receive: Receive) -> Response:
         self._check_browser(request.headers)
-        routes = self._dialect.routes
-        route = routes.route(
-            "GET" if request.method == "HEAD" else request.method, request.raw_path
-        )
+        found = self._dialect.routes.find(request.raw_path)
+        route = found.get("GET" if request.method == "HEAD" else request.method)
         if route is None:
-            found = routes.find(request.raw_path)
             response = self._dialect.rejection(request, 405 if found else 404, None)
             allowed = {"allow": ",".join(found)} if found else {}
             return response._replace(headers={**allowed, **response.headers})

@@ -17,7 +17,6 @@ from typing import NamedTuple
 from ssgovern import limits
 from ssgovern.api.foreign.callers import Caller
 from ssgovern.api.foreign.catalogue import Catalogue
-from ssgovern.api.foreign.shortcut import Shortcut
 from ssgovern.client.registering.registrar import InstanceRef, LeaseGrant, Registrar
 from ssgovern.errors import NotOwnerError, RevisionConflictError, SsGovernError
 from ssgovern.model import ServiceKey, check_instance_id, valid_key
@@ -57,14 +56,12 @@ class Keeper:
         self,
         protocol: str,
         registrar: Registrar,
-        shortcut: Shortcut,
         catalogue: Catalogue,
         access: Access,
         audit: Audit,
     ) -> None:
         self._protocol = protocol
         self._registrar = registrar
-        self._shortcut = shortcut
         self._catalogue = catalogue
         self._access = access
         self._audit = audit
@@ -99,21 +96,13 @@ class Keeper:
         instance.persistent = lingers or not ttl_ms
         if lingers and remove_ms:
             instance.remove_after_ms = min(remove_ms - unhealthy_ms, 2**32 - 1)
-        secret, ttl_ms = (self._secret(name), _permitted(ttl_ms)) if ttl_ms else (b"", 0)
-        committed = None
-        if condition is None:
-            committed = await self._shortcut.register(key, instance, secret, ttl_ms)
-        if committed is None:
-            lease = LeaseGrant(secret, ttl_ms) if ttl_ms else None
-            result = await self._registrar.register(
-                key, instance, lease, condition, origin=caller.address
-            )
-            revision = 0 if result.instance_revision else result.revision
-            committed = revision, result.before.SerializeToString()
-        revision, before = committed
-        if revision:
-            self._catalogue.note_write(key, revision)
-        return model_pb2.Instance.FromString(before) if before else None
+        lease = self._lease(name, ttl_ms) if ttl_ms else None
+        result = await self._registrar.register(
+            key, instance, lease, condition, origin=caller.address
+        )
+        if result.revision and not result.instance_revision:
+            self._catalogue.note_write(key, result.revision)
+        return result.before if result.before.ByteSize() else None
 
     async def renew(self, caller: Caller, name: LeaseName, *, revive_ms: int = 0) -> bool:
         """Renew a lease; return False if the client must register again.

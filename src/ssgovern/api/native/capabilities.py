@@ -22,7 +22,6 @@ from ssgovern.api.gateway import Gateway
 from ssgovern.api.native import audit
 from ssgovern.api.native.connection import NativeConnection
 from ssgovern.capability import with_piece
-from ssgovern.compiled import twin
 from ssgovern.errors import (
     OverloadedError,
     PermissionDeniedError,
@@ -61,11 +60,6 @@ class NativeOperation(Generic[R]):
 
     If there is no key, the caller needs the right on at least one key, and the handler filters its
     results by `NativeRequest.reach`.
-    """
-    shortcut: Callable[[NativeConnection, int, bytes], bool] | None = None
-    """A fast path that receives a request's id and bytes before decoding and authorization.
-
-    It must check the right itself. If it returns False, it must have changed nothing.
     """
 
 
@@ -303,27 +297,20 @@ def _operations() -> Mapping[tuple[str, str], NativeOperation[Any]]:
     }
 
 
-@twin()
-def _open_envelope(body: bytes) -> tuple[tuple[str, str], bytes]:
-    """Return the names of the capability and the operation, and the encoded request."""
-    envelope = decode(native_pb2.CapabilityRequest, body)
-    return (envelope.capability, envelope.operation), envelope.body
-
-
 def answer(
     connection: NativeConnection, _session: ServerSession, request_id: int, body: bytes
 ) -> None:
     """Answer a request to a capability."""
-    names, encoded = _open_envelope(body)
+    envelope = decode(native_pb2.CapabilityRequest, body)
+    names = envelope.capability, envelope.operation
     operation = _operations().get(names)
     if operation is None:
         raise UnsupportedTypeError(
             f"this node has no {names[1][:50]!r} of a capability {names[0][:50]!r}: is it installed"
             " there?"
         )
-    if operation.shortcut is not None and operation.shortcut(connection, request_id, encoded):
-        return
-    call = NativeRequest(connection, request_id, body, names, decode(operation.request, encoded))
+    request = decode(operation.request, envelope.body)
+    call = NativeRequest(connection, request_id, body, names, request)
     try:
         if operation.action and connection.host.access.enforced:
             _check(connection, operation, call.request)

@@ -26,7 +26,6 @@ from ssgovern.model.topics import SCHEMA, topic_of
 from ssgovern.registry.topics import Topic
 from ssgovern.wire.codec import encode
 from ssgovern.wire.pb import configuration_pb2 as pb
-from ssgovern.wire.pb import model_pb2
 
 CONFIG = "config"
 """Name of the capability."""
@@ -71,13 +70,6 @@ def topics_of(namespace: str, group: str, name: str) -> tuple[ServiceKey, Servic
     namespace, group, _ = _group_topic(namespace, group)
     other = name.removesuffix(SCHEMA) if name.endswith(SCHEMA) else name + SCHEMA
     return ServiceKey(namespace, group, name), ServiceKey(namespace, group, other)
-
-
-@lru_cache(maxsize=16_384)
-def topics_named(encoded: bytes) -> tuple[ServiceKey, ServiceKey]:
-    """Return the topics of the item whose encoded key is given; see `topics_of`."""
-    name = model_pb2.ServiceKey.FromString(encoded)
-    return topics_of(name.namespace, name.group, name.service)
 
 
 @lru_cache(maxsize=1_024)

@@ -26,7 +26,6 @@ from ssgovern.capabilities.configuration.item import (
     clear_content,
     pushed_version,
     restore_from,
-    topics_named,
     topics_of,
     without_content,
 )
@@ -40,7 +39,6 @@ from ssgovern.capabilities.configuration.releasing.preparing import (
     describe_release,
 )
 from ssgovern.capabilities.configuration.validating.formats import claim_on
-from ssgovern.compiled import twin
 from ssgovern.errors import (
     LimitExceededError,
     NotFoundError,
@@ -51,7 +49,6 @@ from ssgovern.errors import (
 from ssgovern.model import DONE, LogPosition, Outcome, ServiceKey
 from ssgovern.model.topics import home_of, split_group, topic_of
 from ssgovern.registry.parts import Described, Part
-from ssgovern.registry.topics import Topic, TopicChange, Topics
 from ssgovern.wire.codec import encode, key_from_wire, key_to_wire
 from ssgovern.wire.pb import configuration_pb2 as pb
 from ssgovern.wire.pb import model_pb2
@@ -67,16 +64,6 @@ class Items(Part):
         self.proposals = Proposals()
         self.preparing = PreparedItems(self)
 
-    @twin(
-        Item,
-        Outcome,
-        PushedVersion,
-        Topic,
-        TopicChange,
-        Topics,
-        PRESENT=PRESENT,
-        topics_named=topics_named,
-    )
     def apply(self, at: LogPosition, time_ms: int, body: bytes) -> Outcome:
         entry = pb.ConfigEntry.FromString(body)
         match entry.WhichOneof("change"):

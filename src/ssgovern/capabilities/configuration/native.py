@@ -13,9 +13,7 @@ from typing import Any
 from ssgovern import limits
 from ssgovern.api.native.capabilities import NativeOperation, NativeRequest
 from ssgovern.capabilities.configuration.item import CONFIG, without_content
-from ssgovern.capabilities.configuration.plain import published
 from ssgovern.capabilities.configuration.service import VersionDraft
-from ssgovern.capabilities.configuration.shortcut import publish_plain
 from ssgovern.capabilities.configuration.validating.formats import claim_on
 from ssgovern.capabilities.configuration.validating.group_schemas import (
     GroupSchemas,
@@ -34,15 +32,20 @@ from ssgovern.wire.pb import configuration_pb2 as pb
 from ssgovern.wire.pb import model_pb2
 
 
-def encoded_changes(changes: Iterable[Changed]) -> bytes:
-    """Encode the `changes` field, to be appended to an encoded PublishConfigResponse.
+def published(proposal: Proposal, outcome: Outcome) -> pb.PublishConfigResponse:
+    """Return the response to an accepted publish or decision."""
+    response = pb.PublishConfigResponse(
+        epoch=proposal.epoch, revision=proposal.revision, unchanged=bool(outcome.instance_revision)
+    )
+    response.version.MergeFromString(outcome.encoded)
+    return response
 
-    The node that forwarded the request needs the changes for its audit log.
-    """
-    response, chars_max = pb.PublishConfigResponse(), limits.AUDIT_TEXT_CHARS_MAX
+
+def add_changes(response: pb.PublishConfigResponse, changes: Iterable[Changed]) -> None:
+    """Add the changes that the node that forwarded the request needs for its audit log."""
+    chars_max = limits.AUDIT_TEXT_CHARS_MAX
     for name, before, after in changes:
         response.changes.add(name=name, before=before[:chars_max], after=after[:chars_max])
-    return response.SerializeToString()
 
 
 def _publish(call: NativeRequest[pb.PublishConfigRequest]) -> None:
@@ -69,13 +72,13 @@ def _answer_publish(
     action: str,
     proposal: Proposal,
     outcome: Outcome,
-) -> bytes:
+) -> pb.PublishConfigResponse:
     response = published(proposal, outcome)
     if not outcome.instance_revision:
         changes = partial(call.service.changes_of, name, outcome)
         call.note(target, action=action, changes=changes)
         if call.is_node:
-            response += encoded_changes(changes())
+            add_changes(response, changes())
     return response
 
 
@@ -156,7 +159,7 @@ def _decide(call: NativeRequest[pb.DecideConfigRequest]) -> None:
     target = f"{item.namespace}/{item.group}/{item.service}"
     action = "refuse" if request.refused else "approve"
 
-    def answer(proposal: Proposal, outcome: Outcome) -> bytes:
+    def answer(proposal: Proposal, outcome: Outcome) -> pb.PublishConfigResponse:
         response = published(proposal, outcome)
         if not outcome.instance_revision:
             changes = [("proposal", str(request.proposal), ""), ("comment", "", request.comment)]
@@ -164,7 +167,7 @@ def _decide(call: NativeRequest[pb.DecideConfigRequest]) -> None:
                 changes = [*changes[:1], *call.service.changes_of(key_from_wire(item), outcome)]
             call.note(target, action=action, changes=changes)
             if call.is_node:
-                response += encoded_changes(changes)
+                add_changes(response, changes)
         return response
 
     author = request.author if call.is_node else call.name
@@ -355,9 +358,7 @@ def _audit_target(key: model_pb2.ServiceKey) -> str:
 
 
 OPERATIONS: dict[str, NativeOperation[Any]] = {
-    "publish": NativeOperation(
-        pb.PublishConfigRequest, _publish, "config-publish", _item, publish_plain
-    ),
+    "publish": NativeOperation(pb.PublishConfigRequest, _publish, "config-publish", _item),
     # A dry run of "publish": it only validates.
     "check": NativeOperation(pb.PublishConfigRequest, _check, "config-publish", _item),
     "read": NativeOperation(pb.ReadConfigRequest, _read, "config-read", _item),

@@ -24,7 +24,6 @@ from ssgovern.capabilities.configuration.item import (
     without_content,
 )
 from ssgovern.capabilities.configuration.log import Items
-from ssgovern.capabilities.configuration.plain import PlainText, plain_entry
 from ssgovern.capabilities.configuration.releasing.release_steps import ReleaseSteps
 from ssgovern.capabilities.configuration.requests import check_search, copy_checked, copy_kept
 from ssgovern.capabilities.configuration.secrets import Keys, used_keys
@@ -86,10 +85,6 @@ class VersionDraft(NamedTuple):
     """The syntax and schema check, if any, that the caller must run before proposing the entry."""
 
 
-PlainDraft = tuple[ServiceKey, ShardId, bytes]
-"""An item's name, its shard, and the encoded log entry."""
-
-
 class Resealing(NamedTuple):
     """Re-encrypted versions and their shard."""
 
@@ -119,36 +114,6 @@ class ConfigService:
         """Number of items in this node's shards."""
         return len(self._registry.directories.like(_ANY_GROUP))
 
-    def plain_draft(self, text: PlainText, author: str) -> PlainDraft | None:
-        """Build the log entry for a simple publication, faster than `draft` does.
-
-        A publication is simple if its text needs neither validation nor encryption. Return None if
-        `draft` must be used instead. That is the case if the item is secret, needs approval, is a
-        schema, has a schema, or belongs to another capability.
-        """
-        namespace, group, item_name, content = text
-        key, counterpart, name = locate(namespace, group, item_name)
-        shard = shard_of(*key)
-        items = self._items(shard)
-        item = items.get(key)
-        if (
-            len(content) > limits.CONFIG_CONTENT_BYTES_MAX
-            or item_name[0] == "@"
-            or item_name.endswith(SCHEMA)
-            or counterpart in items
-            or (item is not None and item.is_secret)
-            or self.is_protected(name)
-        ):
-            return None
-        self._registry.placement.check_write(shard)
-        entry = plain_entry(name, content, author, self.versions_kept, self.kept_after_ms())
-        return name, shard, entry
-
-    def publish_plain(self, shard: ShardId, entry: bytes, waiter: Waiter) -> None:
-        """Propose a plain draft. Call this in the event loop iteration that made the draft."""
-        self._registry.propose_encoded(shard, len(entry), CONFIG, entry, waiter)
-        self.publishes += 1
-
     def draft(self, request: pb.PublishConfigRequest, author: str, now_ms: float) -> VersionDraft:
         """Build the log entry for a request, with the validation that it must pass.
 
@@ -165,8 +130,7 @@ class ConfigService:
         entry = pb.ConfigEntry()
         published = entry.published
         published.item.CopyFrom(name)
-        # Drop unknown protobuf fields from the name. No size limit covers them, and every node that
-        # holds the shard would cache them with the encoded name.
+        # Drop unknown protobuf fields from the name. No size limit covers them.
         published.item.DiscardUnknownFields()
         version = published.version
         copy_checked(sent, version)

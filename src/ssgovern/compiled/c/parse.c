@@ -202,66 +202,6 @@ bool parse_registered_record(Span body, RegisteredRecord *record) {
            is_text(record->instance.id, is_ascii, SIZE_MAX);
 }
 
-// --- configuration ---------------------------------------------------------------------------
-
-static bool read_optional_ascii(Span *from, unsigned field, Span *text) {
-    return read_optional_bytes(from, field, text) && is_text(*text, is_ascii, SIZE_MAX);
-}
-
-bool parse_envelope(Span body, Envelope *envelope) {
-    return read_optional_ascii(&body, ENVELOPE_CAPABILITY, &envelope->capability) &&
-           read_optional_ascii(&body, ENVELOPE_OPERATION, &envelope->operation) &&
-           read_optional_bytes(&body, ENVELOPE_BODY, &envelope->body) && body.size == 0;
-}
-
-bool parse_plain_text(Span body, PlainText *text) {
-    Span item, version, type;
-    return read_bytes_field(&body, PUBLISH_ITEM, &item) &&
-           read_bytes_field(&body, PUBLISH_VERSION, &version) && body.size == 0 &&
-           read_optional_ascii(&item, KEY_NAMESPACE, &text->namespace_name) &&
-           read_optional_ascii(&item, KEY_GROUP, &text->group) &&
-           read_optional_ascii(&item, KEY_SERVICE, &text->name) && item.size == 0 &&
-           read_bytes_field(&version, VERSION_TYPE, &type) && span_equals(type, SPAN_OF("text")) &&
-           read_bytes_field(&version, VERSION_CONTENT, &text->content) && text->content.size > 0 &&
-           version.size == 0;
-}
-
-static bool parse_version(Span from, PublishedEntry *entry) {
-    Span start = from, content, text;
-    if (!read_optional_ascii(&from, VERSION_TYPE, &text)) return false;
-    entry->type = span_between(start, from);
-
-    start = from;
-    if (!read_optional_bytes(&from, VERSION_CONTENT, &content)) return false;
-    entry->content = span_between(start, from);
-
-    start = from;
-    if (!read_optional_number(&from, VERSION_SIZE_BYTES, INT64_MAX, &entry->size_bytes)) {
-        return false;
-    }
-    if (!read_optional_bytes(&from, VERSION_CHECKSUM, &entry->checksum)) return false;
-    entry->size_and_checksum = span_between(start, from);
-
-    entry->texts = from;
-    return read_optional_ascii(&from, VERSION_AUTHOR, &text) &&
-           read_optional_ascii(&from, VERSION_COMMENT, &text) &&
-           read_optional_ascii(&from, VERSION_DESCRIPTION, &text) && from.size == 0;
-}
-
-bool parse_published_entry(Span body, PublishedEntry *entry) {
-    Span fields, version;
-    return read_bytes_field(&body, ENTRY_PUBLISHED, &fields) && body.size == 0 &&
-           read_bytes_field(&fields, PUBLISHED_ITEM, &entry->item) &&
-           read_bytes_field(&fields, PUBLISHED_VERSION, &version) &&
-           read_optional_number(
-               &fields, PUBLISHED_VERSIONS_KEPT, UINT32_MAX, &entry->versions_kept
-           ) &&
-           read_optional_number(
-               &fields, PUBLISHED_KEPT_AFTER_MS, INT64_MAX, &entry->kept_after_ms
-           ) &&
-           fields.size == 0 && entry->versions_kept > 0 && parse_version(version, entry);
-}
-
 // --- spans of OTLP ---------------------------------------------------------------------------
 
 enum { SPAN_TRACE_ID = 1, SPAN_ID = 2, SPAN_PARENT = 4, SPAN_NAME = 5, SPAN_KIND = 6 };

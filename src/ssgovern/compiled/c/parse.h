@@ -13,7 +13,6 @@ enum { TYPE_HEARTBEAT = 2, TYPE_REGISTER = 10, TYPE_APPLIED = 43 };
 enum { REQUEST_REGISTRATIONS = 1, REGISTRATION_SERVICE = 1, REGISTRATION_INSTANCE = 2 };
 enum { RECORD_TIME_MS = 1, RECORD_REGISTERED = 2, RECORD_RULES = 7, RECORD_CAPABILITY = 8 };
 enum { CAPABILITY_NAME = 1, CAPABILITY_BODY = 2 };
-enum { KEY_NAMESPACE = 1, KEY_GROUP = 2, KEY_SERVICE = 3 };
 enum { REGISTERED_SERVICE = 1, REGISTERED_INSTANCE = 2, REGISTERED_SESSION_ID = 3 };
 enum {
     INSTANCE_ID = 1,
@@ -30,27 +29,6 @@ enum {
     INSTANCE_REVISION = 12,
     INSTANCE_REGISTERED_AT_MS = 13,
     INSTANCE_LEASE_MS = 14,
-};
-enum { ENVELOPE_CAPABILITY = 1, ENVELOPE_OPERATION = 2, ENVELOPE_BODY = 3 };
-enum { PUBLISH_ITEM = 1, PUBLISH_VERSION = 2 };
-enum { ENTRY_PUBLISHED = 1 };
-enum {
-    PUBLISHED_ITEM = 1,
-    PUBLISHED_VERSION = 2,
-    PUBLISHED_VERSIONS_KEPT = 4,
-    PUBLISHED_KEPT_AFTER_MS = 14
-};
-enum {
-    VERSION_NUMBER = 2,
-    VERSION_TYPE = 3,
-    VERSION_CONTENT = 4,
-    VERSION_SIZE_BYTES = 5,
-    VERSION_CHECKSUM = 6,
-    VERSION_PUBLISHED_AT_MS = 8,
-    VERSION_AUTHOR = 9,
-    VERSION_COMMENT = 10,
-    VERSION_DESCRIPTION = 11,
-    VERSION_REVISION = 15,
 };
 
 enum {
@@ -102,23 +80,6 @@ typedef struct {
 } RegisteredRecord;
 
 typedef struct {
-    Span capability, operation, body;
-} Envelope;
-
-typedef struct {
-    Span namespace_name, group, name, content;
-} PlainText;
-
-// A ConfigVersion as a node proposes it, in the pieces between which applying inserts fields.
-typedef struct {
-    Span item;
-    uint64_t size_bytes, versions_kept, kept_after_ms;
-    Span checksum;
-    // Encoded fields, in this order.
-    Span type, content, size_and_checksum, texts;
-} PublishedEntry;
-
-typedef struct {
     uint64_t trace_hi, trace_lo, id, parent, kind, start_ns, end_ns;
     Span name;
     bool has_failed;
@@ -132,15 +93,6 @@ bool parse_registration(Span body, const InstanceLimits *limits, Registration *r
 
 // Accepts a Record of a registration without condition and checks. Logs are not validated.
 bool parse_registered_record(Span body, RegisteredRecord *record);
-
-// Accepts a CapabilityRequest whose names are ASCII.
-bool parse_envelope(Span body, Envelope *envelope);
-
-// Accepts a PublishConfigRequest with text and nothing else. The names are ASCII, but not checked.
-bool parse_plain_text(Span body, PlainText *text);
-
-// Accepts a ConfigEntry that publishes open content to all, without a condition, schema or labels.
-bool parse_published_entry(Span body, PublishedEntry *entry);
 
 // Accepts an OTLP Span with valid ids. Its name is not checked, and its nested messages not read.
 bool parse_otlp_span(Span body, OtlpSpan *span);

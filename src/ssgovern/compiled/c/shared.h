@@ -9,7 +9,6 @@
     X(InstanceToRegister, true, \
       S(key) S(instance_id) S(instance) S(session_id) S(time_ms) S(persistent) S(in_traffic) \
       S(lease_ms) S(condition) S(rules) S(has_checks)) \
-    X(Item, false, S(documents) S(history) S(stored) S(last) S(checksum) S(is_secret)) \
     X(LogDriver, false, \
       S(_closing) S(_epoch_starts) S(_epochs_refused) S(_primaries) S(_queue) S(_uncommitted) \
       S(_uncommitted_bytes)) \
@@ -38,21 +37,20 @@
 // Constants, classes without slots, and functions. `limits` is the dict of that module.
 #define OBJECTS(X) \
     X(INCOMING_KEYS) X(OUTGOING_KEYS) \
-    X(DONE) X(ENTRY) X(NO_WAITER) X(PRESENT) X(REGISTERED) X(limits) \
-    X(LogEntry) X(LogPosition) X(PushedVersion) X(SsGovernError) \
-    X(decode_record) X(encode_record) X(key_of) X(place_of) X(run_limits) X(service_field) \
-    X(sha256) X(topics_named)
+    X(DONE) X(ENTRY) X(NO_WAITER) X(REGISTERED) X(limits) \
+    X(LogEntry) X(LogPosition) X(SsGovernError) \
+    X(decode_record) X(encode_record) X(key_of) X(place_of) X(run_limits) X(service_field)
 
 // Names of limits, and of attributes and methods that are looked up at each use.
 #define NAMES(X) \
-    X(CONFIG_PUSH_BYTES_MAX) X(FRAME_CHUNK_BYTES) X(HISTORY_CHANGES_PER_SHARD) X(HOST_BYTES_MAX) \
+    X(FRAME_CHUNK_BYTES) X(HISTORY_CHANGES_PER_SHARD) X(HOST_BYTES_MAX) \
     X(INSTANCES_PER_SERVICE_MAX) X(INSTANCES_PER_SESSION_MAX) X(INSTANCE_BYTES_MAX) \
     X(INSTANCE_ID_CHARS_MAX) X(IN_FLIGHT_PER_CONNECTION_MAX) X(METADATA_KEY_BYTES_MAX) \
     X(METADATA_PAIRS_MAX) X(METADATA_VALUE_BYTES_MAX) X(OUTBOUND_SOFT_BYTES) X(SERVICE_BYTES_MAX) \
     X(TELEMETRY_NAME_CHARS_MAX) X(UNCOMMITTED_BYTES_MAX) X(UNCOMMITTED_ENTRIES_MAX) \
     X(VERSION_BYTES_MAX) X(WAL_RECORD_BYTES_MAX) X(WEIGHT_MAX) X(ZONE_BYTES_MAX) \
     X(_admit_to_streak) X(_begin_streak) X(_parked) X(_unsent_frames) X(_wake) X(abort) \
-    X(append) X(apply) X(check_room) X(compact) X(deliver) X(digest) X(forget_superseded) \
+    X(append) X(apply) X(check_room) X(deliver) \
     X(get_write_buffer_size) X(handle) X(heartbeat_body) \
     X(heartbeats) X(in_flight) X(is_closing) X(is_needed) \
     X(now_ms) X(on_frame) X(on_outcome) X(pop) X(popleft) X(propose) X(pushes) \

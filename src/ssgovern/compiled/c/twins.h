@@ -43,13 +43,7 @@ enum { ENTRY_SHARD, ENTRY_EPOCH, ENTRY_REVISION, ENTRY_BODY, ENTRY_KIND, ENTRY_I
     X(encode_run, "encode_run", 1, "Proposal") \
     X(decode_runs, "decode_runs", 1, "ENTRY LogEntry run_limits") \
     X(apply_entries, "_apply_entries", 2, "LogEntry decode_record") \
-    X(open_envelope, "_open_envelope", 1, "") \
-    X(published, "published", 2, "Outcome Proposal") \
-    X(group_spans, "group_spans", 5, "INCOMING_KEYS OUTGOING_KEYS") \
-    X(plain_text_of, "plain_text_of", 1, "") \
-    X(plain_entry, "plain_entry", 5, "sha256") \
-    X(apply_publish, "Items.apply", 3, \
-      "Item Outcome PRESENT PushedVersion Topic TopicChange Topics limits topics_named")
+    X(group_spans, "group_spans", 5, "INCOMING_KEYS OUTGOING_KEYS")
 
 #define X(function, name, argument_count, needs) \
     PyObject *twin_##function(PyObject *self, PyObject *const *arguments);

@@ -47,8 +47,6 @@ def test_routes(path: str, found: dict) -> None:
     router.add("GET POST", "/apps/{app}", "app")
     router.add("PUT", "/kv/{key...}", "kv")
     assert router.find(path) == found
-    for method in ("GET", "POST", "PUT"):
-        assert router.route(method, path) == found.get(method)
 
 
 @given(

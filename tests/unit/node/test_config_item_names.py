@@ -1,4 +1,4 @@
-"""The twin of `Items.apply` caches encoded item names, so clients must not choose their size."""
+"""The name of an item in the log has a bounded size."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from ssgovern.wire.pb import configuration_pb2 as pb
 
 
 def test_unknown_fields_of_an_item_name_do_not_reach_the_log() -> None:
-    """No limit applies to them, and every copy would keep thousands of such names."""
+    """No limit applies to them, and a proposal would keep them in memory."""
     name = encode(key_to_wire(ORDERS))
     request = pb.PublishConfigRequest(version=pb.ConfigVersion(type="text", content=b"x"))
     request.item.MergeFromString(name + b"\x7a\x64" + bytes(100))
