@@ -193,6 +193,14 @@ class FarNodes:
             case "read_release":
                 request = configuration_pb2.ReadConfigReleaseRequest.FromString(body)
                 return configuration.releases.read(request)
+            case "purge":
+                heard = Answer()
+                configuration.purge(configuration_pb2.ConfigPurged.FromString(body), heard)
+                self._rig.commit()
+                [(_, outcome)] = heard.outcomes
+                if outcome.error is not None:
+                    raise outcome.error
+                return configuration_pb2.PurgeConfigResponse.FromString(outcome.encoded)
             case "read":
                 return configuration.read(configuration_pb2.ReadConfigRequest.FromString(body))
             case _:

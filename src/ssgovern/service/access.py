@@ -33,6 +33,7 @@ from ssgovern.errors import (
     UnavailableError,
 )
 from ssgovern.model import Reach, ServiceKey
+from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.model.topics import split_group, topic_of
 from ssgovern.service.node_tokens import NodeTokens, VerifiedNode
 from ssgovern.service.token_uses import TokenUseTracker
@@ -40,6 +41,14 @@ from ssgovern.wire.pb import native_pb2
 
 TO_READ = {each.name: each.reads or ADMIN for each in capabilities().values()}
 """The action required to read a topic, by capability name."""
+_ON_STORED_DATA = frozenset(
+    action for each in capabilities().values() if each.part for action in each.actions
+)
+"""The actions on what capabilities store, such as configuration items.
+
+No grant extends them to `SYSTEM_NAMESPACE`, where ss-govern keeps its own state. There they belong
+to admins, and otherwise only follow from other rights (`Principal.implied`).
+"""
 
 ANYBODY = "anybody"
 """The name of a caller without credentials."""
@@ -333,6 +342,8 @@ class Access:
         if not self.enforced:
             return True
         caller = _authenticated(principal)
+        if _is_reserved(caller, action, key.namespace):
+            return _is_implied(caller, action, key)
         if action in caller.everywhere:
             return True
         reach = caller.somewhere.get(action)
@@ -378,7 +389,7 @@ class Access:
         action, (namespace, prefix) = TO_READ.get(capability, ADMIN), under
         if prefix and _is_implied(principal, action, ServiceKey(namespace, plain, prefix)):
             return None
-        reach = self.reach(principal, action, forwarded)
+        reach = self.reach(principal, action, forwarded, namespace=namespace)
         if not capability or reach is None or reach is forwarded:
             return reach
         return Reach(topic_of(capability, pattern) for pattern in reach.patterns)
@@ -400,7 +411,12 @@ class Access:
             raise _denied(caller, action, ANY, ANY)
 
     def reach(
-        self, principal: Principal | None, action: str, forwarded: Reach | None = None
+        self,
+        principal: Principal | None,
+        action: str,
+        forwarded: Reach | None = None,
+        *,
+        namespace: str = "",
     ) -> Reach | None:
         """Return the services for which an action is allowed, or None for all.
 
@@ -408,8 +424,13 @@ class Access:
         client may access. That restriction applies even if this node has not yet learned that
         access control is on. If the principal is a user or a token, `forwarded` is ignored. Raises
         the same errors as `check_somewhere`.
+
+        For an action on stored data, pass the `namespace` of the query, and use the result only
+        there: it does not express that the system's namespace is closed.
         """
         self.check_somewhere(principal, action)
+        if principal is not None and _is_reserved(principal, action, namespace):
+            raise _denied(principal, action, namespace, ANY)
         if principal is None or principal.credential == INTERNAL:
             return forwarded
         return principal.somewhere.get(action)
@@ -471,13 +492,26 @@ def _authenticated(principal: Principal | None) -> Principal:
     return principal
 
 
+def _is_reserved(principal: Principal, action: str, namespace: str) -> bool:
+    """Whether a principal's grants of an action do not count in a namespace."""
+    return (
+        namespace == SYSTEM_NAMESPACE
+        and action in _ON_STORED_DATA
+        and ADMIN not in principal.everywhere
+    )
+
+
 def _denied(
     principal: Principal, action: str, namespace: str, service: str
 ) -> PermissionDeniedError:
     what = "everything" if (namespace, service) == (ANY, ANY) else f"{namespace}/{service}"
+    advice = (
+        "that namespace holds ss-govern's own state, and is open only to admins"
+        if _is_reserved(principal, action, namespace)
+        else "an admin can give it a role that has it"
+    )
     return PermissionDeniedError(
-        f"{principal.name} lacks the right {action!r} for {what}: an admin can give it a role that "
-        "has it",
+        f"{principal.name} lacks the right {action!r} for {what}: {advice}",
         action=action,
         namespace=namespace,
         service=service,

@@ -72,7 +72,7 @@ def test_secrets_are_never_on_disk_in_plaintext() -> None:
             ] * 2 + [(True, b"", "")] + [(True, None, "")] * 2
 
     async def later(runtime: SimRuntime) -> None:
-        kept = bytes_on_disk(runtime, "/data", "/kept")
+        kept = bytes_on_disk(runtime, "/data", "/data/wal", "/data/snapshots", "/kept")
         assert b"db.txt" in kept
         assert SECRET.encode() not in kept
         async with serving(having(OLD), runtime) as stage, connect(runtime, stage) as registry:

@@ -134,7 +134,8 @@ def _list_services(access: Access, principal: Principal | None, body: bytes) -> 
 
 
 def _changes(access: Access, principal: Principal | None, body: bytes) -> None:
-    access.reach_like(principal, decode(native_pb2.ChangesRequest, body).pattern.group)
+    pattern = decode(native_pb2.ChangesRequest, body).pattern
+    access.reach_like(principal, pattern.group, under=(pattern.namespace, ""))
 
 
 def _events(access: Access, principal: Principal | None, body: bytes) -> None:
@@ -176,7 +177,8 @@ def _has_everywhere(principal: Principal | None, action: str) -> bool:
 
 
 def _reads_everything(principal: Principal | None) -> bool:
-    return all(_has_everywhere(principal, action) for action in TO_READ.values())
+    """Whether a principal may read every topic, including those of the system's namespace."""
+    return all(_has_everywhere(principal, action) for action in ("admin", *TO_READ.values()))
 
 
 _unnamed = _everywhere("admin")

@@ -213,6 +213,15 @@ class Item(Topic[PushedVersion]):
         if self.last % BLOCK_VERSIONS == 1:
             pack_superseded(versions)
 
+    def purge(self, before: int) -> int:
+        """Drop the versions older than `before`, which must be kept; return their number."""
+        count = max(0, before - self.oldest)
+        # Unpack the kept versions, because a shared block would keep purged bytes in memory.
+        self.stored = self.versions[count:]
+        if self.key_ids:
+            self.key_ids = {n: key_id for n, key_id in self.key_ids.items() if n >= before}
+        return count
+
     def forget_superseded(self, document_id: str) -> None:
         """Drop the content from a document's last history entry. Call before adding a newer one.
 

@@ -40,6 +40,7 @@ from ssgovern.capabilities.configuration.releasing.preparing import (
 )
 from ssgovern.capabilities.configuration.validating.formats import claim_on
 from ssgovern.errors import (
+    InvalidArgumentError,
     LimitExceededError,
     NotFoundError,
     OverloadedError,
@@ -75,6 +76,8 @@ class Items(Part):
                 return self._decided(at.revision, time_ms, entry.decided)
             case "resealed":
                 return self._resealed(entry.resealed)
+            case "purged":
+                return self._purged(entry.purged)
             case "release":
                 return self.preparing.apply(at, time_ms, entry.release)
             case _:
@@ -86,6 +89,8 @@ class Items(Part):
         match entry.WhichOneof("change"):
             case "resealed":
                 return Described(key_from_wire(entry.resealed.item), "encrypted with another key")
+            case "purged":
+                return Described(key_from_wire(entry.purged.item), "old versions purged")
             case "release":
                 return describe_release(entry.release)
             case "decided":
@@ -354,6 +359,28 @@ class Items(Part):
                 _reseal(entry.version, new)
                 self.proposals.put(key, proposal_of(entry))
         return DONE
+
+    def _purged(self, purged: pb.ConfigPurged) -> Outcome:
+        """Drop old versions. Subscribers need no push, because their versions are kept."""
+        key = topic_of(CONFIG, key_from_wire(purged.item))
+        item, name = self._item(key), key.service
+        if item is None:
+            return Outcome(error=NotFoundError(f"there is no {name}", name=name))
+        in_use = item.number_of(PRESENT) or item.last
+        if purged.before > in_use:
+            return Outcome(
+                error=InvalidArgumentError(
+                    f"version {in_use} of {name} is current, and cannot be purged: publish another "
+                    "version or delete the item first",
+                    field="before",
+                )
+            )
+        count = item.purge(purged.before or in_use)
+        # An outdated proposal cannot be approved, and may repeat what was purged.
+        for each in list(self.proposals.of(key)):
+            if each.published.if_version != item.newest:
+                self.proposals.remove(key, each.number)
+        return Outcome(encoded=encode(pb.PurgeConfigResponse(versions=count, oldest=item.oldest)))
 
     # --- snapshots -------------------------------------------------------------------------
 

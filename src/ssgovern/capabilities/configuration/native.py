@@ -12,6 +12,7 @@ from typing import Any
 
 from ssgovern import limits
 from ssgovern.api.native.capabilities import NativeOperation, NativeRequest
+from ssgovern.capabilities.configuration.content.audit_diff import purge_changes
 from ssgovern.capabilities.configuration.item import CONFIG, without_content
 from ssgovern.capabilities.configuration.service import VersionDraft
 from ssgovern.capabilities.configuration.validating.formats import claim_on
@@ -185,7 +186,7 @@ def _decide(call: NativeRequest[pb.DecideConfigRequest]) -> None:
 def _proposals(call: NativeRequest[pb.ConfigProposalsRequest]) -> None:
     if call.try_admit():
         request = call.request
-        reach = call.reach(list(request.reach), request.group)
+        reach = call.reach(list(request.reach), request.group, (request.namespace, ""))
         call.reply(call.service.proposals(request, reach))
 
 
@@ -246,6 +247,18 @@ def _rotate(call: NativeRequest[pb.RotateConfigKeyRequest]) -> None:
     )
 
 
+def _purge(call: NativeRequest[pb.ConfigPurged]) -> None:
+    request = call.request
+    target = _audit_target(request.item)
+
+    def answer(_proposal: Proposal, outcome: Outcome) -> pb.PurgeConfigResponse:
+        response = pb.PurgeConfigResponse.FromString(outcome.encoded)
+        call.note(target, changes=purge_changes(response))
+        return response
+
+    call.propose(partial(call.service.purge, request), answer, target)
+
+
 def _list(call: NativeRequest[pb.ListConfigRequest]) -> None:
     if call.try_admit():
         request = call.request
@@ -266,7 +279,7 @@ def _claimed_prefix(request: pb.ListConfigRequest) -> model_pb2.ServiceKey | Non
 
 
 def _groups(call: NativeRequest[pb.ListConfigGroupsRequest]) -> None:
-    reach = call.reach(list(call.request.reach), "")
+    reach = call.reach(list(call.request.reach), "", (call.request.namespace, ""))
     found = call.service.groups(call.request.namespace, reach)
     call.reply(pb.ListConfigGroupsResponse(groups=found))
 
@@ -276,7 +289,8 @@ def _item(
     | pb.ReadConfigRequest
     | pb.ReadConfigProposalRequest
     | pb.DecideConfigRequest
-    | pb.ConfigSettled,
+    | pb.ConfigSettled
+    | pb.ConfigPurged,
 ) -> model_pb2.ServiceKey:
     return request.item
 
@@ -365,6 +379,7 @@ OPERATIONS: dict[str, NativeOperation[Any]] = {
     "proposals": NativeOperation(pb.ConfigProposalsRequest, _proposals, "config-read"),
     "proposal": NativeOperation(pb.ReadConfigProposalRequest, _proposal, "config-read", _item),
     "decide": NativeOperation(pb.DecideConfigRequest, _decide, "config-read", _item),
+    "purge": NativeOperation(pb.ConfigPurged, _purge, "admin", _item),
     "rotate_key": NativeOperation(pb.RotateConfigKeyRequest, _rotate, "admin"),
     "list": NativeOperation(pb.ListConfigRequest, _list, "config-read", _claimed_prefix),
     "groups": NativeOperation(pb.ListConfigGroupsRequest, _groups, "config-read"),

@@ -1,4 +1,4 @@
-"""A node's configuration use cases: publish, read, list, approve, rotate keys.
+"""A node's configuration use cases: publish, read, list, approve, purge, rotate keys.
 
 Shares the log and placement of `RegistryService`. Independent of connections and protocols.
 """
@@ -39,6 +39,7 @@ from ssgovern.errors import (
     InvalidArgumentError,
     NotFoundError,
     PermissionDeniedError,
+    UnsupportedTypeError,
 )
 from ssgovern.model import (
     SHARDS,
@@ -64,6 +65,7 @@ from ssgovern.service.placement import ALL_SHARDS, check_holds, mask_from_wire
 from ssgovern.service.registry import RegistryService
 from ssgovern.wire.codec import key_from_wire, key_to_wire
 from ssgovern.wire.pb import configuration_pb2 as pb
+from ssgovern.wire.records import RULES_WITH_PURGES
 
 if TYPE_CHECKING:
     from google.protobuf.internal.containers import RepeatedCompositeFieldContainer
@@ -385,18 +387,20 @@ class ConfigService:
                 item = self._item(key)
                 assert item is not None, f"{key} is in the directory"
                 version = item.present
-                found = None
+                found, left_out = None, ""
                 if version is not None and request.search:
                     # Never search secret content: a match would confirm a guess at the secret.
                     content = b"" if version.secret else version.content
                     searched_bytes += searching.ITEM_BYTES + len(content)
                     found = searching.find(content, request.search)
+                    if found is None and request.with_left_out:
+                        left_out = searching.why_left_out(version)
                 # An item that is only prepared for a release has no version.
-                if version is not None and (found is not None or not request.search):
+                if version is not None and (found is not None or left_out or not request.search):
                     line = response.items.add(version=without_content(version))
                     line.item.namespace, line.item.group = request.namespace, request.group
                     line.item.service = key.service
-                    line.trial = item.number_of(TRIAL)
+                    line.trial, line.left_out = item.number_of(TRIAL), left_out
                     if found is not None:
                         line.found_line, line.found_text = found
                     filled_bytes += line.ByteSize()
@@ -483,6 +487,19 @@ class ConfigService:
             person=person_of(author),
         )
         self._propose(shard, pb.ConfigEntry(decided=decided), waiter)
+
+    # --- purging -----------------------------------------------------------------------------
+
+    def purge(self, request: pb.ConfigPurged, waiter: Waiter) -> None:
+        """Propose to drop an item's old versions. No program is affected, so nobody approves."""
+        key = topic_of(CONFIG, checks.service_key(request.item))
+        shard = shard_of(*key)
+        self._registry.placement.check_write(shard)
+        if self._registry.placement.rules < RULES_WITH_PURGES:
+            raise UnsupportedTypeError("not every node of the cluster can purge yet: upgrade all")
+        purged = pb.ConfigPurged(item=request.item, before=request.before)
+        purged.DiscardUnknownFields()
+        self._propose(shard, pb.ConfigEntry(purged=purged), waiter)
 
     # --- keys --------------------------------------------------------------------------------
 

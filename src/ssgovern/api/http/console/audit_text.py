@@ -37,6 +37,7 @@ for _method, _path, _word in (
     ("post", f"/do/rules{_SERVICE}/{{action}}", "rules_{action}"),
     ("put", _ITEM, "config_publish"),
     ("post", f"{_ITEM}/restore", "config_restore"),
+    ("post", f"{_ITEM}/purge", "config_purge"),
     ("post", f"{_ITEM}/secret", "config_reveal"),
     ("post", f"{_ITEM}/proposal", "config_decide"),
     ("delete", _ITEM, "config_delete"),

@@ -184,7 +184,7 @@ class Gate:
         elif not operation.anywhere:
             self.access.check_everywhere(principal, action)
         if operation.anywhere:
-            request.reach = self.access.reach(principal, action)
+            request.reach = self.access.reach(principal, action, namespace=names[0])
 
     def check_metrics(self, headers: Mapping[str, str]) -> None:
         """Raise unless the caller may read the metrics."""

@@ -15,14 +15,15 @@ import click
 
 from ssgovern.capabilities.configuration.commands.apply import apply
 from ssgovern.capabilities.configuration.commands.keys import new_key, rotate_key
+from ssgovern.capabilities.configuration.commands.listing import list_items
 from ssgovern.capabilities.configuration.commands.output import (
     describe,
     document,
-    item_document,
     print_published,
     published_at,
 )
 from ssgovern.capabilities.configuration.commands.proposals import approve, proposals, refuse
+from ssgovern.capabilities.configuration.commands.purge import purge
 from ssgovern.capabilities.configuration.commands.release import release
 from ssgovern.capabilities.configuration.commands.render import render
 from ssgovern.capabilities.configuration.commands.text import (
@@ -78,66 +79,16 @@ for each_command in (
     copy,
     export_items,
     import_items,
+    list_items,
     new_key,
     proposals,
+    purge,
     refuse,
     release,
     render,
     rotate_key,
 ):
     config.add_command(each_command)
-
-
-@config.command("list")
-@click.argument("prefix", default="")
-@click.option("--search", default="", metavar="TEXT", help="Only items that contain this text.")
-@client_command
-async def list_items(target: Target, prefix: str, search: str) -> int:
-    """List items, or those whose names start with PREFIX."""
-    async with connected(target) as registry:
-        found = await registry.configuration.items(prefix, search=search, group=target.group_name)
-        groups = [] if found else await registry.configuration.groups()
-    if target.json:
-        print_json({"items": [item_document(each) for each in found]})
-        return EXIT_OK
-    if search:
-        lines = [(Cell(each.name, "strong"), str(each.line), Cell(each.found)) for each in found]
-        if lines:
-            print_table(("ITEM", "LINE", "FOUND"), lines, right=("LINE",))
-        else:
-            click.echo(f"No item contains {visible(search)!r}.", err=True)
-        return EXIT_OK if lines else EXIT_FAILED
-    if not found:
-        where = f"namespace {target.namespace}, group {target.group_name}"
-        others = ", ".join(visible(each) for each in groups if each != target.group_name)
-        if prefix and target.group_name in groups:
-            description = f"No item in {where} has a name that starts with {visible(prefix)}."
-        elif others:
-            description = (
-                f"Nothing in {where}. There are items in the groups {others}: pass -g GROUP."
-            )
-        else:
-            description = (
-                f"Nothing in {where}. Publish a file: ss-govern config publish orders.yaml"
-            )
-        click.echo(description, err=True)
-        return EXIT_OK
-    rows = [
-        (
-            Cell(each.name, "strong"),
-            f"{each.version.version}, {each.trial} on trial"
-            if each.trial
-            else str(each.version.version),
-            f"{each.version.type}, secret" if each.version.secret else each.version.type,
-            bytes_text(each.version.size_bytes),
-            published_at(each.version),
-            each.version.author or "-",
-        )
-        for each in found
-    ]
-    columns = ("ITEM", "VERSION", "TYPE", "SIZE", "PUBLISHED", "BY")
-    print_table(columns, rows, right=("VERSION", "SIZE"))
-    return EXIT_OK
 
 
 @config.command()
@@ -293,6 +244,8 @@ async def publish(
         except InvalidArgumentError as error:
             raise about_item(name, error) from None
         print_published(target, name, version, before)
+        if version.secret and version.version and before is not None and not before.secret:
+            click.echo("Earlier versions are in clear: see `ss-govern config purge`.", err=True)
         return (
             EXIT_OK
             if wait_s is None or not version.version
@@ -451,7 +404,7 @@ async def history(target: Target, name: str) -> int:
     columns = ("VERSION", "PUBLISHED", "BY", "SIZE", "COMMENT")
     print_table(columns, rows, right=("VERSION", "SIZE"))
     if found[-1].version > 1:
-        kept = "see config.versions_kept and days_kept"
+        kept = "they were purged, or exceeded config.versions_kept and days_kept"
         click.echo(f"Versions before {found[-1].version} are not kept any more: {kept}.", err=True)
     return EXIT_OK
 

@@ -110,7 +110,9 @@ class ConfigPages:
     async def items(self, call: ConsoleCall) -> View:
         """Render one page of a group's item list."""
         renderer, filters = call.renderer, listing_of(call)
-        reach = None if self._access is None else self._access.reach(call.who, "config-read")
+        reach = None
+        if self._access is not None:
+            reach = self._access.reach(call.who, "config-read", namespace=filters.ns)
         request = pb.ListConfigRequest(
             namespace=filters.ns,
             group=filters.group,
@@ -220,6 +222,10 @@ class ConfigPages:
         """Return `(diff, "")` for two versions, or `(None, reason)` if no diff can be shown."""
         if any(each.secret for each in found.versions if each.version in (old, new)):
             return None, call.renderer.say("secret_compared")
+        if old < found.oldest:
+            # The cache may still hold a diff with a version that was purged since.
+            gone = NotFoundError(f"{key.service} has no version {old}", oldest=found.oldest)
+            return None, call.renderer.fault(gone)
         compared = await difference_of(call, key, old, new, self._compare)
         if isinstance(compared, SsGovernError):
             return None, call.renderer.fault(compared)

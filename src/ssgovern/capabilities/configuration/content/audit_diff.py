@@ -41,6 +41,11 @@ def changes_between(before: pb.ConfigVersion | None, after: pb.ConfigVersion) ->
     return found
 
 
+def purge_changes(purged: pb.PurgeConfigResponse) -> list[Changed]:
+    """Return what a purge changed."""
+    return [("oldest version", str(purged.oldest - purged.versions), str(purged.oldest))]
+
+
 def _yes_or_no(version: pb.ConfigVersion) -> str:
     return "yes" if version.secret else "no"
 

@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from ssgovern.wire.pb import configuration_pb2 as pb
+
 _SHOWN_CHARS = 200
 _SHOWN_BEFORE = 60
 ITEM_BYTES = 1 << 10
@@ -21,6 +23,17 @@ class SearchMatch(NamedTuple):
     line: int
     text: str
     """An excerpt of the matching line."""
+
+
+def why_left_out(version: pb.ConfigVersion) -> str:
+    """Return why a search may miss a text that a version holds, or "" if it cannot."""
+    if version.secret:
+        return "secret"
+    try:
+        version.content.decode()
+    except UnicodeDecodeError:
+        return "binary"
+    return ""
 
 
 def find(content: bytes, query: str) -> SearchMatch | None:

@@ -90,12 +90,20 @@ class ConfigItem(ConfigVersion):
     found: str | None = Field(description="that line, or a part of it")
 
 
+class ConfigLeftOut(Body):
+    """An item that a search could not cover."""
+
+    name: str
+    reason: str = Field(description="`secret`, or `binary` if the content is not UTF-8")
+
+
 class ConfigItems(Body):
     """A page of a group's items, sorted by name, each with its current version."""
 
     namespace: str
     group: str
     items: list[ConfigItem]
+    left_out: list[ConfigLeftOut] = Field(description="the items that could not be searched")
     next_page_token: str | None = Field(
         description="`page_token` of the next page; null: this was the last"
     )
@@ -170,6 +178,13 @@ class ConfigPublished(Body):
     changed: bool = Field(description="false if no new version was created")
     epoch: int
     revision: int
+
+
+class ConfigPurged(Body):
+    """The result of a purge."""
+
+    purged: int = Field(description="the number of versions that were dropped")
+    oldest: int = Field(description="the oldest version that is kept")
 
 
 class ConfigTold(ConfigVersion):

@@ -20,6 +20,7 @@ from ssgovern.api.http.context import ApiContext
 from ssgovern.api.http.endpoints.listing import Primaries
 from ssgovern.api.http.problems import RefusedError
 from ssgovern.api.http.request import WHO, ApiRequest, note_changed, wanted_revision, wants_absent
+from ssgovern.capabilities.configuration.content.audit_diff import purge_changes
 from ssgovern.capabilities.configuration.http import bodies, parameters
 from ssgovern.capabilities.configuration.item import CONFIG, without_content
 from ssgovern.capabilities.configuration.sdk.content import check_size
@@ -76,12 +77,14 @@ async def page_of_items(
     """
     if reach is not None:
         reach = Reach(topic_of(CONFIG, pattern) for pattern in reach.patterns)
+    left_out: list[bodies.ConfigLeftOut] = []
     for _ in range(limits.HTTP_SCAN_PAGES_MAX):
         page = await _next_page(gateway, request, reach)
+        left_out += page.left_out
         if page.items or page.next_page_token is None:
             break
         request.page_token = page.next_page_token
-    return page
+    return page.model_copy(update={"left_out": left_out})
 
 
 async def _next_page(
@@ -89,7 +92,7 @@ async def _next_page(
 ) -> bodies.ConfigItems:
 
     def of_shards(shards: bytes) -> Message:
-        wanted = pb.ListConfigRequest(shards=shards, reach=reach_to_wire(reach))
+        wanted = pb.ListConfigRequest(shards=shards, reach=reach_to_wire(reach), with_left_out=True)
         wanted.MergeFrom(request)
         return request_to(CONFIG, "list", wanted)
 
@@ -104,7 +107,12 @@ async def _next_page(
     return bodies.ConfigItems(
         namespace=request.namespace,
         group=request.group,
-        items=[_item_body(each) for each in found],
+        items=[_item_body(each) for each in found if not each.left_out],
+        left_out=[
+            bodies.ConfigLeftOut(name=each.item.service, reason=each.left_out)
+            for each in found
+            if each.left_out
+        ],
         next_page_token=end,
     )
 
@@ -219,6 +227,8 @@ class History(NamedTuple):
     """The version published to all programs; 0 if the item is deleted."""
     trial: int
     """Number of the version on trial, or 0 if there is no trial."""
+    oldest: int
+    """The oldest version that is kept."""
 
 
 async def versions_of(
@@ -232,7 +242,7 @@ async def versions_of(
     response = await _read(gateway, key, request)
     found = list(response.versions)[:size]
     more = bool(found) and found[-1].version > response.oldest
-    return History(found, more, response.present, response.trial)
+    return History(found, more, response.present, response.trial, response.oldest)
 
 
 async def _read(
@@ -332,6 +342,22 @@ async def delete(context: ApiContext, request: ApiRequest) -> Answer:
     assert isinstance(query, parameters.ConfigDeletionQuery), "parsed as the operation declares"
     version = pb.ConfigVersion(deleted=True, comment=query.comment)
     return await _changed(context, request, item_of(request), version)
+
+
+async def purge(context: ApiContext, request: ApiRequest) -> Answer:
+    """Drop the old versions of an item."""
+    body = request.body
+    assert isinstance(body, parameters.ConfigPurgeAsk), "parsed as the operation declares"
+    key = item_of(request)
+    found = await context.backend.gateway.call(
+        MessageType.CAPABILITY,
+        request_to(CONFIG, "purge", pb.ConfigPurged(item=key_to_wire(key), before=body.before)),
+        pb.PurgeConfigResponse,
+        repeatable=True,
+        key=topic_of(CONFIG, key),
+    )
+    note_changed(request.scope, purge_changes(found))
+    return Answer(bodies.ConfigPurged(purged=found.versions, oldest=found.oldest))
 
 
 async def _changed(

@@ -158,6 +158,17 @@ OPERATIONS = (
         tagged=True,
     ),
     Operation(
+        "purgeConfigVersions",
+        f"{ITEM}/purge",
+        "Drop the old versions of an item for good, for example those with a password in clear",
+        bodies.ConfigPurged,
+        items.purge,
+        errors=(*CHANGING, ErrorCode.NOT_FOUND, ErrorCode.UNSUPPORTED_TYPE),
+        method="POST",
+        action="admin",
+        body=parameters.ConfigPurgeAsk,
+    ),
+    Operation(
         "getConfigRelease",
         RELEASE,
         "The items of a release",

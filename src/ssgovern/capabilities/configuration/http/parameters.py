@@ -182,3 +182,14 @@ class ConfigRestoreAsk(Ask):
     version: int = Field(ge=1, le=limits.REVISION_MAX)
     comment: Comment = ""
     audience: Audience = None
+
+
+class ConfigPurgeAsk(Ask):
+    """Selects the versions to drop."""
+
+    before: int = Field(
+        default=0,
+        ge=0,
+        le=limits.REVISION_MAX,
+        description="the oldest version to keep; 0: the current one, or else the deletion",
+    )

@@ -89,6 +89,7 @@ class Configuration(Wrapper[AsyncConfiguration]):
     check = waits(AsyncConfiguration.check)
     delete = waits(AsyncConfiguration.delete)
     restore = waits(AsyncConfiguration.restore)
+    purge = waits(AsyncConfiguration.purge)
     trial = waits(AsyncConfiguration.trial)
     promote = waits(AsyncConfiguration.promote)
     abandon = waits(AsyncConfiguration.abandon)

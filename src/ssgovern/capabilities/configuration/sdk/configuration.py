@@ -152,6 +152,28 @@ class Configuration(Approving, ReleaseCalls):
         )
         return await self._publish(name, group, wanted, if_version, timeout)
 
+    async def purge(
+        self,
+        name: str,
+        *,
+        before: int = 0,
+        group: str = DEFAULT_GROUP,
+        timeout: float | None = None,
+    ) -> int:
+        """Drop the versions older than `before` for good, and return how many there were.
+
+        The default keeps only the present version and newer trials; of a deleted item, only the
+        deletion. Requires the right `admin`. The bytes stay on the nodes' disks for a while, and in
+        audit logs and older backups.
+        """
+        key = self._client.key(name, group)
+        number = int(arguments.number("before", before))
+        request = pb.ConfigPurged(item=key_to_wire(key), before=number)
+        response = await self._client.ask(
+            "purge", request, pb.PurgeConfigResponse, key=key, repeatable=True, timeout=timeout
+        )
+        return response.versions
+
     async def trial(
         self, name: str, *, group: str = DEFAULT_GROUP, timeout: float | None = None
     ) -> ConfigVersion | None:
@@ -249,12 +271,14 @@ class Configuration(Approving, ReleaseCalls):
         prefix: str = "",
         *,
         search: str = "",
+        left_out: bool = False,
         group: str = DEFAULT_GROUP,
         timeout: float | None = None,
     ) -> list[ConfigItem]:
         """List the items whose names start with a prefix, with their present versions.
 
-        With `search`, list only items whose content contains that text, ignoring case.
+        With `search`, list only items whose content contains that text, ignoring case. With
+        `left_out`, also list those that could not be searched; see `ConfigItem.left_out`.
         """
         arguments.text("search", search)
         check_prefix("prefix", arguments.text("prefix", prefix))
@@ -269,12 +293,13 @@ class Configuration(Approving, ReleaseCalls):
                 page_token=token,
                 shards=shards,
                 search=search,
+                with_left_out=left_out,
             )
 
         def lines(page: pb.ListConfigResponse) -> Iterator[ConfigItem]:
             for each in page.items:
                 version = version_from_wire(each.version)
-                found = each.found_line, each.found_text
+                found = each.found_line, each.found_text, each.left_out
                 yield ConfigItem(each.item.service, version, each.trial, *found)
 
         return await self._client.ask_for_all(

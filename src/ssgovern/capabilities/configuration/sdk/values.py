@@ -122,7 +122,8 @@ class ConfigItem:
     """An entry of an item list: the name, and the present version without its content.
 
     `trial` is the number of the version on trial, or 0. After a search, `found` is the text of the
-    first matching line, and `line` is that line's number.
+    first matching line, and `line` is that line's number. Or `left_out` says why the item could
+    not be searched: it is `secret`, or `binary` (not UTF-8).
     """
 
     name: str
@@ -130,3 +131,4 @@ class ConfigItem:
     trial: int = 0
     line: int = 0
     found: str = ""
+    left_out: str = ""

@@ -69,7 +69,7 @@ def _page_of(call: NacosCall, rows: Sequence[T]) -> tuple[dict[str, object], Seq
 async def _listed(call: NacosCall) -> list[tuple[Spelled, ConfigVersion]]:
     """Return the readable items that match the request's dataId, group and appName."""
     namespace, fields = call.namespace, call.fields
-    reach = call.parts.context.access.reach(call.caller.principal, READ)
+    reach = call.parts.context.access.reach(call.caller.principal, READ, namespace=namespace)
     pattern, groups = fields.text("dataId") or "*", fields.text("group") or "*"
     configuration = await call.parts.items.configuration(namespace)
     named = [our_group(groups)]
