@@ -1212,10 +1212,6 @@ QUOTA_ASK_MS = 20
 """If a shared limit is too low to be divided into shares, the primary decides each call. This is
 how long a call waits for that decision.
 """
-QUOTA_SWITCH_MS = 10
-"""If the primary has not answered after this long, the client asks another node that holds the
-shard. That node, the stand-in, counts calls in the primary's place.
-"""
 QUOTA_REPORTS_MAX = 256
 """The number of shared limits that one report may cover."""
 QUOTA_HOLDERS_MAX = 100_000
@@ -1229,16 +1225,6 @@ QUOTA_COUNTERS_MAX = 200_000
 """The most counters on one node for shared limits that are too low to be divided into shares.
 
 Beyond it, the service that has the most counters loses its oldest counter.
-"""
-QUOTA_CEILING_TIMES_MAX = 1_000_000
-"""To enforce a ceiling on the number of calls, a counter must remember the times of recent calls.
-A node remembers at most this many in all.
-
-Beyond it, the least recently used counter forgets its times.
-"""
-QUOTA_CEILING_CALLS_MAX = 4_096
-"""How many times of recent calls one counter remembers in order to enforce a ceiling on the number
-of calls. A higher ceiling than this is not enforced.
 """
 QUOTA_CLIENT_KEYS_MAX = 10_000
 """If a shared limit counts per key (`by`), a client remembers the counters of at most this many
