@@ -11,8 +11,8 @@ import pydantic
 import pytest
 import yaml
 
-from ssgovern.capabilities.configuration.sdk import syntax
-from ssgovern.capabilities.configuration.sdk.model import converted, unknown_names
+from ssgovern.capabilities.configuration.sdk import yaml_syntax
+from ssgovern.capabilities.configuration.sdk.model import converted
 from ssgovern.capabilities.configuration.sdk.syntax import plain_value
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.limits import CONFIG_CONTENT_BYTES_MAX, CONFIG_WRITTEN_OUT_MAX
@@ -151,7 +151,7 @@ def test_aliases_are_resolved() -> None:
 
 def test_aliases_may_be_in_the_longest_item(monkeypatch: pytest.MonkeyPatch) -> None:
     """One alias does not make a maximum-size YAML item exceed the expansion limit."""
-    monkeypatch.setattr(syntax, "CONFIG_WRITTEN_OUT_MAX", 2 * 1_000)
+    monkeypatch.setattr(yaml_syntax, "CONFIG_WRITTEN_OUT_MAX", 2 * 1_000)
     assert CONFIG_WRITTEN_OUT_MAX == 2 * CONFIG_CONTENT_BYTES_MAX
     values = ["a"] * 495
     text = f"[&a b,*a ,{','.join(values)}]"
@@ -160,10 +160,12 @@ def test_aliases_may_be_in_the_longest_item(monkeypatch: pytest.MonkeyPatch) -> 
 
 
 @pytest.mark.parametrize(
-    "value", ["!!bool maybe", "!!int ''", "!!timestamp x", "1" + ":00" * 200 + ".5"]
+    "value", ["!!bool maybe", "!!int ''", "!!timestamp x", "!!float 1" + ":00" * 200 + ".5"]
 )
 def test_a_value_that_does_not_fit_its_type_is_refused(value: str) -> None:
-    with pytest.raises(InvalidArgumentError, match="not valid yaml: a value does not fit its type"):
+    with pytest.raises(
+        InvalidArgumentError, match="line 1, column 4: a value does not fit its type"
+    ):
         plain_value(f"a: {value}", "yaml")
 
 
@@ -181,23 +183,3 @@ def test_control_characters_in_yaml_are_refused(
         InvalidArgumentError, match="not valid yaml: line 1, column 4: unacceptable character"
     ):
         plain_value("a: \x01", "yaml")
-
-
-def test_an_unknown_key_is_detected() -> None:
-    """An unknown key such as `pool_sise` is detected instead of silently leaving the default."""
-
-    @dataclass
-    class Pool:
-        max_size: int = 10
-
-    assert unknown_names({"max-size": 5, "max_sise": 50}, Pool) == ["max_sise"]
-
-
-def test_a_file_with_comments_alone_leaves_all_defaults() -> None:
-    """A file with only comments yields all defaults."""
-
-    @dataclass
-    class Pool:
-        max_size: int = 10
-
-    assert converted(plain_value("# later\n", "yaml"), Pool) == Pool()

@@ -27,6 +27,8 @@ def refusal(content: bytes | str, type_: str) -> InvalidArgumentError:
         ("toml", "[a]\nb = 1\nc d = 2\n", 3, 3, "c d = 2"),
         ("toml", "a = 1\nb =", 2, 4, "b ="),
         ("properties", "a = 1\nb = \\u12x4\n", 2, 5, "b = \\u12x4"),
+        ("properties", "a = 1\rb = \\u12\r", 2, 5, ""),
+        ("yaml", "name: {{ x }}\n", 1, 8, "name: {{ x }}"),
         ("xml", "<a>\n  <b></c>\n</a>", 2, 8, "<b></c>"),
         ("xml", "<a/>\n<b/>", 2, 1, "<b/>"),
         ("xml", "", 1, 1, ""),
@@ -64,6 +66,8 @@ def test_errors_are_reported_without_libyaml(monkeypatch: pytest.MonkeyPatch) ->
         ("yaml", ""),
         ("yaml", "a: 1\n---\nb: 2\n"),
         ("json", "\ufeff{}"),
+        ("json", '{"//": "a comment", "//": "another"}'),
+        ("properties", "a=1\na=2\n"),
         ("properties", "a\x85b = 1\n"),
     ],
 )
@@ -97,9 +101,50 @@ def test_undecodable_bytes_get_an_encoding_hint(content: bytes, looks_like: str)
     assert check_syntax(content, "text") is None
 
 
-def test_a_client_accepts_only_one_document() -> None:
-    with pytest.raises(InvalidArgumentError, match=r"line 2, column 1: .* another document"):
-        plain_value("a: 1\n---\nb: 2\n", "yaml")
+@pytest.mark.parametrize(
+    "text",
+    [
+        "rules:\n- !SHARDING\n  tables: {}\n",
+        "role: !GetAtt [worker, Arn]\nname: !Sub '${Stage}-x'\n",
+        "pool: !!com.example.Pool\n  size: 4\n",
+        "run: !!python/object/apply:os.getcwd []\n",
+        "<<: !include a.yaml\n<<: !include b.yaml\n",
+        "a: &a {x: 1}\nb: &b {x: 2}\nc:\n  <<: *a\n  <<: *b\n  x: 3\n",
+        "operator: =\nshift: <<\n=: 1\n",
+        "day: 2024-13-45\nnumber: 0x_\n",
+        "a: &same 1\nb: &same 2\n",
+        "? [a, b]\n: 1\n",
+        "1.1: old\n1.10: new\non: 1\nyes: 2\n",
+        "a: 1\n---\na: 2\n",
+    ],
+)
+def test_yaml_is_checked_for_syntax_only(text: str) -> None:
+    """Well-formed YAML passes, whatever its tags and values mean, and a program can read it."""
+    check_syntax(text.encode(), "yaml")
+    assert plain_value(text, "yaml")
+
+
+@pytest.mark.parametrize(
+    ("type_", "text", "line", "stored"),
+    [
+        ("yaml", "a: 1\nb: 2\na: 3\n", 3, {"a": 3, "b": 2}),
+        ("yaml", "a:\n- {b: 1,\n   'b': 2}\n", 3, {"a": [{"b": 2}]}),
+        ("yaml", "x: 1\n---\na: 1\na: 2\n", 4, {"x": 1, "a": 2}),
+        ("json", '{"a": {"a": "}"},\n "\\u0061": 2}', 2, {"a": 2}),
+    ],
+)
+def test_a_duplicate_key_is_refused_only_in_a_new_version(
+    type_: str, text: str, line: int, stored: object
+) -> None:
+    error = refusal(text, type_)
+    assert "duplicate key" in error.message
+    assert error.fields["line"] == str(line)
+    assert plain_value(text, type_) == stored
+
+
+@pytest.mark.parametrize("type_", ["yaml", "json"])
+def test_deep_nesting_is_refused(type_: str) -> None:
+    assert " nest" in refusal("[" * 200_000 + "]" * 200_000, type_).message
 
 
 def test_a_program_reads_xml_as_text() -> None:

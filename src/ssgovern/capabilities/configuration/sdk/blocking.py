@@ -34,7 +34,7 @@ class Config(Wrapper[AsyncConfig[T]]):
     version: Attribute[ConfigVersion | None] = reads(AsyncConfig, "version")
 
     def on_change(self, listener: OnChange[T]) -> None:
-        """Call a function with the old and the new value, in the client's thread."""
+        """Call or await a function with the old and the new value, in the client's thread."""
         self._thread.call_sync(lambda: self._inner.on_change(listener))
 
     def changed(self, timeout: float | None = None) -> T:
@@ -52,7 +52,7 @@ class ConfigLayers(Wrapper[AsyncConfigLayers[T]]):
     explain = runs(AsyncConfigLayers[Any].explain)
 
     def on_change(self, listener: OnChange[T]) -> None:
-        """Call a function with the old and the new value, in the client's thread."""
+        """Call or await a function with the old and the new value, in the client's thread."""
         self._thread.call_sync(lambda: self._inner.on_change(listener))
 
     def changed(self, timeout: float | None = None) -> T:
@@ -72,7 +72,7 @@ class ConfigPrefix(Wrapper[AsyncConfigPrefix[T]]):
     fault: Attribute[str] = reads(AsyncConfigPrefix, "fault")
 
     def on_change(self, listener: Callable[[ConfigChange[T]], object]) -> None:
-        """Call a function with the added, changed and removed items, in the client's thread."""
+        """Call or await a function with the items that changed, in the client's thread."""
         self._thread.call_sync(lambda: self._inner.on_change(listener))
 
     def changed(self, timeout: float | None = None) -> Mapping[str, T]:
@@ -132,6 +132,8 @@ class BlockingConfigCalls(ABC):
         default: T | None = ...,
         labels: Mapping[str, str] | None = ...,
         key: str = ...,
+        variables: Mapping[str, str] | None = ...,
+        profiles: Sequence[str] | None = ...,
         timeout: float | None = ...,
     ) -> Config[T]: ...
 
@@ -145,6 +147,8 @@ class BlockingConfigCalls(ABC):
         default: Any = ...,
         labels: Mapping[str, str] | None = ...,
         key: str = ...,
+        variables: Mapping[str, str] | None = ...,
+        profiles: Sequence[str] | None = ...,
         timeout: float | None = ...,
     ) -> Config[Any]: ...
 
@@ -157,13 +161,23 @@ class BlockingConfigCalls(ABC):
         default: Any = None,
         labels: Mapping[str, str] | None = None,
         key: str = "",
+        variables: Mapping[str, str] | None = None,
+        profiles: Sequence[str] | None = None,
         timeout: float | None = None,
     ) -> Config[Any]:
         """Return the value of an item, kept up to date as new versions are published."""
         thread, inner = self._opened()
         config: AsyncConfig[Any] = thread.call(
             inner.config(
-                name, model, group=group, default=default, labels=labels, key=key, timeout=timeout
+                name,
+                model,
+                group=group,
+                default=default,
+                labels=labels,
+                key=key,
+                variables=variables,
+                profiles=profiles,
+                timeout=timeout,
             )
         )
         return Config(thread, config)
@@ -177,12 +191,22 @@ class BlockingConfigCalls(ABC):
         group: str = DEFAULT_GROUP,
         labels: Mapping[str, str] | None = None,
         key: str = "",
+        variables: Mapping[str, str] | None = None,
+        profiles: Sequence[str] | None = None,
         timeout: float | None = None,
     ) -> ConfigLayers[T]:
         """Return several items merged into one value; later items override earlier ones."""
         thread, inner = self._opened()
         layers = inner.config_layers(
-            names, model, service=service, group=group, labels=labels, key=key, timeout=timeout
+            names,
+            model,
+            service=service,
+            group=group,
+            labels=labels,
+            key=key,
+            variables=variables,
+            profiles=profiles,
+            timeout=timeout,
         )
         return ConfigLayers(thread, thread.call(layers))
 
@@ -195,6 +219,8 @@ class BlockingConfigCalls(ABC):
         group: str = ...,
         labels: Mapping[str, str] | None = ...,
         key: str = ...,
+        variables: Mapping[str, str] | None = ...,
+        profiles: Sequence[str] | None = ...,
         timeout: float | None = ...,
     ) -> ConfigPrefix[T]: ...
 
@@ -207,6 +233,8 @@ class BlockingConfigCalls(ABC):
         group: str = ...,
         labels: Mapping[str, str] | None = ...,
         key: str = ...,
+        variables: Mapping[str, str] | None = ...,
+        profiles: Sequence[str] | None = ...,
         timeout: float | None = ...,
     ) -> ConfigPrefix[Any]: ...
 
@@ -218,11 +246,22 @@ class BlockingConfigCalls(ABC):
         group: str = DEFAULT_GROUP,
         labels: Mapping[str, str] | None = None,
         key: str = "",
+        variables: Mapping[str, str] | None = None,
+        profiles: Sequence[str] | None = None,
         timeout: float | None = None,
     ) -> ConfigPrefix[Any]:
         """Return the values of all items whose names start with a prefix."""
         thread, inner = self._opened()
         found: AsyncConfigPrefix[Any] = thread.call(
-            inner.config_prefix(prefix, model, group=group, labels=labels, key=key, timeout=timeout)
+            inner.config_prefix(
+                prefix,
+                model,
+                group=group,
+                labels=labels,
+                key=key,
+                variables=variables,
+                profiles=profiles,
+                timeout=timeout,
+            )
         )
         return ConfigPrefix(thread, found)

@@ -12,10 +12,10 @@ from collections.abc import Callable, Mapping
 from typing import Generic, TypeVar, cast
 
 from ssgovern.capabilities.configuration.sdk.following import ItemFollower, ItemSource
-from ssgovern.capabilities.configuration.sdk.model import converted, unknown_names
-from ssgovern.capabilities.configuration.sdk.syntax import plain_value
+from ssgovern.capabilities.configuration.sdk.listeners import Listeners
+from ssgovern.capabilities.configuration.sdk.reading import Reader
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
-from ssgovern.errors import InvalidArgumentError, NotFoundError, SsGovernError
+from ssgovern.errors import NotFoundError, SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.model.topics import Usage
 
@@ -26,46 +26,28 @@ T = TypeVar("T")
 OnChange = Callable[[T, T], object]
 
 
-def parse_version(version: ConfigVersion, model: type[T] | None) -> T:
-    """Parse a version's content and convert it to `model`. Raises InvalidArgumentError."""
-    if model is bytes:
-        return cast("T", version.content)
-    try:
-        text = version.text
-    except UnicodeDecodeError:
-        raise InvalidArgumentError("the content is not UTF-8: read it as `bytes`") from None
-    if model is str:
-        return cast("T", text)
-    value = plain_value(text, version.type)
-    if model is None:
-        return cast("T", value)
-    if unknown := unknown_names(value, model):
-        _logger.warning(
-            "version %d has keys that %s does not declare, ignored: %s",
-            version.version,
-            model.__name__,
-            ", ".join(unknown),
-        )
-    return converted(value, model)
-
-
 class Config(Generic[T]):
     """The present value of an item. Made by `Registry.config`."""
 
     def __init__(
-        self, source: ItemSource, topic: ServiceKey, model: type[T] | None, default: T | None
+        self, source: ItemSource, topic: ServiceKey, reader: Reader[T], default: T | None
     ) -> None:
         self.name = topic.service
         self.fault = ""
         """The error that keeps the newest version from being used; empty if there is none."""
-        self._model = model
+        self._reader = reader
         self._default = default
         self._value: T | None = default
         self._version: ConfigVersion | None = None
-        self._listeners: list[OnChange[T]] = []
+        self._listeners = Listeners(self.name)
         self._changed = asyncio.Event()
         self._follower = ItemFollower(
-            source, [topic], self._on_versions, self._on_failed, self._usage_of
+            source,
+            [topic],
+            self._on_versions,
+            self._on_failed,
+            self._usage_of,
+            self._listeners.close,
         )
 
     def __repr__(self) -> str:
@@ -83,8 +65,8 @@ class Config(Generic[T]):
         return self._version
 
     def on_change(self, listener: OnChange[T]) -> None:
-        """Call `listener(old, new)` on every change."""
-        self._listeners.append(listener)
+        """Call `listener(old, new)` on every change. It may be a coroutine function."""
+        self._listeners.add(listener)
 
     async def changed(self) -> T:
         """Wait until the value has changed since the previous call, and return the newest."""
@@ -107,7 +89,7 @@ class Config(Generic[T]):
         try:
             version = self._follower.versions.get(self.name)
             if version is not None:
-                self._value, self._version = parse_version(version, self._model), version
+                self._value, self._version = self._reader.read(self.name, version), version
             elif self._default is None:
                 raise NotFoundError(f"there is no {self.name}", name=self.name)
         except BaseException:
@@ -130,7 +112,7 @@ class Config(Generic[T]):
             self._version, self.fault = version, ""
             return
         try:
-            value = parse_version(version, self._model)
+            value = self._reader.read(self.name, version)
         except SsGovernError as error:
             self.fault = f"version {version.version} does not fit: {error.message}"
             _logger.error("%s: %s: the last value stays", self.name, self.fault)
@@ -138,10 +120,7 @@ class Config(Generic[T]):
         self.fault = ""
         old, self._value, self._version = self.value, value, version
         self._changed.set()
-        for listener in list(self._listeners):
-            # Use `call_soon`, so that a listener's exception goes to the event loop's exception
-            # handler instead of interrupting this update.
-            asyncio.get_running_loop().call_soon(listener, old, value)
+        self._listeners.notify(old, value)
 
     def _usage_of(self, _name: str) -> Usage:
         return Usage(0 if self._version is None else self._version.version, self.fault)

@@ -21,6 +21,7 @@ from ssgovern.capabilities.configuration.sdk.drafts import new_version
 from ssgovern.capabilities.configuration.sdk.following import ItemSource
 from ssgovern.capabilities.configuration.sdk.layers import ConfigLayers, scoped_items
 from ssgovern.capabilities.configuration.sdk.prefix import ConfigPrefix
+from ssgovern.capabilities.configuration.sdk.reading import Reader
 from ssgovern.capabilities.configuration.sdk.releases import ReleaseCalls
 from ssgovern.capabilities.configuration.sdk.values import (
     Audience,
@@ -478,6 +479,8 @@ class ConfigCalls(RegistryBase):
         default: T | None = ...,
         labels: Mapping[str, str] | None = ...,
         key: str = ...,
+        variables: Mapping[str, str] | None = ...,
+        profiles: Sequence[str] | None = ...,
         timeout: float | None = ...,
     ) -> Config[T]: ...
 
@@ -491,6 +494,8 @@ class ConfigCalls(RegistryBase):
         default: Any = ...,
         labels: Mapping[str, str] | None = ...,
         key: str = ...,
+        variables: Mapping[str, str] | None = ...,
+        profiles: Sequence[str] | None = ...,
         timeout: float | None = ...,
     ) -> Config[Any]: ...
 
@@ -503,6 +508,8 @@ class ConfigCalls(RegistryBase):
         default: Any = None,
         labels: Mapping[str, str] | None = None,
         key: str = "",
+        variables: Mapping[str, str] | None = None,
+        profiles: Sequence[str] | None = None,
         timeout: float | None = None,
     ) -> Config[Any]:
         """Return the live value of an item, updated on every publish.
@@ -513,11 +520,14 @@ class ConfigCalls(RegistryBase):
 
         `labels` and `key` are matched against the audience of a trial. `key` identifies the program
         across restarts and defaults to the host name.
+
+        With `variables`, such as `os.environ`, `${NAME:default}` in values is resolved. `profiles`
+        selects among an item's documents, in place of `spring.profiles.active`.
         """
         client = CapabilityClient(_CAPABILITY, self)
         source = self._source(client, group, labels, key, timeout)
         topic = client.topic(client.key(name, group))
-        config = Config(source, topic, model, cast("Any", default))
+        config = Config(source, topic, Reader(model, variables, profiles), cast("Any", default))
         await config.open(client.seconds(timeout))
         return config
 
@@ -530,6 +540,8 @@ class ConfigCalls(RegistryBase):
         group: str = DEFAULT_GROUP,
         labels: Mapping[str, str] | None = None,
         key: str = "",
+        variables: Mapping[str, str] | None = None,
+        profiles: Sequence[str] | None = None,
         timeout: float | None = None,
     ) -> ConfigLayers[T]:
         """Return several items merged into one live value; later items override earlier ones.
@@ -555,7 +567,7 @@ class ConfigCalls(RegistryBase):
             # If an item is named twice, keep only its last position: later items take precedence.
             scopes.pop(topic, None)
             scopes[topic] = scope
-        layers = ConfigLayers(source_of, scopes, model)
+        layers = ConfigLayers(source_of, scopes, Reader(model, variables, profiles))
         await layers.open(client.seconds(timeout))
         return layers
 
@@ -568,6 +580,8 @@ class ConfigCalls(RegistryBase):
         group: str = ...,
         labels: Mapping[str, str] | None = ...,
         key: str = ...,
+        variables: Mapping[str, str] | None = ...,
+        profiles: Sequence[str] | None = ...,
         timeout: float | None = ...,
     ) -> ConfigPrefix[T]: ...
 
@@ -580,6 +594,8 @@ class ConfigCalls(RegistryBase):
         group: str = ...,
         labels: Mapping[str, str] | None = ...,
         key: str = ...,
+        variables: Mapping[str, str] | None = ...,
+        profiles: Sequence[str] | None = ...,
         timeout: float | None = ...,
     ) -> ConfigPrefix[Any]: ...
 
@@ -591,6 +607,8 @@ class ConfigCalls(RegistryBase):
         group: str = DEFAULT_GROUP,
         labels: Mapping[str, str] | None = None,
         key: str = "",
+        variables: Mapping[str, str] | None = None,
+        profiles: Sequence[str] | None = None,
         timeout: float | None = None,
     ) -> ConfigPrefix[Any]:
         """Return the live values of all items whose names start with a prefix, such as `shop/`.
@@ -602,7 +620,7 @@ class ConfigCalls(RegistryBase):
         client = CapabilityClient(_CAPABILITY, self)
         source = self._source(client, group, labels, key, timeout)
         pattern = Pattern(*client.topic(ServiceKey(client.namespace, group, prefix)))
-        found = ConfigPrefix(source, pattern, model)
+        found = ConfigPrefix(source, pattern, Reader(model, variables, profiles))
         await found.open(client.seconds(timeout))
         return found
 

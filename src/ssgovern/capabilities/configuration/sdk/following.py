@@ -77,11 +77,12 @@ class ItemFollower:
         on_versions: OnVersions,
         on_failed: Callable[[str], object],
         usage_of: UsageOf | None = None,
+        on_closed: Callable[[], object] = lambda: None,
     ) -> None:
         """Create a follower.
 
         If `on_versions` may reject a version, also pass `usage_of`, so that the nodes learn which
-        version the program really uses.
+        version the program really uses. `on_closed` runs when the follower or its client closes.
         """
         self.versions: dict[str, ConfigVersion] = {}
         """The versions in use, by item name."""
@@ -90,6 +91,7 @@ class ItemFollower:
         self._on_versions = on_versions
         self._on_failed = on_failed
         self._usage_of = usage_of
+        self._on_closed = on_closed
         self._opened: list[Watch] = []
         self._is_open = False
         self._used: dict[str, ItemState] = {}
@@ -134,6 +136,7 @@ class ItemFollower:
 
     def close(self) -> None:
         """Stop following the items."""
+        self._on_closed()
         for task in (self._fetching, self._completing):
             if task is not None:
                 task.cancel()
@@ -226,7 +229,9 @@ class ItemFollower:
     def on_ended(self) -> None:
         """Handle a failed watch or a closed client. The last versions stay in use."""
         for watch in self._opened:
-            if watch.error is not None and not isinstance(watch.error, ClosedError):
+            if isinstance(watch.error, ClosedError):
+                self._on_closed()
+            elif watch.error is not None:
                 self._on_failed(watch.error.message)
 
     # --- versions --------------------------------------------------------------------------

@@ -9,13 +9,16 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Generic, NamedTuple, TypeVar, cast
 
-from ssgovern.capabilities.configuration.sdk.config import OnChange, parse_version
+from ssgovern.capabilities.configuration.sdk.config import OnChange
 from ssgovern.capabilities.configuration.sdk.following import ItemFollower, ItemSource
-from ssgovern.capabilities.configuration.sdk.model import converted
+from ssgovern.capabilities.configuration.sdk.listeners import Listeners
+from ssgovern.capabilities.configuration.sdk.profiles import is_series
+from ssgovern.capabilities.configuration.sdk.reading import Parsed, Reader
+from ssgovern.capabilities.configuration.sdk.tree import EMPTY, relaxed, walk
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.errors import InvalidArgumentError, NotFoundError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
@@ -52,21 +55,26 @@ class _Layer:
 
     topic: ServiceKey
     scope: str
-    value: dict[str, Any] = field(default_factory=dict)
-    version: int = 0
+    parsed: Parsed | None = None
+    tree: Any = None
+    """The keys and values that the layer contributed to the last merge."""
     fault: str = ""
 
-    def load(self, version: ConfigVersion | None) -> None:
+    @property
+    def version(self) -> int:
+        return 0 if self.parsed is None else self.parsed.version.version
+
+    def load(self, version: ConfigVersion | None, reader: Reader[Any]) -> None:
         """Parse a version into this layer, or empty the layer if `version` is None.
 
         Raises InvalidArgumentError.
         """
+        parsed = None if version is None else reader.parse(self.topic.service, version)
         # A file that is empty or has only comments is an empty layer.
-        value: object = None if version is None else parse_version(version, None)
-        if value is not None and not isinstance(value, dict):
-            raise InvalidArgumentError(f"{self.topic.service}: expected a mapping")
-        self.value = value or {}
-        self.version = 0 if version is None else version.version
+        documents = [] if parsed is None else parsed.documents
+        if is_series(documents) or not all(isinstance(each, dict) for each in documents):
+            raise InvalidArgumentError("expected a mapping", field="content")
+        self.parsed = parsed
 
 
 def scoped_items(
@@ -91,7 +99,7 @@ class ConfigLayers(Generic[T]):
         self,
         source_of: Callable[[str], ItemSource],
         scopes: Mapping[ServiceKey, str],
-        model: type[T] | None,
+        reader: Reader[T],
     ) -> None:
         """`scopes` maps each layer's topic to its scope, lowest precedence first.
 
@@ -103,9 +111,9 @@ class ConfigLayers(Generic[T]):
         """
         self._fault = ""
         """The current error, if it cannot be attributed to a single layer; otherwise empty."""
-        self._model = model
+        self._reader = reader
         self._value: T | None = None
-        self._listeners: list[OnChange[T]] = []
+        self._listeners = Listeners(repr(self))
         self._changed = asyncio.Event()
         groups: dict[str, dict[str, _Layer]] = {}
         for layer in self._layers:
@@ -117,6 +125,7 @@ class ConfigLayers(Generic[T]):
                 partial(self._on_versions, layers),
                 self._on_failed,
                 partial(self._usage_of, layers),
+                self._listeners.close,
             ): layers
             for group, layers in groups.items()
         }
@@ -137,16 +146,23 @@ class ConfigLayers(Generic[T]):
 
     def explain(self, path: str) -> Origin:
         """Return the item that sets a path such as `pool.size`. Raises NotFoundError."""
-        for topic, layer in reversed((self._in_use or {}).items()):
-            if _has(layer.value, path.split(".")):
-                origin = Origin(topic.service, layer.version)
-                origin.group, origin.scope = split_group(topic.group)[1], layer.scope
-                return origin
-        raise NotFoundError(f"no item sets {path}", name=path)
+        wanted = relaxed(path)
+        found = [
+            (value is not EMPTY, at == path, number, layer)
+            for number, layer in enumerate((self._in_use or {}).values())
+            for at, value in walk(layer.tree)
+            if at and relaxed(at) == wanted
+        ]
+        if not found:
+            raise NotFoundError(f"no item sets {path}", name=path)
+        layer = max(found, key=lambda each: each[:3])[3]
+        origin = Origin(layer.topic.service, layer.version)
+        origin.group, origin.scope = split_group(layer.topic.group)[1], layer.scope
+        return origin
 
     def on_change(self, listener: OnChange[T]) -> None:
-        """Call `listener(old, new)` on every change."""
-        self._listeners.append(listener)
+        """Call `listener(old, new)` on every change. It may be a coroutine function."""
+        self._listeners.add(listener)
 
     async def changed(self) -> T:
         """Wait until the value has changed since the previous call, and return the newest."""
@@ -168,7 +184,11 @@ class ConfigLayers(Generic[T]):
                 await follower.open(deadline - now())
             for follower, layers in self._followers.items():
                 for name, version in follower.versions.items():
-                    layers[name].load(version)
+                    try:
+                        layers[name].load(version, self._reader)
+                    except InvalidArgumentError as error:
+                        message = f"{name}: {error.message}"
+                        raise InvalidArgumentError(message, **error.fields) from None
             self._value = self._merge_layers()
         except BaseException:
             self.close()
@@ -176,10 +196,10 @@ class ConfigLayers(Generic[T]):
 
     def _merge_layers(self) -> T:
         """Return the merged value and mark its layers as in use. Raises InvalidArgumentError."""
-        merged: dict[str, Any] = {}
+        parsed = [each.parsed for each in self._layers if each.parsed is not None]
+        value, trees = self._reader.merge(parsed)
         for layer in self._layers:
-            merged = _merged(merged, layer.value)
-        value = cast("T", merged) if self._model is None else converted(merged, self._model)
+            layer.tree = None if layer.parsed is None else trees.pop(0)
         self._in_use = {layer.topic: replace(layer) for layer in self._layers}
         # Report every layer's status to the nodes, because a change to one layer can make a
         # rejected version of another layer valid.
@@ -212,7 +232,7 @@ class ConfigLayers(Generic[T]):
                 self._on_fault(layer, "it was deleted")
                 continue
             try:
-                layer.load(version)
+                layer.load(version, self._reader)
             except SsGovernError as error:
                 self._on_fault(layer, error.message)
         self._fault = ""
@@ -225,10 +245,7 @@ class ConfigLayers(Generic[T]):
         if old == value:
             return
         self._changed.set()
-        for listener in list(self._listeners):
-            # Use `call_soon`, so that a listener's exception goes to the event loop's exception
-            # handler instead of interrupting this update.
-            asyncio.get_running_loop().call_soon(listener, old, value)
+        self._listeners.notify(old, value)
 
     def _on_fault(self, layer: _Layer, reason: str) -> None:
         layer.fault = reason
@@ -237,22 +254,3 @@ class ConfigLayers(Generic[T]):
     def _on_failed(self, reason: str) -> None:
         self._fault = reason
         _logger.error("%r: %s: the last value stays", self, reason)
-
-
-def _merged(under: Mapping[str, Any], over: Mapping[str, Any]) -> dict[str, Any]:
-    """Merge `over` into a copy of `under`. Mappings merge recursively; lists are replaced."""
-    merged = dict(under)
-    for name, value in over.items():
-        before = merged.get(name)
-        if isinstance(before, dict) and isinstance(value, dict):
-            value = _merged(before, value)
-        merged[name] = value
-    return merged
-
-
-def _has(value: object, path: Sequence[str]) -> bool:
-    for name in path:
-        if not isinstance(value, dict) or name not in value:
-            return False
-        value = value[name]
-    return True

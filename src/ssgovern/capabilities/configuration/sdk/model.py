@@ -1,166 +1,291 @@
-"""Converts parsed content to a program's model type. Pure.
+"""Converts a tree to a program's model type. Pure.
 
-Dataclasses are converted here; pydantic and msgspec types by their libraries. A mismatch raises
-InvalidArgumentError with the path of the offending value.
+Dataclasses are built here. For pydantic and msgspec, scalars are prepared here from the text that
+was typed, and the library builds and checks the model. A mismatch raises InvalidArgumentError with
+the path of the offending value. Invariant: no error quotes a secret or a variable of the program,
+or is chained to an error that does.
 """
 
 from __future__ import annotations
 
-import dataclasses
-import datetime
-import decimal
 import enum
-import functools
-import sys
-import types
-import uuid
-from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Literal, TypeVar, Union, cast, get_args, get_origin, get_type_hints
+from collections.abc import Callable
+from typing import Any, TypeVar, cast
 
+from ssgovern.capabilities.configuration.sdk.binding import Binder, child_path, fault_at
+from ssgovern.capabilities.configuration.sdk.fields import Kind, kind_of, validator_of
+from ssgovern.capabilities.configuration.sdk.scalars import (
+    AmbiguityError,
+    MismatchError,
+    choice,
+    scalar,
+)
+from ssgovern.capabilities.configuration.sdk.tree import (
+    EMPTY,
+    Bare,
+    Private,
+    Tagged,
+    is_null,
+    plain,
+    walk,
+)
 from ssgovern.errors import InvalidArgumentError
 
 T = TypeVar("T")
 
-_NAMES = {str: "text", int: "a whole number", float: "a number", bool: "true or false"}
-_BOOLEANS = {"true": True, "yes": True, "on": True, "false": False, "no": False, "off": False}
-_FROM_TEXT: dict[type, Callable[[str], object]] = {
-    datetime.datetime: datetime.datetime.fromisoformat,
-    datetime.date: datetime.date.fromisoformat,
-    datetime.time: datetime.time.fromisoformat,
-    decimal.Decimal: decimal.Decimal,
-    uuid.UUID: uuid.UUID,
-}
-"""Types that JSON carries as text."""
-_hints_of = functools.lru_cache(256)(get_type_hints)
+_SECTIONS = ("record", "mapping", "list")
+_ERRORS_SHOWN = 3
+_CHECK_CHARS_MAX = 300
+
+
+class _Mode(enum.Enum):
+    BUILD = enum.auto()
+    PREPARE = enum.auto()
+    """A library builds the model, and decides about the values that do not fit here."""
+    PASS = enum.auto()
+    """As PREPARE, but the program's own validator expects text, not what it would be parsed to."""
 
 
 def converted(value: Any, model: type[T]) -> T:
-    """Convert a plain value to `model`. Raises InvalidArgumentError."""
-    return cast("T", _convert(value, model, ""))
+    """Convert JSON that a program wrote to `model`. Raises InvalidArgumentError."""
+    if value is None and kind_of(model).form == "record":
+        value = EMPTY
+    return cast("T", Converter(secret=False, is_typed=False).convert(value, model))
 
 
-def unknown_names(value: Any, model: Any) -> list[str]:
-    """Return the keys that a dataclass does not declare, which are probably typos."""
-    if not (dataclasses.is_dataclass(model) and isinstance(value, dict)):
-        return []
-    known = {field.name for field in dataclasses.fields(model)}
-    return [str(name) for name in value if str(name).replace("-", "_") not in known]
+class Converter:
+    """Converts one tree. If a person typed it (`is_typed`), it must have passed a `Binder`."""
 
+    def __init__(self, *, secret: bool, is_typed: bool = True) -> None:
+        self.binder = Binder(secret=secret)
+        """Binds the members of unions, which are known only once the layers are merged."""
+        self._secret = secret
+        self._is_typed = is_typed
+        self._declared: set[str] = set()
 
-def _by_library(convert: Any) -> Any:
-    try:
-        return convert()
-    except ValueError as error:
-        # The validation errors of pydantic and msgspec are both subclasses of ValueError.
-        raise InvalidArgumentError(str(error), field="content") from error
+    def convert(self, tree: Any, hint: Any) -> Any:
+        """Return the value of a tree as a `hint`. Raises InvalidArgumentError."""
+        return self._child(tree, kind_of(hint), "", _Mode.BUILD)
 
+    def _child(self, tree: Any, kind: Kind, path: str, mode: _Mode) -> Any:
+        try:
+            return self._value(tree, kind, path, mode)
+        except MismatchError as error:
+            if mode is _Mode.BUILD or isinstance(error, AmbiguityError):
+                raise fault_at(path, f"{error} is needed{self._instead(tree)}") from None
+        # Libraries read True as the number 1.
+        return str(tree) if isinstance(tree, Bare) and type(tree.value) is bool else plain(tree)
 
-def _convert(value: Any, model: Any, path: str) -> Any:
-    origin, inner = get_origin(model), get_args(model)
-    if model is Any or model is object:
-        return value
-    if hasattr(model, "model_validate"):
-        return _by_library(lambda: model.model_validate(value))
-    if hasattr(model, "__struct_fields__"):
-        return _by_library(lambda: sys.modules["msgspec"].convert(value, model, strict=False))
-    if origin in (Union, types.UnionType):
-        return _one_of(value, inner, path)
-    if origin is Literal:
-        if value in inner:
-            return value
-        raise _mismatch(path, value, f"one of {', '.join(map(str, inner))}")
-    if dataclasses.is_dataclass(model):
-        return _dataclass(value, cast("type", model), path)
-    if isinstance(model, type) and issubclass(model, enum.Enum):
-        for member in model:
-            if value in (member.value, member.name):
-                return member
-        raise _mismatch(path, value, f"one of {', '.join(str(each.value) for each in model)}")
-    kind = list if origin is Sequence else origin or model
-    if kind in (list, tuple, set, frozenset) and isinstance(value, list):
-        element_type = inner[0] if inner else Any
-        return kind(
-            _convert(each, element_type, f"{path}[{number}]") for number, each in enumerate(value)
-        )
-    if kind in (dict, Mapping) and isinstance(value, dict):
-        element_type = inner[1] if inner else Any
-        return {
-            name: _convert(each, element_type, _child_path(path, name))
-            for name, each in value.items()
-        }
-    return _scalar(value, kind, path)
+    def _value(self, tree: Any, kind: Kind, path: str, mode: _Mode) -> Any:
+        if kind.is_optional and (is_null(tree) or (tree == "" and _has_no_empty_value(kind))):
+            return None
+        if kind.library and mode is _Mode.BUILD:
+            inner = kind._replace(library="")
+            prepared = self._child(tree, inner, path, _Mode.PREPARE) if self._is_typed else tree
+            validate = validator_of(kind, self.convert)
+            return self._checked(lambda: validate(prepared), tree, kind, path)
+        if kind.has_reader and mode is _Mode.PREPARE:
+            mode = _Mode.PASS
+        if tree is EMPTY and kind.form in _SECTIONS:
+            tree = [] if kind.form == "list" else {}
+        if isinstance(tree, Tagged) and kind.form not in ("any", "union"):
+            if kind.type is Tagged:
+                return plain(tree)
+            raise AmbiguityError("a value without a tag (put text that starts with ! in quotes)")
+        match kind.form:
+            case "any":
+                return plain(tree)
+            case "scalar" | "literal":
+                return self._scalar(tree, kind, mode)
+            case "union":
+                return self._one_of(tree, kind, path, mode)
+            case "list" | "tuple":
+                return self._list(tree, kind, path, mode)
+            case "mapping":
+                return self._mapping(tree, kind, path, mode)
+            case "record":
+                return self._record(tree, kind, path, mode)
 
+    def _scalar(self, tree: Any, kind: Kind, mode: _Mode) -> Any:
+        if mode is not _Mode.BUILD and (kind.type is str or _is_library_text(kind)):
+            return scalar(tree, str)
+        if mode is _Mode.PASS and kind.form == "scalar":
+            if type(plain(tree)) in (int, float) or kind.type in (int, float):
+                # Raises AmbiguityError if the library would guess.
+                scalar(tree, kind.type)
+            return plain(tree)
+        return choice(tree, kind.args) if kind.form == "literal" else scalar(tree, kind.type)
 
-def _one_of(value: Any, kinds: tuple[Any, ...], path: str) -> Any:
-    if value is None and type(None) in kinds:
-        return None
-    last: InvalidArgumentError | None = None
-    for kind in kinds:
-        if kind is not type(None):
+    def _list(self, tree: Any, kind: Kind, path: str, mode: _Mode) -> Any:
+        if isinstance(tree, str) and path and self._is_typed and mode is not _Mode.PASS:
+            tree = _split(tree)
+        if not isinstance(tree, (list, tuple, set)):
+            raise MismatchError("a list")
+        if kind.form == "tuple" and len(tree) != len(kind.args):
+            raise MismatchError(f"a list of {len(kind.args)} values")
+        kinds = list(map(kind_of, kind.args)) if kind.form == "tuple" else [kind_of(kind.args[0])]
+        values = [
+            self._child(each, kinds[number % len(kinds)], f"{path}[{number}]", mode)
+            for number, each in enumerate(tree)
+        ]
+        if mode is not _Mode.BUILD:
+            return values
+        return self._checked(lambda: kind.type(values), tree, kind, path)
+
+    def _mapping(self, tree: Any, kind: Kind, path: str, mode: _Mode) -> Any:
+        if not isinstance(tree, dict):
+            raise MismatchError("a mapping")
+        keys, inner = map(kind_of, kind.args)
+        values = kind.type()
+        for typed, each in tree.items():
+            here = child_path(path, self.binder.shown(typed))
+            if (key := self._child(typed, keys, here, mode)) in values:
+                raise fault_at(here, "it is set twice, in different spellings: remove one")
+            values[key] = self._child(each, inner, here, mode)
+        return values
+
+    def _record(self, tree: Any, kind: Kind, path: str, mode: _Mode) -> Any:
+        if (
+            isinstance(tree, list)
+            and issubclass(kind.type, tuple)
+            and len(tree) <= len(kind.fields)
+        ):
+            tree = dict(zip(kind.fields, tree, strict=False))
+        if not isinstance(tree, dict):
+            raise MismatchError("a mapping")
+        if not self._is_typed:
+            tree = {str(key).replace("-", "_"): each for key, each in tree.items()} | tree
+        self._declared.update(kind.fields)
+        given = {}
+        for name, field in kind.fields.items():
+            inner, here = kind_of(field.hint), child_path(path, name)
+            if name not in tree:
+                if field.is_required and mode is _Mode.BUILD:
+                    raise InvalidArgumentError(f"{here} is missing", field="content")
+            elif field.is_required or tree[name] is not EMPTY or inner.form not in _SECTIONS:
+                inner = inner._replace(has_reader=True) if field.has_reader else inner
+                given[name] = self._child(tree[name], inner, here, mode)
+        if mode is _Mode.BUILD:
+            return self._checked(lambda: kind.type(**given), tree, kind, path)
+        return plain({key: each for key, each in tree.items() if key not in kind.fields}) | given
+
+    def _one_of(self, tree: Any, kind: Kind, path: str, mode: _Mode) -> Any:
+        """Convert to the member of a union that fits best; among equals, to the first."""
+        members = [kind_of(each) for each in kind.args]
+        accepts_text = any(each.type is str for each in members)
+        candidates = []
+        errors: list[Exception] = []
+        for member in members:
+            binder = Binder(secret=self._secret)
             try:
-                return _convert(value, kind, path)
+                bound = binder.bound(tree, member, path) if self._is_typed else tree
             except InvalidArgumentError as error:
-                last = error
-    assert last is not None, "a union has a type that is not None"
-    raise last
+                errors.append(error)
+                continue
+            rank = (_misfits(bound, member), len(binder.unknown), _is_foreign(tree, member))
+            candidates.append((rank, member, bound, binder.unknown))
+        for _, member, bound, unknown in sorted(candidates, key=lambda each: each[0]):
+            try:
+                value = self._value(bound, member, path, mode)
+            except (MismatchError, InvalidArgumentError) as error:
+                errors.append(error)
+                continue
+            if not (accepts_text and _changes_text(tree, value)):
+                self.binder.unknown += unknown
+                return value
+        for error in errors:
+            if isinstance(error, (InvalidArgumentError, AmbiguityError)):
+                raise error
+        raise MismatchError(" or ".join(dict.fromkeys(map(str, errors))))
 
+    # --- faults ----------------------------------------------------------------------------
 
-def _dataclass(value: Any, model: type, path: str) -> Any:
-    if value is None and not path:
-        # The file is empty or has only comments.
-        value = {}
-    if not isinstance(value, dict):
-        raise _mismatch(path, value, "a mapping")
-    hints = _hints_of(model)
-    given: dict[str, Any] = {}
-    # Keys may use dashes instead of underscores.
-    by_field = {str(name).replace("-", "_"): each for name, each in value.items()}
-    for field in dataclasses.fields(model):
-        if not field.init:
-            continue
-        if field.name in by_field:
-            given[field.name] = _convert(
-                by_field[field.name], hints[field.name], _child_path(path, field.name)
-            )
-        elif field.default is field.default_factory is dataclasses.MISSING:
-            raise InvalidArgumentError(
-                f"{_child_path(path, field.name)} is missing", field="content"
-            )
-    return model(**given)
+    def _is_hidden(self, tree: Any) -> bool:
+        return self._secret or any(isinstance(each, Private) for _, each in walk(tree))
 
+    def _instead(self, tree: Any) -> str:
+        if self._is_hidden(tree):
+            return " (the value is not shown: it may be secret)"
+        if tree is EMPTY:
+            return ', but the key has no value (write "" for empty text)'
+        shown = f"{tree!s:.80}" if isinstance(tree, (Bare, Tagged)) else f"{plain(tree)!r:.80}"
+        is_placeholder = self._is_typed and isinstance(tree, str) and "${" in tree
+        return f", not {shown}" + (" (pass `variables=` to resolve it)" if is_placeholder else "")
 
-def _scalar(value: Any, kind: Any, path: str) -> Any:
-    """Convert a scalar. Numbers and booleans may be written as strings."""
-    expected = _NAMES.get(kind, getattr(kind, "__name__", str(kind)))
-    if kind is bool and isinstance(value, str) and value.lower() in _BOOLEANS:
-        return _BOOLEANS[value.lower()]
-    if (
-        kind in (int, float)
-        and not isinstance(value, bool)
-        and isinstance(value, (str, int, float))
-    ):
+    def _checked(self, build: Callable[[], Any], tree: Any, kind: Kind, path: str) -> Any:
+        """Run the model's own code, and turn any exception into a fault of this version."""
         try:
-            number = kind(value)
-        except ValueError:
-            raise _mismatch(path, value, expected) from None
-        if isinstance(value, str) or number == value:
-            return number
-    if kind in _FROM_TEXT and type(value) in (str, int, float):
-        try:
-            return _FROM_TEXT[kind](str(value))
-        except (ValueError, decimal.InvalidOperation):
-            raise _mismatch(path, value, expected) from None
-    if isinstance(kind, type) and isinstance(value, kind) and type(value) is not bool:
-        return value
-    if kind is bool and isinstance(value, bool):
-        return value
-    raise _mismatch(path, value, expected)
+            return build()
+        except Exception as error:  # noqa: BLE001 (the program's code may raise anything)
+            hidden = self._is_hidden(tree)
+            if type(error).__module__.startswith("pydantic_core") and hasattr(error, "errors"):
+                problems = [self._of_pydantic(each, path, hidden=hidden) for each in error.errors()]
+                fault = fault_at("", "; ".join(problems[:_ERRORS_SHOWN]))
+            else:
+                name = getattr(kind.model or kind.type, "__name__", "the model")
+                why = f"{error!s:.{_CHECK_CHARS_MAX}}"
+                if hidden:
+                    why = f"{type(error).__name__} (its text is not shown: it may quote a secret)"
+                fault = fault_at(path, f"{name} rejects it: {why or type(error).__name__}")
+        raise fault
+
+    def _of_pydantic(self, error: dict[str, Any], path: str, *, hidden: bool) -> str:
+        for step in error["loc"]:
+            path = child_path(path, step if step in self._declared else self.binder.shown(step))
+        why = error["type"].replace("_", " ") if hidden else f"{error['msg']:.{_CHECK_CHARS_MAX}}"
+        return f"{path}: {why}" if path else why
 
 
-def _child_path(path: str, name: object) -> str:
-    return f"{path}.{name}" if path else str(name)
+def _split(text: str) -> list[str]:
+    """Read `a, b` as a list."""
+    if is_null(text) or text.lstrip().startswith("[") or "\n" in text.strip():
+        raise MismatchError("a list")
+    if isinstance(text, Bare) and "," not in text:
+        return [text]
+    marked = Private if isinstance(text, Private) else str
+    return [marked(each.strip()) for each in text.split(",")] if text.strip() else []
 
 
-def _mismatch(path: str, value: Any, expected: str) -> InvalidArgumentError:
-    place = f"{path}: " if path else ""
-    return InvalidArgumentError(f"{place}{expected} is needed, not {value!r:.80}", field="content")
+def _has_no_empty_value(kind: Kind) -> bool:
+    """Whether empty text can only mean None, as in `timeout=`."""
+    return kind.form == "scalar" and not (kind.library or issubclass(kind.type, (str, bytes)))
+
+
+def _is_library_text(kind: Kind) -> bool:
+    """Whether a type is pydantic's `SecretStr` or one of its relatives."""
+    return kind.form == "scalar" and kind.type.__name__.startswith("Secret")
+
+
+def _misfits(tree: Any, kind: Kind) -> int:
+    """Count the missing fields of a record, and the Literal fields that have another value."""
+    if kind.form != "record" or not isinstance(tree, dict):
+        return 0
+    count = 0
+    for name, field in kind.fields.items():
+        if name not in tree:
+            count += field.is_required
+        elif (inner := kind_of(field.hint)).form == "literal":
+            try:
+                choice(tree[name], inner.args)
+            except MismatchError:
+                count += len(kind.fields)
+    return count
+
+
+def _is_foreign(tree: Any, kind: Kind) -> bool:
+    """Whether a member of a union differs from the type that the value has without a model."""
+    if isinstance(tree, (dict, list)):
+        return kind.form in ("scalar", "literal")
+    value = plain(tree)
+    if isinstance(value, str) or kind.form != "scalar":
+        return kind.form not in ("scalar", "literal")
+    return type(value) is not kind.type
+
+
+def _changes_text(tree: Any, value: Any) -> bool:
+    """Whether text was read as a number or boolean that is written otherwise, as `007` is."""
+    return (
+        isinstance(plain(tree), str)
+        and type(value) in (int, float, bool)
+        and str(value).lower() != tree.lower()
+    )

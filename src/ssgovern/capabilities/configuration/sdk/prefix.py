@@ -14,8 +14,9 @@ from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Generic, TypeVar
 
-from ssgovern.capabilities.configuration.sdk.config import parse_version
 from ssgovern.capabilities.configuration.sdk.following import ItemFollower, ItemSource
+from ssgovern.capabilities.configuration.sdk.listeners import Listeners
+from ssgovern.capabilities.configuration.sdk.reading import Reader
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Pattern
@@ -41,7 +42,7 @@ class ConfigChange(Generic[T]):
 class ConfigPrefix(Generic[T]):
     """The values of all items under a prefix. Made by `Registry.config_prefix`."""
 
-    def __init__(self, source: ItemSource, pattern: Pattern, model: type[T] | None) -> None:
+    def __init__(self, source: ItemSource, pattern: Pattern, reader: Reader[T]) -> None:
         self.prefix = pattern.prefix
         self.values: Mapping[str, T] = MappingProxyType({})
         """The parsed items, sorted by name."""
@@ -51,19 +52,24 @@ class ConfigPrefix(Generic[T]):
         """Maps an item's name to the reason why its newest version is not in use."""
         self.fault = ""
         """The error that prevents updates from being received; empty if there is none."""
-        self._model = model
-        self._listeners: list[Callable[[ConfigChange[T]], object]] = []
+        self._reader = reader
+        self._listeners = Listeners(f"{self.prefix}*")
         self._changed = asyncio.Event()
         self._follower = ItemFollower(
-            source, [pattern], self._on_versions, self._on_failed, self._usage_of
+            source,
+            [pattern],
+            self._on_versions,
+            self._on_failed,
+            self._usage_of,
+            self._listeners.close,
         )
 
     def __repr__(self) -> str:
         return f"<ConfigPrefix {self.prefix}* items={len(self.values)} faults={len(self.faults)}>"
 
     def on_change(self, listener: Callable[[ConfigChange[T]], object]) -> None:
-        """Call `listener(change)` whenever items are added, changed or removed."""
-        self._listeners.append(listener)
+        """Call or await `listener(change)` whenever items are added, changed or removed."""
+        self._listeners.add(listener)
 
     async def changed(self) -> Mapping[str, T]:
         """Wait until the values have changed since the previous call, and return the newest."""
@@ -85,10 +91,7 @@ class ConfigPrefix(Generic[T]):
         self.fault = ""
         if change.added or change.changed or change.removed:
             self._changed.set()
-            for listener in list(self._listeners):
-                # Use `call_soon`, so that a listener's exception goes to the event loop's exception
-                # handler instead of interrupting this update.
-                asyncio.get_running_loop().call_soon(listener, change)
+            self._listeners.notify(change)
 
     def _apply(self, versions: Mapping[str, ConfigVersion | None]) -> ConfigChange[T]:
         values, kept, faults = dict(self.values), dict(self.versions), dict(self.faults)
@@ -106,7 +109,7 @@ class ConfigPrefix(Generic[T]):
                 kept[name] = version
             else:
                 try:
-                    value = parse_version(version, self._model)
+                    value = self._reader.read(name, version)
                 except SsGovernError as error:
                     faults[name] = f"version {version.version} does not fit: {error.message}"
                     _logger.error("%s: %s: its last value stays", name, faults[name])

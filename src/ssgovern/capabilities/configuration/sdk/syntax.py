@@ -6,16 +6,25 @@ Pure: XML entities are not resolved, and nothing is fetched.
 
 from __future__ import annotations
 
+import contextlib
 import json
 import re
 import tomllib
-from collections.abc import Iterator
-from importlib import import_module
+from collections.abc import Callable
 from typing import Any, NoReturn
 from xml.parsers import expat
 
+from ssgovern.capabilities.configuration.sdk.profiles import combined
+from ssgovern.capabilities.configuration.sdk.properties import properties_documents
+from ssgovern.capabilities.configuration.sdk.tree import (
+    Bare,
+    ParseError,
+    duplicate,
+    place_at,
+    plain,
+)
+from ssgovern.capabilities.configuration.sdk.yaml_syntax import yaml_documents
 from ssgovern.errors import InvalidArgumentError
-from ssgovern.limits import CONFIG_WRITTEN_OUT_MAX
 from ssgovern.text import looks_like
 
 TYPES = ("text", "json", "yaml", "toml", "properties", "xml")
@@ -23,69 +32,78 @@ TYPES = ("text", "json", "yaml", "toml", "properties", "xml")
 _SHOWN_CHARS = 80
 """Maximum length of an excerpt, because some files are one long line."""
 _TOML_PLACE = re.compile(r" \(at line (\d+), column (\d+)\)$")
+_TOML_RESPELT = re.compile(r"(?<![\w.])(?:0[xob]\w+|[-+]?\d+_[\d_]+|\+\d+|-0)(?![\w.])")
 _NO_JSON = re.compile(r'"(?:[^"\\]|\\.)*"|(-?Infinity|NaN)')
+_JSON_TOKEN = re.compile(r'("(?:[^"\\]|\\.)*")(\s*:)?|[{}]')
+_JSON_COMMENT = "//"
+"""A key that is repeated by convention, because JSON has no comments."""
 _XML_PIECE_CHARS = 1 << 16
 
-
-class _SyntaxError(ValueError):
-    """A syntax error with its position. `line` and `column` are 1-based, or 0 if unknown."""
-
-    def __init__(self, problem: str, line: int = 0, column: int = 0) -> None:
-        super().__init__(problem)
-        self.line, self.column = line, column
+OnDuplicate = Callable[[ParseError], object]
 
 
-def plain_value(text: str, type_: str) -> Any:
-    """Parse json, toml, yaml or properties into plain values; return other types as text."""
+def parse_documents(text: str, type_: str, on_duplicate: OnDuplicate) -> list[Any]:
+    """Return the tree of each document; for xml and text, the text itself.
+
+    A duplicate key in YAML or JSON has its last value, unless `on_duplicate` raises its argument.
+    """
     text = text.removeprefix("\ufeff")
     try:
         match type_:
             case "json":
-                return _json(text)
+                return [_json(text, on_duplicate)]
             case "toml":
-                return _toml(text)
+                return [_toml(text)]
             case "properties":
-                return _properties(text)
+                return properties_documents(text)
             case "yaml":
-                return next(_yaml(text, several=False), None)
+                return yaml_documents(text, on_duplicate)
             case _:
-                return text
-    except _SyntaxError as fault:
+                return [text]
+    except ParseError as fault:
         _refuse(text, type_, fault)
-    except (ValueError, RecursionError) as error:
-        raise InvalidArgumentError(f"not valid {type_}: {error}", field="content") from error
+    except RecursionError:
+        _refuse(text, type_, ParseError("it is nested too deeply"))
+    except ValueError as error:
+        _refuse(text, type_, ParseError(str(error)))
+
+
+def plain_value(text: str, type_: str) -> Any:
+    """Parse json, toml, yaml or properties into plain values; return other types as text.
+
+    Duplicate keys are accepted, because stored versions may have them. Profiles are not applied.
+    """
+    return plain(combined(parse_documents(text, type_, lambda _fault: None)))
 
 
 def check_syntax(content: bytes, type_: str) -> None:
-    """Raise unless the content is valid for its type. The type `text` accepts any bytes."""
+    """Raise unless the content is valid for a new version. The type `text` accepts any bytes."""
     if type_ in ("text", ""):
         return
     try:
-        text = content.decode()
+        text = content.decode().removeprefix("\ufeff")
     except UnicodeDecodeError as error:
         raise InvalidArgumentError(
             f"not valid {type_}: byte {error.start + 1} is not UTF-8, this looks like"
             f" {looks_like(content)}: save it as UTF-8",
             field="content",
         ) from None
-    if type_ not in ("xml", "yaml"):
-        plain_value(text, type_)
+    if type_ != "xml":
+        parse_documents(text, type_, _raise)
         return
-    text = text.removeprefix("\ufeff")
     try:
-        if type_ == "xml":
-            _check_xml(text)
-        else:
-            # Accept YAML with several documents, because some programs read such files.
-            for _ in _yaml(text, several=True):
-                pass
-    except _SyntaxError as fault:
+        _check_xml(text)
+    except ParseError as fault:
         _refuse(text, type_, fault)
-    except (ValueError, RecursionError) as error:
-        raise InvalidArgumentError(f"not valid {type_}: {error}", field="content") from error
+    except ValueError as error:
+        _refuse(text, type_, ParseError(str(error)))
 
 
-def _refuse(text: str, type_: str, fault: _SyntaxError) -> NoReturn:
+def _raise(fault: ParseError) -> NoReturn:
+    raise fault
+
+
+def _refuse(text: str, type_: str, fault: ParseError) -> NoReturn:
     if not fault.line:
         raise InvalidArgumentError(f"not valid {type_}: {fault}", field="content") from fault
     lines = text.split("\n", fault.line)
@@ -102,145 +120,80 @@ def _refuse(text: str, type_: str, fault: _SyntaxError) -> NoReturn:
     ) from fault
 
 
-def _place_of(text: str, index: int) -> tuple[int, int]:
-    return text.count("\n", 0, index) + 1, index - text.rfind("\n", 0, index)
-
-
 # --- types --------------------------------------------------------------------------------
 
 
-def _json(text: str) -> Any:
+def _json(text: str, on_duplicate: OnDuplicate) -> Any:
+    has_duplicate = False
+
     def refuse(word: str) -> NoReturn:
         at = next((each.start() for each in _NO_JSON.finditer(text) if each[1] == word), 0)
-        raise _SyntaxError(f"{word} is not a JSON value", *_place_of(text, at))
+        raise ParseError(f"{word} is not a JSON value", *place_at(text, at))
+
+    def mapping(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+        nonlocal has_duplicate
+        found = dict(pairs)
+        has_duplicate |= len(found) < len(pairs)
+        return found
 
     try:
-        return json.loads(text, parse_constant=refuse)
+        tree = json.loads(
+            text,
+            parse_constant=refuse,
+            parse_int=lambda typed: Bare(typed, int(typed)),
+            parse_float=_bare_float,
+            object_pairs_hook=mapping,
+        )
     except json.JSONDecodeError as error:
-        raise _SyntaxError(error.msg, error.lineno, error.colno) from error
+        raise ParseError(error.msg, error.lineno, error.colno) from error
+    if has_duplicate and (fault := _json_duplicate(text)):
+        on_duplicate(fault)
+    return tree
+
+
+def _json_duplicate(text: str) -> ParseError | None:
+    """Locate the first duplicate key in valid JSON."""
+    open_objects: list[set[str]] = []
+    for token in _JSON_TOKEN.finditer(text):
+        if token[0] == "{":
+            open_objects.append(set())
+        elif token[0] == "}":
+            open_objects.pop()
+        elif token[2] and (key := json.loads(token[1])) != _JSON_COMMENT:
+            if key in open_objects[-1]:
+                return duplicate(key, *place_at(text, token.start()))
+            open_objects[-1].add(key)
+    return None
+
+
+def _bare_float(typed: str) -> Bare:
+    return Bare(typed, float(typed))
 
 
 def _toml(text: str) -> Any:
     try:
-        return tomllib.loads(text)
+        tree = tomllib.loads(text, parse_float=_bare_float)
     except tomllib.TOMLDecodeError as error:
         message = str(error)
         place = _TOML_PLACE.search(message)
         if place is None:
-            end = _place_of(text, len(text.rstrip()))
-            raise _SyntaxError(message.removesuffix(" (at end of document)"), *end) from error
-        raise _SyntaxError(message[: place.start()], int(place[1]), int(place[2])) from error
+            end = place_at(text, len(text.rstrip()))
+            raise ParseError(message.removesuffix(" (at end of document)"), *end) from error
+        raise ParseError(message[: place.start()], int(place[1]), int(place[2])) from error
+    # tomllib drops the text of a whole number, so it is known only if no other spelling occurs.
+    respelt = set()
+    for typed in _TOML_RESPELT.findall(text):
+        with contextlib.suppress(ValueError):
+            respelt.add(int(typed, 0))
+    return _with_digits(tree, respelt)
 
 
-def _yaml(text: str, *, several: bool) -> Iterator[Any]:
-    try:
-        yaml = import_module("yaml")
-    except ImportError:
-        raise InvalidArgumentError(
-            "reading YAML requires a library: pip install 'ss-govern[yaml]'", field="content"
-        ) from None
-    # Prefer CSafeLoader (libyaml): it is several times faster, but some PyYAML builds lack it.
-    load = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
-    try:
-        loader = load(text)
-        while several and loader.check_node():
-            yield _document(loader, loader.get_node(), text)
-        if not several and (root := loader.get_single_node()) is not None:
-            yield _document(loader, root, text)
-    except yaml.MarkedYAMLError as error:
-        mark = error.problem_mark or error.context_mark
-        problem = ": ".join(filter(None, (error.context, error.problem)))
-        raise _SyntaxError(problem, mark.line + 1, mark.column + 1) from error
-    except yaml.reader.ReaderError as error:
-        problem = f"unacceptable character #x{error.character:04x}"
-        at = text.find(chr(error.character))
-        raise _SyntaxError(problem, *_place_of(text, max(0, at))) from error
-    except (ArithmeticError, AttributeError, LookupError, TypeError) as error:
-        # PyYAML raises these for input such as `!!bool maybe`.
-        raise ValueError(f"a value does not fit its type ({error!r})") from error
-
-
-def _document(loader: Any, root: Any, text: str) -> Any:
-    if "*" in text:
-        _expanded_length(root, {})
-    return loader.construct_document(root)
-
-
-def _expanded_length(node: Any, known: dict[int, int]) -> int:
-    """Estimate a node's length with aliases expanded. Raises ValueError if it is too long.
-
-    A few lines of nested aliases can stand for billions of values. Parsing them is cheap, but
-    merging, converting or printing them exhausts memory.
-    """
-    length = known.get(id(node))
-    if length is not None:
-        return length
-    # While this YAML node is being measured, record it as having the maximum length. If the node
-    # contains itself, the total then exceeds the limit, and the document is rejected.
-    known[id(node)] = CONFIG_WRITTEN_OUT_MAX
-    length = 1
-    if isinstance(node.value, str):
-        length += len(node.value)
-    else:
-        for child in node.value:
-            for each in child if isinstance(child, tuple) else (child,):
-                length += _expanded_length(each, known)
-                if length > CONFIG_WRITTEN_OUT_MAX:
-                    raise ValueError(
-                        f"longer than {CONFIG_WRITTEN_OUT_MAX} characters with each alias (*name)"
-                        " written out: use fewer"
-                    )
-    known[id(node)] = length
-    return length
-
-
-def _properties(text: str) -> dict[str, str]:
-    """Read `name = value` lines as java.util.Properties does."""
-    found: dict[str, str] = {}
-    lines = enumerate(text.replace("\r\n", "\n").replace("\r", "\n").split("\n"), 1)
-    for number, line in lines:
-        line = line.lstrip()
-        if not line or line[0] in "#!":
-            continue
-        while (len(line) - len(line.rstrip("\\"))) % 2:
-            line = line[:-1] + next(lines, (0, ""))[1].lstrip()
-        end = next(
-            (at for at, each in enumerate(line) if each in "=: \t" and line[at - 1 : at] != "\\"),
-            len(line),
-        )
-        value = line[end:].lstrip(" \t")
-        if value[:1] in ("=", ":"):
-            value = value[1:].lstrip(" \t")
-        try:
-            found[_unescaped(line[:end])] = _unescaped(value)
-        except ValueError:
-            problem = "four hexadecimal digits are needed after \\u"
-            column = text.split("\n")[number - 1].find("\\u") + 1
-            raise _SyntaxError(problem, number, column) from None
-    return found
-
-
-_ESCAPED = {"t": "\t", "n": "\n", "r": "\r", "f": "\f"}
-
-
-def _unescaped(text: str) -> str:
-    if "\\" not in text:
-        return text
-    parts: list[str] = []
-    at = 0
-    while at < len(text):
-        each = text[at]
-        at += 1
-        if each == "\\" and at < len(text):
-            each = text[at]
-            at += 1
-            if each == "u":
-                parts.append(chr(int(text[at : at + 4], 16)))
-                at += 4
-                continue
-            each = _ESCAPED.get(each, each)
-        parts.append(each)
-    return "".join(parts)
+def _with_digits(tree: Any, respelt: set[int]) -> Any:
+    if isinstance(tree, dict):
+        return {key: _with_digits(each, respelt) for key, each in tree.items()}
+    if isinstance(tree, list):
+        return [_with_digits(each, respelt) for each in tree]
+    return Bare(str(tree), tree) if type(tree) is int and tree not in respelt else tree
 
 
 def _check_xml(text: str) -> None:
@@ -254,4 +207,4 @@ def _check_xml(text: str) -> None:
         parser.Parse("", True)  # noqa: FBT003 (positional only)
     except expat.ExpatError as error:
         problem = expat.ErrorString(error.code) or "not well-formed"
-        raise _SyntaxError(problem, error.lineno, error.offset + 1) from error
+        raise ParseError(problem, error.lineno, error.offset + 1) from error

@@ -22,14 +22,14 @@ _TOML_NAME = re.compile(r"""\s*((?:[\w.\-\s]|"[^"]*"|'[^']*')+?)\s*=""")
 _NOWHERE = (0, 0)
 
 
-def place_of(text: str, type_: str, path: Path) -> Place:
-    """Return the position of the value at `path`."""
+def place_of(text: str, type_: str, path: Path, documents: Sequence[int] = (0,)) -> Place:
+    """Return the position of the value at `path`, in the last of `documents` that sets it."""
     match type_:
         case "json":
             index = _in_json(text, path)
             return text.count("\n", 0, index) + 1, index - text.rfind("\n", 0, index)
         case "yaml":
-            return _in_yaml(text, path)
+            return _in_yaml(text, path, documents)
         case "toml":
             return _in_toml(text, path)
         case _:
@@ -69,22 +69,32 @@ def _after_blank(text: str, at: int) -> int:
     return found.end()
 
 
-def _in_yaml(text: str, path: Path) -> Place:
+def _in_yaml(text: str, path: Path, documents: Sequence[int]) -> Place:
     yaml = import_module("yaml")
-    node = yaml.compose(text, Loader=getattr(yaml, "CSafeLoader", yaml.SafeLoader))
-    begin = node
+    try:
+        roots = list(yaml.compose_all(text, Loader=getattr(yaml, "CSafeLoader", yaml.SafeLoader)))
+    except yaml.composer.ComposerError:
+        # PyYAML rejects an anchor that is defined again, although YAML allows it.
+        return _NOWHERE
+    found = (_in_node(yaml, roots[number], path) for number in documents if number < len(roots))
+    return max(found, default=(0, _NOWHERE))[1]
+
+
+def _in_node(yaml: Any, node: Any, path: Path) -> tuple[int, Place]:
+    """Return how many steps of `path` a document has, and the position of the last one."""
+    begin, depth = node, 0
     for step in path:
-        if isinstance(step, int) and isinstance(node, yaml.SequenceNode):
+        if isinstance(node, yaml.SequenceNode) and isinstance(step, int) and step < len(node.value):
             begin = node = node.value[step]
-            continue
-        if not isinstance(node, yaml.MappingNode):
+        elif isinstance(node, yaml.MappingNode) and (
+            found := [pair for pair in node.value if pair[0].value == str(step)]
+        ):
+            begin, node = found[-1]
+        else:
+            # The key may come from a YAML merge (`<<`), or from another document.
             break
-        found = [pair for pair in node.value if pair[0].value == str(step)]
-        if not found:
-            # The key is not written in this mapping; it may come from a YAML merge (`<<`).
-            break
-        begin, node = found[-1]
-    return begin.start_mark.line + 1, begin.start_mark.column + 1
+        depth += 1
+    return depth, (begin.start_mark.line + 1, begin.start_mark.column + 1)
 
 
 def _in_toml(text: str, path: Path) -> Place:

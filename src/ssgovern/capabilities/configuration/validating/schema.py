@@ -7,7 +7,7 @@ Imported lazily and off the event loop, because jsonschema is slow to load and l
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from datetime import date, datetime, time
 from itertools import islice
 from typing import Any
@@ -22,7 +22,9 @@ from referencing import Resource
 from referencing.exceptions import Unresolvable
 from referencing.jsonschema import specification_with
 
-from ssgovern.capabilities.configuration.sdk.syntax import plain_value
+from ssgovern.capabilities.configuration.sdk import profiles
+from ssgovern.capabilities.configuration.sdk.syntax import parse_documents, plain_value
+from ssgovern.capabilities.configuration.sdk.tree import Tagged, is_null, merged, plain
 from ssgovern.capabilities.configuration.validating.positions import place_of
 from ssgovern.errors import InvalidArgumentError
 
@@ -59,16 +61,31 @@ def check_schema(name: str, text: str) -> None:
 def check_fits(name: str, text: str, type_: str, schema_name: str, schema_text: str) -> None:
     """Raise unless an item's content matches a schema that passed `check_schema`."""
     schema = plain_value(schema_text, "json")
-    value = _as_json(plain_value(text, type_))
-    try:
-        error = _best_error(_validator_class(schema_name, schema)(schema, registry=REGISTRY), value)
-    except (RecursionError, Unresolvable) as fault:
-        raise InvalidArgumentError(
-            f"{schema_name} has a broken reference ({fault!r:.100}): fix it first",
-            field="content",
-        ) from None
-    if error is not None:
-        raise _violation(f"{name} does not fit {schema_name}", text, type_, error)
+    validator = _validator_class(schema_name, schema)(schema, registry=REGISTRY)
+    for numbers, tree in _readings(parse_documents(text, type_, lambda _fault: None)):
+        try:
+            error = _best_error(validator, _as_json(plain(tree)))
+        except (RecursionError, Unresolvable) as fault:
+            raise InvalidArgumentError(
+                f"{schema_name} has a broken reference ({fault!r:.100}): fix it first",
+                field="content",
+            ) from None
+        if error is not None:
+            raise _violation(f"{name} does not fit {schema_name}", text, type_, error, numbers)
+
+
+def _readings(documents: list[Any]) -> Iterator[tuple[list[int], Any]]:
+    """Yield the values that programs may read, each with the numbers of its documents.
+
+    Each document for a profile is merged with the documents that always apply.
+    """
+    filled = {number: each for number, each in enumerate(documents) if not is_null(each)}
+    if len(filled) < 2 or profiles.is_series(list(filled.values())):
+        yield from (([number], each) for number, each in (filled or {0: None}).items())
+        return
+    common = [number for number, each in filled.items() if not profiles.condition_of(each)]
+    for numbers in [sorted([*common, each]) for each in filled if each not in common] or [common]:
+        yield numbers, merged(profiles.without_condition(filled[each]) for each in numbers)
 
 
 def _validator_class(name: str, schema: Any) -> Any:
@@ -119,11 +136,13 @@ def _check_subschemas(name: str, part: Resource[Any], resolver: Any) -> None:
         _check_subschemas(name, each, resolver.in_subresource(each))
 
 
-def _violation(what: str, text: str, type_: str, error: ValidationError) -> InvalidArgumentError:
+def _violation(
+    what: str, text: str, type_: str, error: ValidationError, documents: Sequence[int] = (0,)
+) -> InvalidArgumentError:
     path = "".join(
         f"[{step}]" if isinstance(step, int) else f".{step}" for step in error.absolute_path
     ).removeprefix(".")
-    line, column = place_of(text, type_, tuple(error.absolute_path))
+    line, column = place_of(text, type_, tuple(error.absolute_path), documents)
     message = error.message
     if len(message) > _MESSAGE_CHARS_MAX:
         # Shorten the message in the middle. Both ends matter: it starts with the offending value
@@ -140,7 +159,9 @@ def _violation(what: str, text: str, type_: str, error: ValidationError) -> Inva
 
 
 def _as_json(value: Any) -> Any:
-    """Convert a value to JSON's data model: keys and dates become strings."""
+    """Convert a value to JSON's data model: keys and dates become strings, and tags are dropped."""
+    if isinstance(value, Tagged):
+        return _as_json(value.value)
     if isinstance(value, Mapping):
         return {_name(name): _as_json(each) for name, each in value.items()}
     if isinstance(value, (list, tuple, set)):

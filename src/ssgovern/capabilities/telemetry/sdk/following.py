@@ -13,8 +13,8 @@ import logging
 import threading
 from collections.abc import Mapping
 
-from ssgovern.capabilities.configuration.sdk.config import parse_version
 from ssgovern.capabilities.configuration.sdk.following import ItemFollower
+from ssgovern.capabilities.configuration.sdk.reading import Reader
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capabilities.telemetry.sdk.collectors import find_collectors
 from ssgovern.capabilities.telemetry.sdk.posting import CollectorEndpoint
@@ -142,7 +142,7 @@ class SettingsFeed:
                 self._usage.pop(name, None)
                 continue
             try:
-                given: object = parse_version(version, None)
+                given: object = Reader[object](None).read(name, version)
                 if not isinstance(given, dict):
                     raise InvalidArgumentError("publish it with the type properties")
                 self._read[name] = read_settings({str(key): each for key, each in given.items()})

@@ -1,0 +1,171 @@
+"""Arranges the keys of one document as a model declares them. Pure.
+
+`pool.max-size` becomes `max_size` under `pool`, and `hosts[0]` an entry of a list. This comes
+before layers are merged, so that a later layer wins however it spells a key. Values are unchanged.
+"""
+
+from __future__ import annotations
+
+import difflib
+import re
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+from ssgovern.capabilities.configuration.sdk.fields import Kind, kind_of
+from ssgovern.capabilities.configuration.sdk.tree import EMPTY, Tagged, relaxed
+from ssgovern.errors import InvalidArgumentError
+
+_STEP = re.compile(r"[.\[]")
+_BRACKETED = re.compile(r"\[([^\]]*)\](?:\.(.+)|(\[.+))?", re.DOTALL)
+_INDEXED = re.compile(r"(.+?)(\[[0-9]+\].*)", re.DOTALL)
+_SUGGESTIONS_MAX = 20
+_ANYTHING = kind_of(Any)
+
+
+def child_path(path: str, key: object) -> str:
+    """Return the path of a mapping's entry."""
+    return f"{path}.{key}" if path else str(key)
+
+
+def fault_at(path: str, problem: str) -> InvalidArgumentError:
+    """Return the error for a value that does not fit."""
+    return InvalidArgumentError(f"{path}: {problem}" if path else problem, field="content")
+
+
+class Binder:
+    """Binds documents, and collects the keys that the model does not declare."""
+
+    def __init__(self, *, secret: bool) -> None:
+        self.unknown: list[str] = []
+        """The path of each undeclared key, with the field that was probably meant."""
+        self._secret = secret
+
+    def shown(self, key: object) -> str:
+        """Return a key that the model does not declare, as a message may show it."""
+        return "*" if self._secret else f"{key!s:.80}"
+
+    def bound(self, tree: Any, kind: Kind, path: str = "") -> Any:
+        """Return a tree with the model's keys. Raises InvalidArgumentError."""
+        return self._bound([tree], kind, path)
+
+    def _bound(self, parts: Sequence[Any], kind: Kind, path: str) -> Any:
+        """Bind a value that the document gives in several `parts`, as dotted keys do."""
+        if kind.form == "record":
+            # The tag of a mapping names a class, and the model has its own.
+            parts = [_untagged(each) for each in parts]
+        parts = [each for each in parts if each is not EMPTY] or [EMPTY]
+        if all(isinstance(each, dict) for each in parts):
+            entries = [entry for each in parts for entry in each.items()]
+            return self._section(entries, kind, path)
+        if any(each != parts[0] for each in parts[1:]):
+            raise fault_at(path, "it is set twice, in different spellings: remove one")
+        if isinstance(parts[0], list) and kind.form in ("list", "tuple"):
+            return self._list([[each] for each in parts[0]], kind, path)
+        return parts[0]
+
+    def _section(self, entries: list[tuple[Any, Any]], kind: Kind, path: str) -> Any:
+        if kind.form == "record":
+            return self._record(entries, kind, path)
+        groups: dict[Any, list[Any]] = {}
+        indexed = [_BRACKETED.fullmatch(str(key)) for key, _ in entries]
+        if (
+            entries
+            and all(each and each[1].isdecimal() for each in indexed)
+            and kind.form != "mapping"
+        ):
+            for found, (_, value) in zip(filter(None, indexed), entries, strict=True):
+                groups.setdefault(int(found[1]), []).append(_nested(found[2] or found[3], value))
+            if max(groups) >= len(groups):
+                raise fault_at(path, "the list has a gap: number its entries from [0] on")
+            return self._list([groups[number] for number in range(len(groups))], kind, path)
+        inner = kind_of(kind.args[-1]) if kind.form == "mapping" else _ANYTHING
+        for key, value in entries:
+            head, rest = _split_key(key, value, inner) if kind.form == "mapping" else (key, "")
+            groups.setdefault(head, []).append(_nested(rest, value))
+        return {
+            key: self._bound(parts, inner, child_path(path, self.shown(key)))
+            for key, parts in groups.items()
+        }
+
+    def _list(self, entries: list[list[Any]], kind: Kind, path: str) -> list[Any]:
+        hints = kind.args if kind.form == "tuple" and len(kind.args) == len(entries) else ()
+        inner = kind_of(kind.args[0]) if kind.form == "list" else _ANYTHING
+        return [
+            self._bound(parts, kind_of(hints[number]) if hints else inner, f"{path}[{number}]")
+            for number, parts in enumerate(entries)
+        ]
+
+    def _record(self, entries: list[tuple[Any, Any]], kind: Kind, path: str) -> dict[Any, Any]:
+        names = _names_of(kind)
+        groups: dict[str, list[Any]] = {}
+        extra = {}
+        for key, value in entries:
+            for head, rest in _splits(str(key)):
+                name = names.get(head) or names.get(relaxed(head))
+                if name and not (rest and _is_leaf(kind_of(kind.fields[name].hint))):
+                    groups.setdefault(name, []).append(_nested(rest, value))
+                    break
+            else:
+                if kind.extra != "ignored":
+                    extra[key] = value
+                if kind.extra != "allowed":
+                    self._add_unknown(str(key), kind, path)
+        return extra | {
+            name: self._bound(parts, kind_of(kind.fields[name].hint), child_path(path, name))
+            for name, parts in groups.items()
+        }
+
+    def _add_unknown(self, key: str, kind: Kind, path: str) -> None:
+        near = []
+        if len(self.unknown) < _SUGGESTIONS_MAX:
+            near = difflib.get_close_matches(_STEP.split(key)[0][:80], kind.fields, 1, 0.7)
+        hint = f" (did you mean {near[0]}?)" if near else ""
+        self.unknown.append(child_path(path, self.shown(key)) + hint)
+
+
+def _untagged(tree: Any) -> Any:
+    return tree.value if isinstance(tree, Tagged) and isinstance(tree.value, dict) else tree
+
+
+def _nested(rest: str | None, value: Any) -> Any:
+    return {rest: value} if rest else value
+
+
+def _is_leaf(kind: Kind) -> bool:
+    if kind.form == "union":
+        return all(_is_leaf(kind_of(each)) for each in kind.args)
+    return kind.form in ("scalar", "literal")
+
+
+def _names_of(kind: Kind) -> dict[str, str]:
+    """Map each spelling to its field. An exact name wins over an alias or a relaxed name."""
+    exact = {alias: name for name, field in kind.fields.items() for alias in field.aliases}
+    exact |= {name: name for name in kind.fields}
+    return {relaxed(spelling): name for spelling, name in exact.items()} | exact
+
+
+def _splits(key: str) -> Iterator[tuple[str, str]]:
+    """Yield the whole key, and then each way to read it as a name followed by a path."""
+    yield key, ""
+    for step in _STEP.finditer(key, 1, 1_000):
+        if rest := key[step.start() :].removeprefix("."):
+            yield key[: step.start()], rest
+
+
+def _split_key(key: Any, value: Any, inner: Kind) -> tuple[Any, str]:
+    """Split the key of a mapping's entry, which may itself contain dots, as host names do."""
+    if not isinstance(key, str) or inner.form == "any":
+        return key, ""
+    if (found := _BRACKETED.fullmatch(key)) and (not _is_leaf(inner) or key[-1] == "]"):
+        return found[1], found[2] or found[3] or ""
+    if inner.form in ("list", "tuple") and (found := _INDEXED.fullmatch(key)):
+        return found[1], found[2]
+    if (
+        inner.form not in ("record", "mapping")
+        or value is EMPTY
+        or isinstance(value, (dict, Tagged))
+    ):
+        return key, ""
+    names, splits = _names_of(inner), list(_splits(key))[1:]
+    fitting = (each for each in splits if relaxed(_STEP.split(each[1])[0]) in names)
+    return next(fitting, splits[0] if splits else (key, ""))

@@ -1,0 +1,184 @@
+"""Turns the versions of one or more items into the value that a program asked for.
+
+The steps are: parse, select documents by profile, bind keys, merge, resolve placeholders, convert.
+Invariants: content that does not fit raises InvalidArgumentError and nothing else; no error or log
+line quotes a secret version.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Generic, TypeVar, cast
+
+from ssgovern.capabilities.configuration.sdk import profiles as spring
+from ssgovern.capabilities.configuration.sdk.binding import Binder
+from ssgovern.capabilities.configuration.sdk.fields import kind_of
+from ssgovern.capabilities.configuration.sdk.model import Converter
+from ssgovern.capabilities.configuration.sdk.placeholders import Placeholders
+from ssgovern.capabilities.configuration.sdk.syntax import parse_documents
+from ssgovern.capabilities.configuration.sdk.tree import EMPTY, ParseError, merged
+from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
+from ssgovern.errors import InvalidArgumentError
+
+_logger = logging.getLogger("ssgovern.config")
+
+T = TypeVar("T")
+
+_KEYS_SHOWN = 20
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class Parsed:
+    """The documents of one version."""
+
+    name: str
+    version: ConfigVersion
+    documents: list[Any]
+    _warned: set[str] = field(default_factory=set)
+
+    def warn(self, problem: str) -> None:
+        """Log a problem once, however often the version is merged with other layers."""
+        if problem not in self._warned:
+            self._warned.add(problem)
+            _logger.warning("%s: version %d %s", self.name, self.version.version, problem)
+
+
+class Reader(Generic[T]):
+    """Reads versions with the model, variables and profiles of one subscription."""
+
+    def __init__(
+        self,
+        model: type[T] | None,
+        variables: Mapping[str, str] | None = None,
+        profiles: Sequence[str] | None = None,
+    ) -> None:
+        if variables is not None and not isinstance(cast("object", variables), Mapping):
+            raise InvalidArgumentError(
+                "variables: a mapping is needed, such as os.environ", field="variables"
+            )
+        if isinstance(profiles, str):
+            raise InvalidArgumentError("profiles: a list of names is needed", field="profiles")
+        self._hint: Any = Any if model is None else model
+        self._kind = kind_of(self._hint)
+        self._variables = variables
+        self._profiles = profiles
+
+    def read(self, name: str, version: ConfigVersion) -> T:
+        """Return the value of one version."""
+        if self._hint is bytes:
+            return cast("T", version.content)
+        return self._guarded([self.parse(name, version)], is_layered=False)[0]
+
+    def merge(self, layers: Sequence[Parsed]) -> tuple[T, list[Any]]:
+        """Return the value of several mappings, and the tree that each of them contributes."""
+        return self._guarded(layers, is_layered=True)
+
+    def parse(self, name: str, version: ConfigVersion) -> Parsed:
+        """Check the syntax of a version and return its documents."""
+        duplicates: list[ParseError] = []
+        try:
+            text = version.text
+            if self._hint is str:
+                return Parsed(name, version, [text])
+            documents = parse_documents(text, version.type, duplicates.append)
+        except UnicodeDecodeError:
+            problem = "the content is not UTF-8: read it as `bytes`"
+        except InvalidArgumentError as error:
+            if not version.secret or not error.message.startswith("not valid"):
+                raise
+            line = f": line {error.fields['line']}" if "line" in error.fields else ""
+            problem = f"not valid {version.type}{line} (the text is not shown: it is secret)"
+        else:
+            parsed = Parsed(name, version, spring.filled(documents))
+            if duplicates:
+                parsed.warn(f"repeats a key in line {duplicates[0].line}: the last value applies")
+            return parsed
+        raise InvalidArgumentError(problem, field="content")
+
+    def _guarded(self, layers: Sequence[Parsed], *, is_layered: bool) -> tuple[T, list[Any]]:
+        try:
+            return self._value(layers, is_layered=is_layered)
+        except InvalidArgumentError as error:
+            # An escape in the content can stand for half a character, which cannot be reported.
+            problem = error.message.encode(errors="backslashreplace").decode()
+        except RecursionError:
+            problem = "the content is nested too deeply"
+        except Exception as error:  # noqa: BLE001 (the program's types may raise anything)
+            is_hidden = self._variables is not None or any(each.version.secret for each in layers)
+            problem = f"the model raised {type(error).__name__ if is_hidden else repr(error):.300}"
+        # Raised outside the handler, so that no chained error quotes a secret.
+        raise InvalidArgumentError(problem, field="content")
+
+    def _value(self, layers: Sequence[Parsed], *, is_layered: bool) -> tuple[T, list[Any]]:
+        secret = any(each.version.secret for each in layers)
+        selected = self._selected(layers, secret=secret)
+        trees = []
+        for layer, documents in zip(layers, selected, strict=True):
+            try:
+                trees.append(self._bound(layer, documents))
+            except InvalidArgumentError as error:
+                if not is_layered:
+                    raise
+                raise InvalidArgumentError(f"{layer.name}: {error.message}") from None
+        tree = merged(each for each in trees if each is not EMPTY) if is_layered else trees[0]
+        if self._variables is not None:
+            documents = [document for each in selected for document in each]
+            tree = Placeholders(self._variables, documents, secret=secret).resolved(tree)
+        converter = Converter(secret=secret)
+        value = converter.convert(tree, self._hint)
+        if converter.binder.unknown:
+            names = " + ".join(f"{each.name} version {each.version.version}" for each in layers)
+            _logger.warning("%s %s", names, self._undeclared(converter.binder.unknown))
+        return value, trees
+
+    def _selected(self, layers: Sequence[Parsed], *, secret: bool) -> list[list[Any]]:
+        """Return the documents of each layer that apply under the active profiles."""
+        everything = [document for each in layers for document in each.documents]
+        # A file such as `application-prod.yaml` may name its profile, and the program chose it.
+        chooses = [len(each.documents) > 1 or self._profiles is not None for each in layers]
+        if not any(chooses) or not any(map(spring.condition_of, everything)):
+            return [each.documents for each in layers]
+        placeholders = Placeholders(self._variables or {}, everything, secret=secret)
+
+        def resolve(text: str) -> str:
+            if self._variables is None and "${" in text:
+                raise InvalidArgumentError(
+                    "spring.profiles has a placeholder: pass `variables=` or `profiles=`"
+                )
+            return str(placeholders.resolved(text))
+
+        active = spring.active_profiles(everything, self._profiles, resolve)
+        selected = []
+        for layer, is_chosen in zip(layers, chooses, strict=True):
+            kept = []
+            for document in layer.documents:
+                if not (is_chosen and (condition := spring.condition_of(document))):
+                    kept.append(document)
+                elif any(spring.holds(each, active) for each in condition):
+                    kept.append(spring.without_condition(document))
+                elif self._profiles is None and active == {"default"}:
+                    layer.warn("has documents for profiles, which are skipped: pass `profiles=`")
+            selected.append(kept)
+        if not any(selected):
+            raise InvalidArgumentError("no document is for an active profile: check `profiles=`")
+        return selected
+
+    def _bound(self, layer: Parsed, documents: list[Any]) -> Any:
+        """Return the one tree of a version's documents, and warn about its undeclared keys."""
+        binder = Binder(secret=layer.version.secret)
+        wants_series = self._kind.form == "list" and layer.version.type == "yaml"
+        if spring.is_series(documents) or (
+            wants_series and documents and isinstance(documents[0], dict)
+        ):
+            documents = [documents]
+        bound = [binder.bound(each, self._kind) for each in documents]
+        if binder.unknown:
+            layer.warn(self._undeclared(binder.unknown))
+        return merged(bound) if len(bound) > 1 else next(iter(bound), EMPTY)
+
+    def _undeclared(self, keys: Sequence[str]) -> str:
+        more = f" and {len(keys) - _KEYS_SHOWN} more" if len(keys) > _KEYS_SHOWN else ""
+        name = getattr(self._hint, "__name__", "the model")
+        return f"has keys that {name} does not declare: {', '.join(keys[:_KEYS_SHOWN])}{more}"
