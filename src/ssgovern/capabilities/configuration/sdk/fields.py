@@ -170,7 +170,7 @@ def _of_pydantic(class_: Any) -> Kind:
         for name in each.info.fields
     }
     config = getattr(class_, "model_config", None) or getattr(class_, "__pydantic_config__", {})
-    fields = {}
+    fields: dict[str, Field] = {}
     for name, each in (getattr(class_, "__pydantic_fields__", None) or class_.model_fields).items():
         reads = bool(read & {name, "*"}) or _has_reader(each.metadata)
         alias = each.validation_alias if config.get("validate_by_alias", True) else None

@@ -193,9 +193,9 @@ class Converter:
             if not (accepts_text and _changes_text(tree, value)):
                 self.binder.unknown += unknown
                 return value
-        for error in errors:
-            if isinstance(error, (InvalidArgumentError, AmbiguityError)):
-                raise error
+        for failure in errors:
+            if isinstance(failure, (InvalidArgumentError, AmbiguityError)):
+                raise failure
         raise MismatchError(" or ".join(dict.fromkeys(map(str, errors))))
 
     # --- faults ----------------------------------------------------------------------------
