@@ -3,7 +3,6 @@
 import dataclasses
 import enum
 import ipaddress
-import logging
 import traceback
 from collections.abc import Mapping, Sequence
 from dataclasses import InitVar, dataclass, field
@@ -158,9 +157,8 @@ def test_a_field_gets_what_was_typed(record: Any, hint: Any, typed: str, wanted:
     if wanted is FAULT:
         assert "value" in fault_of(f"value: {typed}\n", model)
     else:
-        assert repr(read(f"value: {typed}\n", model).value) == repr(wanted) or (
-            isinstance(wanted, frozenset) and read(f"value: {typed}\n", model).value == wanted
-        )
+        got = read(f"value: {typed}\n", model).value
+        assert (got, type(got)) == (wanted, type(wanted))
 
 
 @pytest.mark.parametrize(
@@ -177,7 +175,9 @@ def test_numbers_keep_their_text_in_every_format(record: Any, type_: str, text: 
     assert type(got.pin) is str
 
 
-def test_a_toml_number_whose_text_is_lost_is_not_text(record: Any) -> None:
+def test_typed_formats_get_no_other_value(record: Any) -> None:
+    """`true` is not the number 1, and TOML's `0x10` is not the text `16`."""
+    assert "size" in fault_of('{"size": true}', record(size=int), "json")
     assert "pin" in fault_of("pin = 0x10", record(pin=str), "toml")
 
 
@@ -265,6 +265,15 @@ def test_pydantic_keeps_its_own_features() -> None:
     assert (got.token.get_secret_value(), got.model_extra) == ("1.10", {"more": 1})
     assert fault_of("pool.size: 0", Settings) == "pool.size: Input should be greater than 0"
     assert read("a: 1.10", pydantic.RootModel[dict[str, str]]).root == {"a": "1.10"}
+
+
+def test_a_validator_of_pydantic_sees_undeclared_keys() -> None:
+    class Settings(pydantic.BaseModel):
+        disks: Annotated[
+            list[Disk], pydantic.BeforeValidator(lambda old: [{"path": e["dir"]} for e in old])
+        ]
+
+    assert read("disks: [{dir: /a}]", Settings).disks == [Disk("/a")]
 
 
 def test_a_tagged_union_prepares_the_member_that_its_tag_names() -> None:
@@ -498,7 +507,6 @@ def test_a_models_own_check_is_a_fault(model: Any) -> None:
     ],
 )
 def test_no_fault_quotes_a_secret(model: Any, text: str, caplog: pytest.LogCaptureFixture) -> None:
-    caplog.set_level(logging.DEBUG)
     with pytest.raises(InvalidArgumentError) as caught:
         read(text, model, secret=True, variables={})
     assert caught.value.__context__ is None

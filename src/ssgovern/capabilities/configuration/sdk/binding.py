@@ -42,7 +42,8 @@ class Binder:
 
     def shown(self, key: object) -> str:
         """Return a key that the model does not declare, as a message may show it."""
-        return "*" if self._secret else f"{key!s:.80}"
+        # An escape can stand for half a character, which cannot be logged.
+        return "*" if self._secret else f"{key!s:.80}".encode(errors="backslashreplace").decode()
 
     def bound(self, tree: Any, kind: Kind, path: str = "") -> Any:
         """Return a tree with the model's keys. Raises InvalidArgumentError."""
@@ -78,7 +79,7 @@ class Binder:
             if max(groups) >= len(groups):
                 raise fault_at(path, "the list has a gap: number its entries from [0] on")
             return self._list([groups[number] for number in range(len(groups))], kind, path)
-        inner = kind_of(kind.args[-1]) if kind.form == "mapping" else _ANYTHING
+        inner = kind.part(kind.args[-1]) if kind.form == "mapping" else _ANYTHING
         for key, value in entries:
             head, rest = _split_key(key, value, inner) if kind.form == "mapping" else (key, "")
             groups.setdefault(head, []).append(_nested(rest, value))
@@ -89,9 +90,9 @@ class Binder:
 
     def _list(self, entries: list[list[Any]], kind: Kind, path: str) -> list[Any]:
         hints = kind.args if kind.form == "tuple" and len(kind.args) == len(entries) else ()
-        inner = kind_of(kind.args[0]) if kind.form == "list" else _ANYTHING
+        inner = kind.part(kind.args[0]) if kind.form == "list" else _ANYTHING
         return [
-            self._bound(parts, kind_of(hints[number]) if hints else inner, f"{path}[{number}]")
+            self._bound(parts, kind.part(hints[number]) if hints else inner, f"{path}[{number}]")
             for number, parts in enumerate(entries)
         ]
 
@@ -102,16 +103,16 @@ class Binder:
         for key, value in entries:
             for head, rest in _splits(str(key)):
                 name = names.get(head) or names.get(relaxed(head))
-                if name and not (rest and _is_leaf(kind_of(kind.fields[name].hint))):
+                if name and not (rest and _is_leaf(kind.field(name))):
                     groups.setdefault(name, []).append(_nested(rest, value))
                     break
             else:
-                if kind.extra != "ignored":
+                if kind.extra != "ignored" or kind.has_reader:
                     extra[key] = value
                 if kind.extra != "allowed":
                     self._add_unknown(str(key), kind, path)
         return extra | {
-            name: self._bound(parts, kind_of(kind.fields[name].hint), child_path(path, name))
+            name: self._bound(parts, kind.field(name), child_path(path, name))
             for name, parts in groups.items()
         }
 

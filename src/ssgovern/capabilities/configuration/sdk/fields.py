@@ -56,6 +56,15 @@ class Kind(NamedTuple):
     model: Any = None
     """The type that `library` validates."""
 
+    def part(self, hint: Any, *, has_reader: bool = False) -> Kind:
+        """Describe a field, entry or member. Code that reads the whole also reads its parts."""
+        kind = kind_of(hint)
+        return kind._replace(has_reader=True) if self.has_reader or has_reader else kind
+
+    def field(self, name: str) -> Kind:
+        """Describe a field of a record."""
+        return self.part(self.fields[name].hint, has_reader=self.fields[name].has_reader)
+
 
 def kind_of(hint: Any) -> Kind:
     """Describe a type hint. Raises InvalidArgumentError if a record's hints do not resolve."""
@@ -188,7 +197,7 @@ def _of_pydantic(class_: Any) -> Kind:
         kind = Kind("record", class_, fields=fields)
         if config.get("extra") == "allow":
             kind = kind._replace(extra="allowed")
-        elif config.get("extra") == "forbid" or has_reader:
+        elif config.get("extra") == "forbid":
             kind = kind._replace(extra="checked")
     return kind._replace(has_reader=has_reader, library="pydantic", model=class_)
 

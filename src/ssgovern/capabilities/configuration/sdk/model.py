@@ -74,7 +74,8 @@ class Converter:
             if mode is _Mode.BUILD or isinstance(error, AmbiguityError):
                 raise fault_at(path, f"{error} is needed{self._instead(tree)}") from None
         # Libraries read True as the number 1.
-        return str(tree) if isinstance(tree, Bare) and type(tree.value) is bool else plain(tree)
+        value = plain(tree)
+        return str(tree) if type(value) is bool else value
 
     def _value(self, tree: Any, kind: Kind, path: str, mode: _Mode) -> Any:
         if kind.is_optional and (is_null(tree) or (tree == "" and _has_no_empty_value(kind))):
@@ -107,7 +108,7 @@ class Converter:
                 return self._record(tree, kind, path, mode)
 
     def _scalar(self, tree: Any, kind: Kind, mode: _Mode) -> Any:
-        if mode is not _Mode.BUILD and (kind.type is str or _is_library_text(kind)):
+        if mode is not _Mode.BUILD and (kind.type in (str, bytes) or _is_library_text(kind)):
             return scalar(tree, str)
         if mode is _Mode.PASS and kind.form == "scalar":
             if type(plain(tree)) in (int, float) or kind.type in (int, float):
@@ -158,12 +159,11 @@ class Converter:
         self._declared.update(kind.fields)
         given = {}
         for name, field in kind.fields.items():
-            inner, here = kind_of(field.hint), child_path(path, name)
+            inner, here = kind.field(name), child_path(path, name)
             if name not in tree:
                 if field.is_required and mode is _Mode.BUILD:
                     raise InvalidArgumentError(f"{here} is missing", field="content")
-            elif field.is_required or tree[name] is not EMPTY or inner.form not in _SECTIONS:
-                inner = inner._replace(has_reader=True) if field.has_reader else inner
+            elif field.is_required or tree[name] is not EMPTY or not _is_section(inner):
                 given[name] = self._child(tree[name], inner, here, mode)
         if mode is _Mode.BUILD:
             return self._checked(lambda: kind.type(**given), tree, kind, path)
@@ -171,7 +171,7 @@ class Converter:
 
     def _one_of(self, tree: Any, kind: Kind, path: str, mode: _Mode) -> Any:
         """Convert to the member of a union that fits best; among equals, to the first."""
-        members = [kind_of(each) for each in kind.args]
+        members = [kind.part(each) for each in kind.args]
         accepts_text = any(each.type is str for each in members)
         candidates = []
         errors: list[Exception] = []
@@ -244,6 +244,12 @@ def _split(text: str) -> list[str]:
         return [text]
     marked = Private if isinstance(text, Private) else str
     return [marked(each.strip()) for each in text.split(",")] if text.strip() else []
+
+
+def _is_section(kind: Kind) -> bool:
+    if kind.form == "union":
+        return any(_is_section(kind_of(each)) for each in kind.args)
+    return kind.form in _SECTIONS
 
 
 def _has_no_empty_value(kind: Kind) -> bool:

@@ -56,8 +56,8 @@ def scalar(tree: Any, class_: Any) -> Any:
     if issubclass(class_, enum.Enum):
         return _member(tree, class_)
     needed, parse = _PARSERS.get(class_) or (class_.__name__, _parser_of(class_))
-    if type(tree) is class_ or (parse is None and isinstance(tree, class_)):
-        return tree
+    if type(tree) is class_ or (parse is None and isinstance(plain(tree), class_)):
+        return plain(tree)
     if parse is None:
         raise MismatchError(f"a supported field type in place of {needed}")
     if type(tree) in (int, float) and class_ in (int, float, Decimal):
