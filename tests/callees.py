@@ -21,6 +21,7 @@ import ssgovern
 from ssgovern.blocking.thread import LoopThread
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.hooks.rpc.statuses import code_of, status_of
+from ssgovern.capabilities.rules.sdk.governor import governor_of
 
 PATIENCE_S = 60.0
 
@@ -131,7 +132,7 @@ class RpcCallee(Callee, grpc.GenericRpcHandler):
                 self.go.wait(PATIENCE_S)
             elif self.mode != 200:
                 context.abort(code_of(self.mode if isinstance(self.mode, int) else 503), self.name)
-            if details.method == "/stream":
+            if details.method.endswith("/stream"):
                 yield b"a"
                 self.go.wait(PATIENCE_S)
                 yield b"b"
@@ -279,7 +280,7 @@ class RequestsFace(Face):
 
     def __init__(self, registry: Any, verify: Any = True, **options: Any) -> None:
         self.client, self._tls = ssgovern.requests.session(registry, **options), verify
-        assert type(self.client) is requests.Session
+        assert isinstance(self.client, requests.Session)
 
     def request(self, host: str, path: str, headers: Any, body: Any, timeout: Any) -> Any:
         response = self.client.request(
@@ -305,14 +306,16 @@ class RpcFace(Face):
     is_rpc = True
     connection_error = timeout_error = grpc.RpcError
 
-    def __init__(self, registry: Any) -> None:
-        self._registry = registry
+    def __init__(self, registry: Any, **options: Any) -> None:
+        self._registry, self._options = registry, options
         self._channels: dict[str, Any] = {}
         self._make: Any = ssgovern.grpc.blocking_channel
 
     def channel(self, host: str) -> Any:
         if host not in self._channels:
-            self._channels[host] = self._make(host, self._registry, idempotent=["get"])
+            self._channels[host] = self._make(
+                host, self._registry, **{"idempotent": ["get"], **self._options}
+            )
         return self._channels[host]
 
     def _start(self, host: str, path: str, headers: Any, body: Any, timeout: Any) -> Any:
@@ -337,8 +340,8 @@ class RpcFace(Face):
 
 
 class AioRpcFace(RpcFace):
-    def __init__(self, registry: Any) -> None:
-        super().__init__(registry)
+    def __init__(self, registry: Any, **options: Any) -> None:
+        super().__init__(registry, **options)
         self.loop, self._make = LoopThread(), ssgovern.grpc.channel
 
     async def request(self, *arguments: Any) -> Any:
@@ -374,3 +377,45 @@ FACES: dict[str, Callable[..., Face]] = {
     "grpc": AioRpcFace,
     "grpc-blocking": RpcFace,
 }
+
+
+class Scene:
+    """A service, its instances and rules, and one client."""
+
+    def __init__(self, registry: ssgovern.blocking.Registry, service: str, face: Face) -> None:
+        self.registry, self.service, self.face = registry, service, face
+        self.governor = governor_of(registry)
+        self.callees: list[Any] = []
+
+    def callee(self, name: str, mode: int | str = 200, *, is_registered: bool = True) -> Callee:
+        callee = (RpcCallee if self.face.is_rpc else HttpCallee)(name, mode)
+        self.callees.append(callee)
+        if is_registered:
+            callee.registration = self.register(callee.port, name)
+        return callee
+
+    def register(self, port: int, version: str = "") -> Any:
+        return self.registry.register(self.service, host="127.0.0.1", port=port, version=version)
+
+    def rules(self, **by_kind: str) -> None:
+        for kind, rule in by_kind.items():
+            publish_rules(self.registry, f"kind: {kind}\nservice: {self.service}\nrules: [{rule}]")
+
+    def call(self, *arguments: Any, **named: Any) -> tuple[int, bytes]:
+        return self.face.call(self.service, *arguments, **named)
+
+    def in_flight(self) -> int:
+        return sum(each.in_use or 0 for each in self.governor.state().limits)
+
+    def reopen(self, name: str, **options: Any) -> Any:
+        """Replace the client by one with these options, and return the library's object."""
+        self.face.close()
+        self.face = FACES[name](self.registry, **options)
+        return self.face.channel(self.service) if self.face.is_rpc else self.face.client
+
+    def close(self) -> None:
+        for callee in self.callees:
+            callee.go.set()
+        self.face.close()
+        for callee in self.callees:
+            callee.stop()

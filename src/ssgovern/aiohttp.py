@@ -16,7 +16,7 @@ require("aiohttp", needed_by="ssgovern.aiohttp")
 
 import aiohttp
 
-from ssgovern.capabilities.rules.hooks.aiohttp_middleware import GoverningMiddleware
+from ssgovern.capabilities.rules.hooks.aiohttp_middleware import GoverningMiddleware, keep_governed
 
 __all__ = ["middleware", "session"]
 
@@ -33,12 +33,18 @@ def session(
     whose name does not fit into a URL, as in `{"orders": "SHOP@@Orders"}`. Other arguments are
     aiohttp's.
     """
-    middlewares = (*options.pop("middlewares", ()), middleware(registry, services=services))
-    return aiohttp.ClientSession(middlewares=middlewares, **options)
+    governing = middleware(registry, services=services)
+    middlewares = (*(options.pop("middlewares", None) or ()), governing)
+    made = aiohttp.ClientSession(middlewares=middlewares, **options)
+    keep_governed(made, governing)
+    return made
 
 
 def middleware(
     registry: AnyRegistry | None = None, *, services: Mapping[str, str] | None = None
 ) -> aiohttp.ClientMiddlewareType:
-    """Return only the middleware, for your own session. Put it last in `middlewares`."""
+    """Return only the middleware, for your own session.
+
+    Put it last in the session's `middlewares`, and in those of any request that has its own.
+    """
     return GoverningMiddleware(registry, services)

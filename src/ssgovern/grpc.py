@@ -6,7 +6,7 @@ server = grpc.aio.server(interceptors=[ssgovern.grpc.interceptor(service="orders
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 
 from ssgovern.capabilities.rules.hooks.exchange import AnyRegistry
 from ssgovern.capabilities.rules.hooks.libraries import require
@@ -32,33 +32,48 @@ def channel(
     service: str,
     registry: AnyRegistry | None = None,
     *,
+    services: Mapping[str, str] | None = None,
     credentials: grpc.ChannelCredentials | None = None,
-    options: ChannelOptions = (),
+    options: ChannelOptions | None = None,
     compression: grpc.Compression | None = None,
+    interceptors: Sequence[grpc.aio.ClientInterceptor] | None = None,
     idempotent: Iterable[str] = (),
 ) -> grpc.aio.Channel:
     """Return a `grpc.aio.Channel` to a service. It needs no running loop until it is used.
 
     Without `registry`, the process's own connection is used. `idempotent` lists the methods that
     may be retried even after the request was sent, as in `["shop.Orders/Get*"]`. A name that is not
-    a service, such as `host:port`, is passed to gRPC.
+    a service, such as `host:port`, is passed to gRPC, unless `services` maps it to one. Other
+    arguments are gRPC's; `interceptors` run for each attempt.
     """
-    channels = RpcChannels(grpc.aio, service, credentials, options, compression, idempotent)
-    return GovernedAioChannel(registry, channels)
+    channels = RpcChannels(
+        grpc.aio,
+        service,
+        credentials,
+        options,
+        idempotent,
+        compression=compression,
+        interceptors=interceptors,
+    )
+    return GovernedAioChannel(registry, services, channels)
 
 
 def blocking_channel(
     service: str,
     registry: AnyRegistry | None = None,
     *,
+    services: Mapping[str, str] | None = None,
     credentials: grpc.ChannelCredentials | None = None,
-    options: ChannelOptions = (),
+    options: ChannelOptions | None = None,
     compression: grpc.Compression | None = None,
     idempotent: Iterable[str] = (),
 ) -> grpc.Channel:
-    """Return a `grpc.Channel` to a service. The arguments are as in `channel`."""
-    channels = RpcChannels(grpc, service, credentials, options, compression, idempotent)
-    return GovernedChannel(registry, channels)
+    """Return a `grpc.Channel` to a service. The arguments are as in `channel`.
+
+    For interceptors, pass the result to `grpc.intercept_channel`.
+    """
+    channels = RpcChannels(grpc, service, credentials, options, idempotent, compression=compression)
+    return GovernedChannel(registry, services, channels)
 
 
 def interceptor(

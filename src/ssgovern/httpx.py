@@ -31,7 +31,7 @@ def client(
 
     Without `registry`, the process's own connection is used. `services` maps a host to a service
     whose name does not fit into a URL, as in `{"orders": "SHOP@@Orders"}`. Other arguments are
-    httpx's; `proxy`, `mounts`, `transport` and `limits` apply only to hosts that are not services.
+    httpx's. Calls to services never use a proxy.
     """
     made = httpx_clients.async_client(_library, registry, services, options)
     return cast("httpx.AsyncClient", made)

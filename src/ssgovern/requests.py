@@ -17,7 +17,7 @@ require("requests", needed_by="ssgovern.requests")
 import requests
 from requests.adapters import HTTPAdapter
 
-from ssgovern.capabilities.rules.hooks.requests_adapter import GoverningAdapter
+from ssgovern.capabilities.rules.hooks.requests_adapter import GovernedSession, GoverningAdapter
 
 __all__ = ["adapter", "session"]
 
@@ -28,12 +28,10 @@ def session(
     """Return a `requests.Session`, which connects on first use.
 
     Without `registry`, the process's own connection is used. `services` maps a host to a service
-    whose name does not fit into a URL, as in `{"orders": "SHOP@@Orders"}`.
+    whose name does not fit into a URL, as in `{"orders": "SHOP@@Orders"}`. Adapters that you
+    mount on it send the calls, and these stay governed.
     """
-    made, governing = requests.Session(), adapter(registry, services=services)
-    made.mount("http://", governing)
-    made.mount("https://", governing)
-    return made
+    return GovernedSession(registry, services)
 
 
 def adapter(
@@ -42,8 +40,5 @@ def adapter(
     services: Mapping[str, str] | None = None,
     **options: Any,
 ) -> HTTPAdapter:
-    """Return only the adapter, for mounting on your own session.
-
-    `options` are those of `HTTPAdapter`, and apply to hosts that are not services.
-    """
-    return GoverningAdapter(registry, services, **options)
+    """Return only the adapter, for mounting on your own session. `options` are `HTTPAdapter`'s."""
+    return GoverningAdapter(registry, services, HTTPAdapter(**options))

@@ -16,7 +16,7 @@ from typing import Any
 
 import grpc
 import pytest
-from callees import FACES, Callee, Face, HttpCallee, RpcCallee, publish_rules
+from callees import FACES, HttpCallee, Scene, publish_rules
 from certificates import Papers, node_certificate
 from processes import free_port
 from waiting import wait_until
@@ -32,46 +32,13 @@ IN_TURN = "balance: {by: round-robin}"
 BULKHEAD = "{at: caller, concurrency: 1, answer: {status: 429, body: full}}"
 
 
-class Scene:
-    """A service, its instances and rules, and one client."""
-
-    def __init__(self, registry: ssgovern.blocking.Registry, service: str, face: Face) -> None:
-        self.registry, self.service, self.face = registry, service, face
-        self.governor = governor_of(registry)
-        self.callees: list[Any] = []
-
-    def callee(self, name: str, mode: int | str = 200, *, is_registered: bool = True) -> Callee:
-        callee = (RpcCallee if self.face.is_rpc else HttpCallee)(name, mode)
-        self.callees.append(callee)
-        if is_registered:
-            callee.registration = self.register(callee.port, name)
-        return callee
-
-    def register(self, port: int, version: str = "") -> Any:
-        return self.registry.register(self.service, host="127.0.0.1", port=port, version=version)
-
-    def rules(self, **by_kind: str) -> None:
-        for kind, rule in by_kind.items():
-            publish_rules(self.registry, f"kind: {kind}\nservice: {self.service}\nrules: [{rule}]")
-
-    def call(self, *arguments: Any, **named: Any) -> tuple[int, bytes]:
-        return self.face.call(self.service, *arguments, **named)
-
-    def in_flight(self) -> int:
-        return sum(each.in_use or 0 for each in self.governor.state().limits)
-
-
 @pytest.fixture(params=FACES)
 def scene(
     request: pytest.FixtureRequest, registry: ssgovern.blocking.Registry, service: str
 ) -> Iterator[Scene]:
     scene = Scene(registry, service, FACES[request.param](registry))
     yield scene
-    for callee in scene.callees:
-        callee.go.set()
-    scene.face.close()
-    for callee in scene.callees:
-        callee.stop()
+    scene.close()
     if request.param == "grpc":
         # The library's thread runs until its last object is collected.
         gc.collect()

@@ -11,6 +11,7 @@ import asyncio
 import functools
 import http.client
 import inspect
+import weakref
 from collections.abc import Awaitable, Mapping
 from math import inf
 from ssl import SSLContext
@@ -58,11 +59,40 @@ class GoverningMiddleware:
         deadlines = self._deadlines
         if deadlines is None or deadlines.loop is not request.loop:
             deadlines = self._deadlines = TaskDeadlines(request.loop)
-        url = request.url
-        host = url.raw_host or ""
-        if url.explicit_port is not None and not url.is_default_port():
-            host = f"{host}:{url.port}"
+        host = request.url.host_port_subcomponent or ""
         return self._attempts.run(host, _AiohttpExchange(request, handler, deadlines))
+
+
+def keep_governed(session: aiohttp.ClientSession, governing: aiohttp.ClientMiddlewareType) -> None:
+    """Add `governing` to the `middlewares` of single requests, which replace the session's."""
+    # aiohttp discourages subclasses, and `_request` is the one method that all requests pass. Look
+    # it up for each request, because test doubles replace it.
+    own = weakref.ref(session)
+
+    def request(*arguments: Any, **options: Any) -> Any:
+        chosen = options.get("middlewares")
+        if chosen is not None and not any(isinstance(each, _OURS) for each in chosen):
+            options["middlewares"] = (*chosen, governing)
+        return aiohttp.ClientSession._request(cast("Any", own()), *arguments, **options)
+
+    vars(session)["_request"] = request
+
+
+class _Copying:
+    """The only middleware of a mirrored copy. It sets the copy's headers, and skips the proxy."""
+
+    def __init__(self, headers: CIMultiDict[str]) -> None:
+        self._headers = headers
+
+    def __call__(
+        self, request: ClientRequest, handler: ClientHandlerType
+    ) -> Awaitable[ClientResponse]:
+        request.headers.update(self._headers)
+        request.proxy = None
+        return handler(request)
+
+
+_OURS = GoverningMiddleware, _Copying
 
 
 class _AiohttpExchange(AsyncExchange[ClientResponse]):
@@ -87,6 +117,8 @@ class _AiohttpExchange(AsyncExchange[ClientResponse]):
 
     async def send(self, call: GovernedCall) -> ClientResponse:
         request, url, deadlines = self._request, self._url, self._deadlines
+        # Change a copy, because an outer middleware may send the request again.
+        headers, request.headers = request.headers, request.headers.copy()
         request.headers.update(call.headers())
         request.url = _url_at(url.scheme, call.upstream.address, url.raw_path, url.raw_query_string)
         request.proxy = request.response = None
@@ -116,7 +148,7 @@ class _AiohttpExchange(AsyncExchange[ClientResponse]):
                 raise aiohttp.ClientConnectionResetError(str(error)) from error
             raise
         finally:
-            request.url = url
+            request.url, request.headers = url, headers
         if deadlines.remove(task, None) is None:
             task.uncancel()
         self.status = response.status
@@ -129,16 +161,17 @@ class _AiohttpExchange(AsyncExchange[ClientResponse]):
         request, url = self._request, self._url
         merged = request.headers.copy()
         merged.update(headers)
-        merged.popall("transfer-encoding", None)
+        for name in ("content-length", "transfer-encoding"):
+            merged.popall(name, None)
         body = request.body
         # Send the mirrored call as a separate request of the session. If it went through the
         # original request's handler, the caller's time-out would apply to it too.
         async with request.session.request(
             request.method,
             _url_at(url.scheme, upstream.address, url.raw_path, url.raw_query_string),
-            headers=merged,
             data=None if isinstance(body, bytes) else await body.as_bytes(),
-            middlewares=(_directly,),
+            compress=request.compress or None,
+            middlewares=(_Copying(merged),),
             allow_redirects=False,
             raise_for_status=False,
             ssl=request.ssl,
@@ -235,11 +268,6 @@ class _NoConnection:
 @functools.lru_cache(_URLS_MAX)
 def _url_at(scheme: str, address: str, path: str, query: str) -> URL:
     return URL.build(scheme=scheme, authority=address, path=path, query_string=query, encoded=True)
-
-
-async def _directly(request: ClientRequest, handler: ClientHandlerType) -> ClientResponse:
-    request.proxy = None
-    return await handler(request)
 
 
 async def _receive_if_small(response: ClientResponse) -> None:

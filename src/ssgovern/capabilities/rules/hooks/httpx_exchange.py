@@ -1,7 +1,6 @@
-"""One request of httpx or httpx2, sent through the httpcore pool of the chosen instance.
+"""One request of httpx or httpx2, as the rules and the attempts see it.
 
-The URL is not rewritten to the instance's address, so `Host`, the TLS name, cookies and redirects
-keep the service's name. The two libraries have the same interface and are passed in as modules.
+The two libraries have the same interface and are passed in as modules.
 """
 
 from __future__ import annotations
@@ -9,8 +8,6 @@ from __future__ import annotations
 import functools
 from asyncio import CancelledError
 from collections.abc import AsyncIterator, Iterator, Mapping
-from importlib import import_module
-from ssl import SSLContext
 from time import monotonic
 from types import ModuleType
 from typing import Any
@@ -24,8 +21,9 @@ from ssgovern.capabilities.rules.hooks.exchange import (
     HeaderPairs,
 )
 from ssgovern.capabilities.rules.hooks.facts import raw_header
-from ssgovern.capabilities.rules.hooks.pools import DEFAULT_POLICY, InstancePool, InstancePools
-from ssgovern.capabilities.rules.language.model import CannedAnswer
+from ssgovern.capabilities.rules.hooks.httpx_transports import HttpxTransports
+from ssgovern.capabilities.rules.hooks.pools import DEFAULT_POLICY, InstancePool
+from ssgovern.capabilities.rules.language.model import CannedAnswer, ConnectionPolicy
 from ssgovern.capabilities.rules.sdk.balancing import Upstream
 from ssgovern.capabilities.rules.sdk.call import AttemptError, GovernedCall
 from ssgovern.errors import DeadlineExceededError, SsGovernError
@@ -37,85 +35,54 @@ IDEMPOTENT = "ssgovern.idempotent"
 regardless of its HTTP method.
 """
 
-_FAILURES: dict[str, AttemptError | None] = {
+_FAILURES: dict[str, AttemptError] = {
     "ConnectError": "connect",
     "ConnectTimeout": "connect",
-    "PoolTimeout": "timeout",
-    "ReadTimeout": "timeout",
-    "WriteTimeout": "timeout",
-    "ReadError": "reset",
-    "WriteError": "reset",
+    "ProxyError": "connect",
+    "TimeoutException": "timeout",
+    "NetworkError": "reset",
     "RemoteProtocolError": "reset",
-    "LocalProtocolError": None,
-    "UnsupportedProtocol": None,
 }
-"""The kind of failure that each exception stands for. The keys are the exceptions' class names,
-which are the same in httpcore and httpx.
-"""
+"""The kind of failure that each of the library's exceptions stands for; the first match counts."""
 _NO_TIMEOUTS: Mapping[str, float | None] = {}
+_PHASES = ("connect", "pool", "read", "write")
 _LEAST_S = 0.001
 """The shortest time-out that is set on a socket. Zero would make the socket non-blocking."""
 
 
-class HttpxFamily:
-    """The pair of libraries that a client uses: httpx with httpcore, or httpx2 with httpcore2."""
-
-    def __init__(self, library: ModuleType) -> None:
-        self.library = library
-        self.core = core = import_module(library.__name__.replace("httpx", "httpcore"))
-        self.errors = {getattr(core, name): getattr(library, name) for name in _FAILURES}
-        self.core_errors = tuple(self.errors)
-        # The client accepts only a body that is an instance of its own library's stream class, so
-        # create subclasses for this library.
-        self.async_body = type("Body", (_AsyncBody, library.AsyncByteStream), {})
-        self.blocking_body = type("Body", (_BlockingBody, library.SyncByteStream), {})
-
-    def mapped(self, error: Exception) -> Exception:
-        """Convert an httpcore exception to the corresponding httpx exception."""
-        kind = next(each for core, each in self.errors.items() if isinstance(error, core))
-        mapped: Exception = kind(str(error))
-        return mapped
-
-
-family_of = functools.cache(HttpxFamily)
-
-
 class HttpxSetup:
-    """The state that all requests of one client share.
+    """The state that all requests of one client share."""
 
-    `plain` is the transport for hosts that are not services. `unset` holds httpx's default
-    time-outs if the user has set none. Unlike time-outs that the user chose, these defaults may be
-    lengthened by a rule.
+    def __init__(self, library: ModuleType, options: dict[str, Any], *, is_async: bool) -> None:
+        """Remove the connection options from `options`, and build the transports from them."""
+        self.library = library
+        self.transports = HttpxTransports(library, options, is_async=is_async)
+        self.body_class = _body_class(library, is_async)
+        self.unset = None if "timeout" in options else self.transports.plain.timeout.as_dict()
+        """httpx's default time-outs if the user has set none. A rule may lengthen only these."""
+
+    def failure(self, error: Exception) -> AttemptError | None:
+        """Classify an error of a transport; None if the callee is not to blame."""
+        library = self.library
+        kinds = (
+            kind for name, kind in _FAILURES.items() if isinstance(error, getattr(library, name))
+        )
+        return next(kinds, None)
+
+
+class _Deadline(dict[str, float | None]):
+    """The `timeout` extension of an attempt: a time-out for each phase, such as connecting.
+
+    httpcore calls `get` as each phase starts, so no phase outlasts the whole attempt.
     """
-
-    def __init__(
-        self,
-        family: HttpxFamily,
-        plain: Any,
-        pools: InstancePools[Any],
-        unset: Mapping[str, float | None] | None,
-        probe_tls: SSLContext,
-    ) -> None:
-        self.family = family
-        self.plain = plain
-        self.pools = pools
-        self.unset = unset
-        self.probe_tls = probe_tls
-
-
-class _Deadline:
-    """Provides httpcore's time-out for each phase of a request, such as connecting or reading.
-
-    No time-out is longer than the time that remains for the whole attempt.
-    """
-
-    __slots__ = ("at_s", "chosen")
 
     def __init__(self, chosen: Mapping[str, float | None], at_s: float | None) -> None:
         self.chosen = chosen
         self.at_s = at_s
+        for phase in _PHASES:
+            self[phase] = self.get(phase)
 
-    def get(self, phase: str, default: None = None) -> float | None:
+    def get(self, phase: str, default: object = None) -> Any:
         chosen_s = self.chosen.get(phase)
         if self.at_s is None:
             return chosen_s
@@ -125,17 +92,32 @@ class _Deadline:
         return left_s if left_s > _LEAST_S else _LEAST_S
 
 
+class _Attempt:
+    """A request and the transport that will send it. Call `release` when both are done with."""
+
+    __slots__ = ("lease", "request", "transport")
+
+    def __init__(self, request: Any) -> None:
+        self.request = request
+        self.transport: Any = None
+        self.lease: InstancePool[Any] | None = None
+
+    def release(self) -> None:
+        if self.lease is not None:
+            self.lease.users.discard(self)
+
+
 class _HttpxExchange(Exchange[Any]):
     """The code shared by the asynchronous and the blocking exchange."""
 
     def __init__(self, setup: HttpxSetup, request: Any, host: str) -> None:
         self._setup = setup
         self._request = request
-        self._origin = f"{request.url.scheme}://{host}"
+        self._host = host
         self._headers: list[tuple[bytes, bytes]] = request.headers.raw
         self.method = request.method
         self.path = request.url.path
-        self.replayable = type(request.stream) is setup.family.library.ByteStream
+        self.replayable = type(request.stream) is setup.library.ByteStream
         extensions = request.extensions
         self._timeouts = timeouts = extensions.get("timeout", _NO_TIMEOUTS)
         if len(extensions) > 1 or not timeouts:
@@ -154,22 +136,21 @@ class _HttpxExchange(Exchange[Any]):
         return str(self._request.url.query, "ascii")
 
     def failure(self, error: Exception) -> AttemptError | None:
-        is_ours = isinstance(error, self._setup.family.library.TransportError)
-        return _FAILURES.get(type(error).__name__) if is_ours else None
+        return self._setup.failure(error)
 
     def canned(self, answer: CannedAnswer) -> Any:
-        library = self._setup.family.library
+        library = self._setup.library
         headers = [*answer.headers, ("content-length", str(len(answer.body)))]
         return library.Response(
             answer.status, headers=_encoded(headers), stream=library.ByteStream(answer.body)
         )
 
     def substitute(self, value: object) -> Any:
-        is_response = isinstance(value, self._setup.family.library.Response)
+        is_response = isinstance(value, self._setup.library.Response)
         return value if is_response else super().substitute(value)
 
     def translate(self, error: SsGovernError) -> Exception:
-        library = self._setup.family.library
+        library = self._setup.library
         is_late = isinstance(error, DeadlineExceededError)
         mapped: Exception = (library.TimeoutException if is_late else library.ConnectError)(
             str(error)
@@ -191,95 +172,110 @@ class _HttpxExchange(Exchange[Any]):
         chosen = _NO_TIMEOUTS if self._is_unset and call.has_rule_timeout else self._timeouts
         return _Deadline(chosen, monotonic() + call.timeout_s)
 
-    def _core_copy(self, headers: HeaderPairs) -> Any:
+    def _copy(self, upstream: Upstream, headers: HeaderPairs) -> _Attempt:
         deadline = _Deadline(self._timeouts, monotonic() + MIRROR_TIMEOUT_S)
-        return self._core_request(_encoded(headers), deadline)
+        return self._attempt(upstream, DEFAULT_POLICY, _encoded(headers), deadline)
 
-    def _core_request(self, added: list[tuple[bytes, bytes]], deadline: _Deadline) -> Any:
-        request, core = self._request, self._setup.family.core
-        url = request.url
-        if url.scheme == "https":
-            self.target.probe_tls = self._setup.probe_tls
-        outgoing = core.Request(
+    def _attempt(
+        self,
+        upstream: Upstream,
+        policy: ConnectionPolicy,
+        added: list[tuple[bytes, bytes]],
+        deadline: _Deadline,
+    ) -> _Attempt:
+        request, transports = self._request, self._setup.transports
+        replaced = dict(added)
+        outgoing = self._setup.library.Request(
             request.method,
-            core.URL(scheme=url.raw_scheme, host=url.raw_host, target=url.raw_path),
-            content=request.stream,
+            request.url,
+            headers=[each for each in self._headers if each[0].lower() not in replaced] + added,
+            stream=request.stream,
             extensions={**request.extensions, "timeout": deadline},
         )
-        # Assign the headers after construction, because the constructor would validate every name
-        # and value again.
-        replaced = dict(added)
-        outgoing.headers = [each for each in self._headers if each[0].lower() not in replaced]
-        outgoing.headers += added
-        return outgoing
+        if self.replayable:
+            # Transports may use `content`, which exists only once the body has been read.
+            outgoing.read()
+        attempt = _Attempt(outgoing)
+        if self.target.probe_tls is None and request.url.scheme == "https":
+            self.target.probe_tls = transports.probe_tls
+        transport = transports.given(request.url)
+        if transport is None:
+            attempt.lease = transports.pools.lease(
+                self._host, self.target, upstream, policy, attempt
+            )
+            transport = attempt.lease.pool
+        attempt.transport = transports.aim(transport, outgoing, upstream)
+        return attempt
 
-    def _response(self, incoming: Any, stream: Any) -> Any:
-        self.status = incoming.status
-        return self._setup.family.library.Response(
-            incoming.status, headers=incoming.headers, stream=stream, extensions=incoming.extensions
-        )
+    def _note(self, response: Any, attempt: _Attempt) -> None:
+        """Record what the head of an attempt's response says."""
+        self.status = response.status_code
+        if attempt.lease is None and response.extensions.get("http_version") == b"HTTP/1.1":
+            # The application's transport has TLS settings of its own, which probes need too.
+            stream = response.extensions.get("network_stream")
+            if stream is not None and (tls := stream.get_extra_info("ssl_object")) is not None:
+                self.target.probe_tls = tls.context
+
+    def _stream(self, response: Any, attempt: _Attempt, deadline: _Deadline) -> Any:
+        """Return a response whose body the caller will read, under its own time-outs."""
+        deadline.chosen, deadline.at_s = self._timeouts, None
+        response.stream = self._setup.body_class(self._setup, response.stream, attempt)
+        return response
 
     def _check(self, deadline: _Deadline) -> None:
         if deadline.at_s is not None and monotonic() > deadline.at_s:
-            raise self._setup.family.core.ReadTimeout("the response did not arrive in time")
+            raise self._setup.library.ReadTimeout("the response did not arrive in time")
 
 
 class AsyncHttpxExchange(_HttpxExchange, AsyncExchange[Any]):
     """A request of an `AsyncClient`."""
 
     async def send(self, call: GovernedCall) -> Any:
-        family, pools = self._setup.family, self._setup.pools
-        deadline = self._deadline(call)
-        outgoing = self._core_request(call.raw_headers(), deadline)
-        lease = pools.lease(self._origin, self.target, call.upstream, call.connections, outgoing)
-        is_streaming = False
+        transports, deadline = self._setup.transports, self._deadline(call)
+        attempt = self._attempt(call.upstream, call.connections, call.raw_headers(), deadline)
         try:
-            if pools.retired:
-                await close_unused(pools)
-            incoming = await lease.pool.handle_async_request(outgoing)
-            if not _is_small(incoming.headers):
-                deadline.chosen, deadline.at_s = self._timeouts, None
-                is_streaming = True
-                body = family.async_body(self._setup, incoming, lease, outgoing)
-                return self._response(incoming, body)
-            chunks: list[bytes] = []
-            try:
-                async for chunk in incoming.stream:
-                    if chunks:
-                        self._check(deadline)
-                    chunks.append(chunk)
-            finally:
-                await incoming.stream.aclose()
-            return self._response(incoming, family.library.ByteStream(b"".join(chunks)))
+            if transports.pools.retired:
+                await _close_unused(transports)
+            response = await attempt.transport.handle_async_request(attempt.request)
+            self._note(response, attempt)
+            if not response.is_closed:
+                if not _is_small(response):
+                    return self._stream(response, attempt, deadline)
+                chunks: list[bytes] = []
+                try:
+                    async for chunk in response.stream:
+                        if chunks:
+                            self._check(deadline)
+                        chunks.append(chunk)
+                finally:
+                    await response.stream.aclose()
+                response.stream = self._setup.library.ByteStream(b"".join(chunks))
         except CancelledError:
-            _leave_cancelled(pools, lease, outgoing)
+            _leave_cancelled(transports, attempt)
             raise
-        except family.core_errors as error:
-            raise family.mapped(error) from error
-        finally:
-            if not is_streaming:
-                lease.users.discard(outgoing)
+        except BaseException:
+            attempt.release()
+            raise
+        attempt.release()
+        return response
 
     async def discard(self, response: Any) -> None:
         await response.aclose()
 
     async def send_copy(self, upstream: Upstream, headers: HeaderPairs) -> None:
-        outgoing = self._core_copy(headers)
-        lease = self._setup.pools.lease(
-            self._origin, self.target, upstream, DEFAULT_POLICY, outgoing
-        )
+        attempt = self._copy(upstream, headers)
         try:
-            incoming = await lease.pool.handle_async_request(outgoing)
+            response = await attempt.transport.handle_async_request(attempt.request)
             try:
-                if _is_small(incoming.headers):
-                    await incoming.aread()
+                if _is_small(response):
+                    await response.aread()
             finally:
-                await incoming.aclose()
+                await response.aclose()
         finally:
-            lease.users.discard(outgoing)
+            attempt.release()
 
     async def send_untouched(self) -> Any:
-        transport = self._setup.plain._transport_for_url(self._request.url)
+        transport = self._setup.transports.ordinary(self._request.url)
         response = await transport.handle_async_request(self._request)
         self.status = response.status_code
         return response
@@ -289,55 +285,48 @@ class BlockingHttpxExchange(_HttpxExchange, BlockingExchange[Any]):
     """A request of a `Client`."""
 
     def send(self, call: GovernedCall) -> Any:
-        family, pools = self._setup.family, self._setup.pools
-        deadline = self._deadline(call)
-        outgoing = self._core_request(call.raw_headers(), deadline)
-        lease = pools.lease(self._origin, self.target, call.upstream, call.connections, outgoing)
-        is_streaming = False
+        transports, deadline = self._setup.transports, self._deadline(call)
+        attempt = self._attempt(call.upstream, call.connections, call.raw_headers(), deadline)
         try:
-            if pools.retired:
-                close_unused_blocking(pools)
-            incoming = lease.pool.handle_request(outgoing)
-            if not _is_small(incoming.headers):
-                deadline.chosen, deadline.at_s = self._timeouts, None
-                is_streaming = True
-                body = family.blocking_body(self._setup, incoming, lease, outgoing)
-                return self._response(incoming, body)
-            chunks: list[bytes] = []
-            try:
-                for chunk in incoming.stream:
-                    if chunks:
-                        self._check(deadline)
-                    chunks.append(chunk)
-            finally:
-                incoming.stream.close()
-            return self._response(incoming, family.library.ByteStream(b"".join(chunks)))
-        except family.core_errors as error:
-            raise family.mapped(error) from error
-        finally:
-            if not is_streaming:
-                lease.users.discard(outgoing)
+            if transports.pools.retired:
+                _close_unused_blocking(transports)
+            response = attempt.transport.handle_request(attempt.request)
+            self._note(response, attempt)
+            if not response.is_closed:
+                if not _is_small(response):
+                    return self._stream(response, attempt, deadline)
+                chunks: list[bytes] = []
+                try:
+                    for chunk in response.stream:
+                        if chunks:
+                            self._check(deadline)
+                        chunks.append(chunk)
+                finally:
+                    response.stream.close()
+                response.stream = self._setup.library.ByteStream(b"".join(chunks))
+        except BaseException:
+            attempt.release()
+            raise
+        attempt.release()
+        return response
 
     def discard(self, response: Any) -> None:
         response.close()
 
     def send_copy(self, upstream: Upstream, headers: HeaderPairs) -> None:
-        outgoing = self._core_copy(headers)
-        lease = self._setup.pools.lease(
-            self._origin, self.target, upstream, DEFAULT_POLICY, outgoing
-        )
+        attempt = self._copy(upstream, headers)
         try:
-            incoming = lease.pool.handle_request(outgoing)
+            response = attempt.transport.handle_request(attempt.request)
             try:
-                if _is_small(incoming.headers):
-                    incoming.read()
+                if _is_small(response):
+                    response.read()
             finally:
-                incoming.close()
+                response.close()
         finally:
-            lease.users.discard(outgoing)
+            attempt.release()
 
     def send_untouched(self) -> Any:
-        transport = self._setup.plain._transport_for_url(self._request.url)
+        transport = self._setup.transports.ordinary(self._request.url)
         response = transport.handle_request(self._request)
         self.status = response.status_code
         return response
@@ -348,26 +337,22 @@ class _Body:
 
     call: GovernedCall | None = None
 
-    def __init__(
-        self, setup: HttpxSetup, incoming: Any, lease: InstancePool[Any], user: object
-    ) -> None:
+    def __init__(self, setup: HttpxSetup, stream: Any, attempt: _Attempt) -> None:
         self._setup = setup
-        self._stream = incoming.stream
-        self._lease = lease
-        self._user = user
+        self._stream = stream
+        self._attempt = attempt
 
     def __del__(self) -> None:
         # A response that its user forgot to close must not fill a bulkhead for ever.
         self._end()
 
-    def _broken(self, error: Exception) -> Exception:
-        kind = _FAILURES.get(type(error).__name__)
+    def _broken(self, error: Exception) -> None:
+        kind = self._setup.failure(error)
         if self.call is not None and kind is not None:
             self.call.failed(kind)
-        return self._setup.family.mapped(error)
 
     def _end(self) -> None:
-        self._lease.users.discard(self._user)
+        self._attempt.release()
         call, self.call = self.call, None
         if call is not None:
             call.end()
@@ -380,68 +365,74 @@ class _AsyncBody(_Body):
             async for chunk in chunks:
                 yield chunk
         except CancelledError:
-            _leave_cancelled(self._setup.pools, self._lease, self._user)
+            _leave_cancelled(self._setup.transports, self._attempt)
             raise
-        except self._setup.family.core_errors as error:
-            raise self._broken(error) from error
+        except Exception as error:
+            self._broken(error)
+            raise
         finally:
             self._end()
-            await chunks.aclose()
+            if hasattr(chunks, "aclose"):
+                await chunks.aclose()
 
     async def aclose(self) -> None:
         self._end()
         try:
             await self._stream.aclose()
         except CancelledError:
-            _leave_cancelled(self._setup.pools, self._lease, self._user)
+            _leave_cancelled(self._setup.transports, self._attempt)
             raise
-        await close_unused(self._setup.pools)
+        await _close_unused(self._setup.transports)
 
 
 class _BlockingBody(_Body):
     def __iter__(self) -> Iterator[bytes]:
         try:
             yield from self._stream
-        except self._setup.family.core_errors as error:
-            raise self._broken(error) from error
+        except Exception as error:
+            self._broken(error)
+            raise
         finally:
             self._end()
 
     def close(self) -> None:
         self._end()
         self._stream.close()
-        close_unused_blocking(self._setup.pools)
+        _close_unused_blocking(self._setup.transports)
 
 
-def _leave_cancelled(pools: InstancePools[Any], lease: InstancePool[Any], user: object) -> None:
-    """Remove a cancelled call from its pool's users, and replace the pool if a connection has
-    leaked.
+@functools.cache
+def _body_class(library: ModuleType, is_async: bool) -> type[_Body]:
+    # A client accepts only a body that is an instance of its own library's stream class.
+    if is_async:
+        return type("Body", (_AsyncBody, library.AsyncByteStream), {})
+    return type("Body", (_BlockingBody, library.SyncByteStream), {})
 
-    A leaked connection counts as busy although no call uses it. httpcore leaks one if a task is
-    cancelled while it waits for one of httpcore's locks. Leaked connections are never freed, so
-    they would fill the pool until every call to the instance times out.
+
+def _leave_cancelled(transports: HttpxTransports, attempt: _Attempt) -> None:
+    """Release a cancelled attempt, and replace its instance's pool if a connection has leaked.
+
+    httpcore leaks a connection if a task is cancelled while it waits for one of httpcore's locks.
+    Leaked connections would fill the pool until every call to the instance times out.
     """
-    lease.users.discard(user)
-    busy = sum(not (each.is_idle() or each.is_closed()) for each in lease.pool.connections)
-    if busy > len(lease.users):
-        pools.retire(lease)
+    attempt.release()
+    if attempt.lease is not None and transports.has_leaked(attempt.lease):
+        transports.pools.retire(attempt.lease)
 
 
-async def close_unused(pools: InstancePools[Any]) -> None:
-    for pool in pools.take_unused():
-        await pool.aclose()
+async def _close_unused(transports: HttpxTransports) -> None:
+    for transport in transports.pools.take_unused():
+        await transport.aclose()
 
 
-def close_unused_blocking(pools: InstancePools[Any]) -> None:
-    for pool in pools.take_unused():
-        pool.close()
+def _close_unused_blocking(transports: HttpxTransports) -> None:
+    for transport in transports.pools.take_unused():
+        transport.close()
 
 
-def _is_small(headers: list[tuple[bytes, bytes]]) -> bool:
-    for name, value in headers:
-        if len(name) == 14 and name.lower() == b"content-length":
-            return value.isdigit() and int(value) <= SMALL_BODY_BYTES
-    return False
+def _is_small(response: Any) -> bool:
+    size = raw_header(response.headers.raw, "content-length") or ""
+    return size.isascii() and size.isdigit() and int(size) <= SMALL_BODY_BYTES
 
 
 def _encoded(headers: HeaderPairs) -> list[tuple[bytes, bytes]]:

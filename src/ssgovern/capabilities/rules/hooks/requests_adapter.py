@@ -1,17 +1,20 @@
-"""Governs the requests of a `requests` session, through one adapter for each instance."""
+"""Governs the requests of a `requests` session, around the adapters that are mounted on it."""
 
 from __future__ import annotations
 
+import functools
 import http.client
 import io
+import logging
 import os
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Any
 from urllib.parse import unquote, urlsplit
 
 import requests
 import urllib3
-from requests.adapters import HTTPAdapter
+from requests.adapters import BaseAdapter, HTTPAdapter
 from requests.utils import DEFAULT_CA_BUNDLE_PATH
 from urllib3.exceptions import ConnectTimeoutError, ReadTimeoutError
 
@@ -26,6 +29,13 @@ from ssgovern.capabilities.rules.hooks.exchange import (
 from ssgovern.capabilities.rules.hooks.facts import header_text
 from ssgovern.capabilities.rules.hooks.pools import DEFAULT_POLICY, InstancePools
 from ssgovern.capabilities.rules.hooks.probe_tls import probe_context
+from ssgovern.capabilities.rules.hooks.requests_pools import (
+    AIM,
+    Aim,
+    close_manager,
+    instance_manager,
+    own_manager,
+)
 from ssgovern.capabilities.rules.language.model import CannedAnswer, ConnectionPolicy
 from ssgovern.capabilities.rules.sdk.balancing import Upstream
 from ssgovern.capabilities.rules.sdk.call import AttemptError, GovernedCall
@@ -33,59 +43,72 @@ from ssgovern.errors import DeadlineExceededError, SsGovernError
 
 _LEAST_S = 0.001
 """The shortest time-out that is passed to urllib3, which rejects a time-out of zero."""
+_DEFAULT_PORTS = {"http": ":80", "https": ":443"}
+
+_logger = logging.getLogger("ssgovern.calls")
+
+
+class GovernedSession(requests.Session):
+    """A session that stays governed whatever adapters are mounted on it."""
+
+    __attrs__ = [*requests.Session.__attrs__, "_registry", "_services"]  # noqa: RUF012
+    """The attributes that the `requests` library keeps when a session is pickled or copied."""
+
+    def __init__(self, registry: AnyRegistry | None, services: Mapping[str, str] | None) -> None:
+        self._registry, self._services = registry, dict(services or {})
+        super().__init__()
+
+    def mount(self, prefix: Any, adapter: BaseAdapter) -> None:
+        start = prefix.lower()
+        is_http = any(each.startswith(start[: len(each)]) for each in ("http://", "https://"))
+        if is_http and not isinstance(adapter, GoverningAdapter):
+            adapter = GoverningAdapter(self._registry, self._services, adapter)
+        super().mount(prefix, adapter)
 
 
 class GoverningAdapter(HTTPAdapter):
-    """Sends a service's requests to its instances; for other hosts, acts as an `HTTPAdapter`."""
+    """Applies the rules, and lets another adapter send. It shares that adapter's attributes."""
 
-    __attrs__ = [*HTTPAdapter.__attrs__, "_registry", "_services"]  # noqa: RUF012
-    """The attributes that the `requests` library keeps when a session is pickled or copied."""
+    _inner: Any
+    _attempts: BlockingAttempts
+    _arguments: tuple[Any, ...]
+    _pools: InstancePools[urllib3.PoolManager]
 
     def __init__(
-        self, registry: AnyRegistry | None, services: Mapping[str, str] | None, **options: Any
+        self, registry: AnyRegistry | None, services: Mapping[str, str] | None, inner: Any
     ) -> None:
-        super().__init__(**options)
-        self._registry, self._services = registry, dict(services or {})
-        self._attach()
+        vars(self).update(
+            _inner=inner,
+            _attempts=BlockingAttempts(registry, services),
+            _arguments=(registry, dict(services or {}), inner),
+            _pools=InstancePools(functools.partial(instance_manager, inner), close_manager),
+        )
 
-    def __setstate__(self, state: dict[str, Any]) -> None:
-        super().__setstate__(state)  # type: ignore[misc]
-        self._attach()
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._inner, name)
 
-    def _attach(self) -> None:
-        self._attempts = BlockingAttempts(self._registry, self._services)
-        self.pools = InstancePools(_InstanceAdapter, _InstanceAdapter.close)
+    def __setattr__(self, name: str, value: object) -> None:
+        setattr(self._inner, name, value)
 
-    def send(  # type: ignore[override]
-        self, request: requests.PreparedRequest, **options: Any
+    def __reduce__(self) -> tuple[Any, ...]:
+        return type(self), self._arguments
+
+    def send(
+        self, request: requests.PreparedRequest, *listed: Any, **named: Any
     ) -> requests.Response:
-        exchange = _RequestsExchange(self, request, options)
-        return self._attempts.run(exchange.host, exchange)
+        options = dict(
+            zip(("stream", "timeout", "verify", "cert", "proxies"), listed, strict=False)
+        )
+        exchange = _RequestsExchange(self, request, options | named)
+        response = self._attempts.run(exchange.host, exchange)
+        # Authentication and redirects use these two attributes to resend the request.
+        response.request, response.connection = request, self
+        return response
 
     def close(self) -> None:
-        for adapter in self.pools.take_all():
-            adapter.close()
-        super().close()
-
-
-class _InstanceAdapter(HTTPAdapter):
-    """Connects to one instance, whatever host the URL names."""
-
-    def __init__(self, _host: str, upstream: Upstream, policy: ConnectionPolicy) -> None:
-        super().__init__(pool_maxsize=policy.max)
-        self._place = {"host": upstream.host, "port": upstream.port}
-
-    def build_connection_pool_key_attributes(self, *arguments: Any, **keywords: Any) -> Any:
-        place, pool = super().build_connection_pool_key_attributes(*arguments, **keywords)
-        named = {"server_hostname": place["host"]} if place["scheme"] == "https" else {}
-        return {**place, **self._place}, {**pool, **named}
-
-    def close(self) -> None:
-        # urllib3 would leave the connections open until their pool is collected.
-        pools = self.poolmanager.pools
-        for key in pools.keys():  # noqa: SIM118 - it cannot be iterated
-            pools[key].close()
-        super().close()
+        for manager in self._pools.take_all():
+            close_manager(manager)
+        self._inner.close()
 
 
 class _RequestsExchange(BlockingExchange[requests.Response]):
@@ -96,12 +119,16 @@ class _RequestsExchange(BlockingExchange[requests.Response]):
         self._request = request
         self._options = options
         self._url = url = urlsplit(request.url or "")
-        self.host = url.netloc.rpartition("@")[2]
+        self.host = url.netloc.rpartition("@")[2].removesuffix(_DEFAULT_PORTS.get(url.scheme, ""))
         self.method = request.method or ""
         self.path = unquote(url.path)
         self.replayable = request.body is None or isinstance(request.body, (bytes, str))
         self._connect_s, self._read_s = _phases(options.get("timeout"))
-        if self.replayable:
+        if getattr(getattr(adapter, "max_retries", None), "total", 0) not in (0, False):
+            # The adapter retries within each attempt, and gives each try the caller's time-out.
+            # Add only retries of attempts that could not connect, or the two would multiply.
+            self.idempotent = False
+        elif self.replayable:
             # Use the read time-out as the limit for the whole call. A streamed upload is exempt: it
             # may take longer, and the read time-out starts only when the upload has ended.
             self.timeout_s = self._read_s
@@ -135,7 +162,7 @@ class _RequestsExchange(BlockingExchange[requests.Response]):
         self._send_to(upstream, DEFAULT_POLICY, headers, MIRROR_TIMEOUT_S, stream=True).close()
 
     def send_untouched(self) -> requests.Response:
-        response = HTTPAdapter.send(self._adapter, self._request, **self._options)
+        response: requests.Response = self._adapter._inner.send(self._request, **self._options)
         self.status = response.status_code
         return response
 
@@ -143,19 +170,19 @@ class _RequestsExchange(BlockingExchange[requests.Response]):
         cause = error.args[0] if error.args else None
         # This also covers refused connections, because urllib3's NewConnectionError is a subclass
         # of ConnectTimeoutError.
-        if isinstance(getattr(cause, "reason", None), ConnectTimeoutError):
+        reason = getattr(cause, "reason", None)
+        if isinstance(reason, ConnectTimeoutError):
             return "connect"
-        if isinstance(error, requests.Timeout) or isinstance(cause, ReadTimeoutError):
+        if isinstance(error, requests.Timeout) or isinstance(reason or cause, ReadTimeoutError):
             return "timeout"
-        broken = requests.ConnectionError, requests.exceptions.ChunkedEncodingError
+        errors = requests.exceptions
+        broken = errors.ConnectionError, errors.ChunkedEncodingError, errors.RetryError
         return "reset" if isinstance(error, broken) else None
 
     def canned(self, answer: CannedAnswer) -> requests.Response:
         raw = urllib3.HTTPResponse(
             io.BytesIO(answer.body),
-            headers=urllib3.HTTPHeaderDict(
-                [*answer.headers, ("content-length", str(len(answer.body)))]
-            ),
+            headers=[*answer.headers, ("content-length", str(len(answer.body)))],  # type: ignore[arg-type]
             status=answer.status,
             reason=http.client.responses.get(answer.status, ""),
             preload_content=False,
@@ -172,12 +199,14 @@ class _RequestsExchange(BlockingExchange[requests.Response]):
 
     def hand_over(self, response: requests.Response, call: GovernedCall) -> bool:
         raw: Any = response.raw
-        if raw.closed:
+        if not isinstance(raw, urllib3.HTTPResponse) or raw.closed:
             return False
         # The socket still has the attempt's time-out, which would cut off a slow stream. Replace it
-        # with the caller's read time-out.
-        raw._fp.fp.raw._sock.settimeout(self._read_s)
-        raw.release_conn = _Releasing(raw, call)
+        # with the caller's read time-out. A test double's response has no socket.
+        if call.timeout_s is not None:
+            with suppress(AttributeError):
+                raw._fp.fp.raw._sock.settimeout(self._read_s)  # type: ignore[union-attr]
+        raw.release_conn = _Releasing(raw, call)  # type: ignore[method-assign]
         return True
 
     def _send_to(
@@ -194,27 +223,51 @@ class _RequestsExchange(BlockingExchange[requests.Response]):
         outgoing.headers.update(headers)
         # A session adds this header after a redirect, but this request bypasses the proxy.
         outgoing.headers.pop("Proxy-Authorization", None)
-        total_s = None if timeout_s is None else max(timeout_s, _LEAST_S)
-        timeout = urllib3.Timeout(total_s, sooner(self._connect_s, total_s), self._read_s)
-        pools = self._adapter.pools
+        options: dict[str, Any] = {**self._options, "proxies": {}}
+        if timeout_s is not None:
+            total_s = max(timeout_s, _LEAST_S)
+            connect_s = sooner(self._connect_s, total_s)
+            options["timeout"] = urllib3.Timeout(total_s, connect_s, self._read_s)
+        inner, pools = self._adapter._inner, self._adapter._pools
+        if not hasattr(inner, "poolmanager"):
+            _warn_once(type(inner).__qualname__)
+            return _sent(inner, outgoing, options, stream=stream)
+        own_manager(inner)
         lease = pools.lease(self.host, self.target, upstream, policy, outgoing)
+        token = AIM.set(Aim(self._url.hostname or "", upstream, lease.pool))
         try:
-            options: dict[str, Any] = {**self._options, "timeout": timeout, "proxies": None}
-            response = lease.pool.send(outgoing, **options)
-            if not stream:
-                # Read the body as part of this attempt, so that the request can be retried if the
-                # body breaks off.
-                response.content  # noqa: B018
+            return _sent(inner, outgoing, options, stream=stream)
         finally:
+            AIM.reset(token)
             # Release the pool even if the body is still streaming. Closing the pool does not break
             # the stream, because urllib3 closes only idle connections.
             lease.users.discard(outgoing)
             if pools.retired:
-                for adapter in pools.take_unused():
-                    adapter.close()
-        # Authentication and redirects use these two attributes to resend the request.
-        response.request, response.connection = self._request, self._adapter
-        return response
+                for manager in pools.take_unused():
+                    close_manager(manager)
+
+
+def _sent(
+    adapter: BaseAdapter,
+    request: requests.PreparedRequest,
+    options: dict[str, Any],
+    *,
+    stream: bool,
+) -> requests.Response:
+    response = adapter.send(request, **options)
+    if not stream:
+        # Read the body as part of the attempt, so that it can be retried if the body breaks off.
+        response.content  # noqa: B018
+    return response
+
+
+@functools.lru_cache(16)
+def _warn_once(adapter_class: str) -> None:
+    _logger.warning(
+        "%s is not an HTTPAdapter, so it gets the URL of a service and not an instance. Unless it "
+        "is a test double, derive it from requests.adapters.HTTPAdapter",
+        adapter_class,
+    )
 
 
 class _Releasing:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
-from collections.abc import AsyncIterator, Callable, Generator
+from collections.abc import AsyncIterator, Callable, Generator, Mapping
 from contextlib import suppress
 from typing import Any, Self
 
@@ -39,10 +39,16 @@ _State = grpc.ChannelConnectivity
 class GovernedAioChannel(aio.Channel):
     """Balances each RPC over the service's instances. Its state is READY until it is closed."""
 
-    def __init__(self, registry: AnyRegistry | None, channels: RpcChannels) -> None:
+    def __init__(
+        self,
+        registry: AnyRegistry | None,
+        services: Mapping[str, str] | None,
+        channels: RpcChannels,
+    ) -> None:
         self._registry = registry
+        self._name = (services or {}).get(channels.service, channels.service)
         self._channels = channels
-        self._attempts = AsyncAttempts(registry, None)
+        self._attempts = AsyncAttempts(registry, services)
         self._tasks: dict[asyncio.Task[None], None] = {}
         self._closed = asyncio.Event()
 
@@ -73,7 +79,7 @@ class GovernedAioChannel(aio.Channel):
 
     async def channel_ready(self) -> None:
         """Wait for the service's first list of instances."""
-        await governor_of(self._registry).find(self._channels.service)
+        await governor_of(self._registry).find(self._name)
 
     def _callable(
         self,
@@ -96,13 +102,20 @@ class GovernedAioChannel(aio.Channel):
         self,
         method: RpcMethod,
         request: Any = None,
-        *,
-        request_iterator: Any = None,
         timeout: float | None = None,
         metadata: Any = None,
-        **options: Any,
+        credentials: grpc.CallCredentials | None = None,
+        wait_for_ready: bool | None = None,
+        compression: grpc.Compression | None = None,
+        *,
+        request_iterator: Any = None,
     ) -> _AioRpc:
         sent = request if request_iterator is None else request_iterator
+        options = {
+            "credentials": credentials,
+            "wait_for_ready": wait_for_ready,
+            "compression": compression,
+        }
         exchange = _AioExchange(self._channels, method, sent, timeout, metadata, options)
         task = asyncio.create_task(self._run(exchange), name=f"ssgovern {method.path}")
         self._tasks[task] = None
@@ -112,11 +125,21 @@ class GovernedAioChannel(aio.Channel):
 
     async def _run(self, exchange: _AioExchange) -> None:
         try:
-            exchange.outcome = await self._attempts.run(self._channels.service, exchange)
+            exchange.outcome = await self._run_when_ready(exchange)
         except Exception as error:  # noqa: BLE001 - raised to the caller by `_SettledAioRpc`
             exchange.outcome = _SettledAioRpc([], error)
         exchange.started.set()
         await exchange.finish()
+
+    async def _run_when_ready(self, exchange: _AioExchange) -> Any:
+        while True:
+            try:
+                return await self._attempts.run(self._channels.service, exchange)
+            except aio.AioRpcError as error:
+                if (pause_s := exchange.pause_until_ready(error)) is None:
+                    raise
+            await asyncio.sleep(pause_s)
+            exchange.start_again()
 
 
 class _AioExchange(RpcExchange, AsyncExchange[Any]):
@@ -137,12 +160,12 @@ class _AioExchange(RpcExchange, AsyncExchange[Any]):
                 for unused in self._channels.pools.take_unused():
                     await unused.close()
             if not await _connected(channel, call.timeout_s):
-                raise self._not_connected(call)
+                raise self._not_connected(call.upstream.address)
             arguments = self._arguments(call, loop.time() - began_s)
             rpc = self._method.on(channel)(self._request, **arguments)
             if self.is_streaming:
                 return rpc
-            code = await rpc.code()
+            code = await _code(rpc)
             if code is grpc.StatusCode.DEADLINE_EXCEEDED:
                 await rpc
             self.status = status_of(code)
@@ -168,10 +191,14 @@ class _AioExchange(RpcExchange, AsyncExchange[Any]):
             lease.users.discard(user)
 
     async def send_untouched(self) -> Any:
-        arguments = self._with((), self.timeout_s)
-        self.outcome = rpc = self._method.on(self._channels.plain())(self._request, **arguments)
+        channel = self._channels.plain()
+        # gRPC itself would wait for DNS for ever, even if the name became that of a service.
+        if self._options["wait_for_ready"] and not await _connected(channel, self.timeout_s):
+            raise self._not_connected(self._channels.service)
+        arguments = self._with((), self.time_remaining())
+        self.outcome = rpc = self._method.on(channel)(self._request, **arguments)
         self.started.set()
-        self.status = status_of(await rpc.code())
+        self.status = status_of(await _code(rpc))
         return rpc
 
     def hand_over(self, response: Any, call: GovernedCall) -> bool:
@@ -182,7 +209,11 @@ class _AioExchange(RpcExchange, AsyncExchange[Any]):
     async def finish(self) -> None:
         """Wait until a streaming RPC has ended, and then end its `GovernedCall`."""
         if self._call is not None:
-            self._end_stream(self._call, await self.outcome.code())
+            code = None
+            # An interceptor's own error reaches the caller when it reads from the stream.
+            with suppress(Exception):
+                code = await _code(self.outcome)
+            self._end_stream(self._call, code)
 
     def on_task_done(self, task: asyncio.Task[None]) -> None:
         """If the task was cancelled, cancel the RPC too.
@@ -203,6 +234,15 @@ class _AioExchange(RpcExchange, AsyncExchange[Any]):
 
     def _settled(self, messages: list[Any]) -> Any:
         return _SettledAioRpc(messages, None)
+
+
+async def _code(rpc: Any) -> grpc.StatusCode:
+    """Wait for the end of an RPC, and return its code."""
+    code: grpc.StatusCode = await rpc.code()
+    # With interceptors, grpcio turns the cancellation of the waiting task into a code.
+    if (task := asyncio.current_task()) is not None and task.cancelling():
+        raise asyncio.CancelledError
+    return code
 
 
 async def _connected(channel: aio.Channel, timeout_s: float | None) -> bool:
@@ -231,7 +271,6 @@ class _AioRpc(aio.Call):
         self._exchange = exchange
         self._task = task
         self._loop = task.get_loop()
-        self._began_s = self._loop.time()
         self._is_cancelled = False
 
     def __del__(self) -> None:
@@ -262,10 +301,7 @@ class _AioRpc(aio.Call):
         return self._is_cancelled or (outcome is not None and bool(outcome.done()))
 
     def time_remaining(self) -> float | None:
-        timeout_s = self._exchange.timeout_s
-        return (
-            None if timeout_s is None else max(0.0, self._began_s + timeout_s - self._loop.time())
-        )
+        return self._exchange.time_remaining()
 
     def add_done_callback(self, callback: Callable[[Any], None]) -> None:
         self._task.add_done_callback(lambda _: callback(self))
@@ -274,6 +310,7 @@ class _AioRpc(aio.Call):
     trailing_metadata = _delegated("trailing_metadata")
     code = _delegated("code")
     details = _delegated("details")
+    debug_error_string = _delegated("debug_error_string")
     wait_for_connection = _delegated("wait_for_connection")
     read = _delegated("read")
     write = _delegated("write")
@@ -336,6 +373,8 @@ class _SettledAioRpc:
         if isinstance(self._error, aio.AioRpcError):
             return self._error.details() or ""
         return str(self._error or "")
+
+    debug_error_string = details
 
     async def wait_for_connection(self, *_: object) -> None:
         if self._error is not None:

@@ -10,7 +10,7 @@ import contextvars
 import functools
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Self
 
 import grpc
@@ -48,9 +48,14 @@ FUTURE_WAIT_S_MAX = 30.0
 class GovernedChannel(grpc.Channel):
     """Balances each RPC over the service's instances. Its state is READY until it is closed."""
 
-    def __init__(self, registry: AnyRegistry | None, channels: RpcChannels) -> None:
+    def __init__(
+        self,
+        registry: AnyRegistry | None,
+        services: Mapping[str, str] | None,
+        channels: RpcChannels,
+    ) -> None:
         self._channels = channels
-        self._attempts = BlockingAttempts(registry, None)
+        self._attempts = BlockingAttempts(registry, services)
         self._threads = threading.BoundedSemaphore(FUTURE_THREADS_MAX)
 
     def __enter__(self) -> Self:
@@ -118,7 +123,7 @@ class _RpcCallable:
         exchange = self._exchange(*arguments, **keywords)
         if exchange.is_streaming:
             return self._run(exchange)
-        began_s, timeout_s = time.monotonic(), exchange.timeout_s
+        timeout_s = exchange.timeout_s
         if not self._threads.acquire(timeout=sooner(timeout_s, FUTURE_WAIT_S_MAX)):
             is_late = timeout_s is not None and timeout_s <= FUTURE_WAIT_S_MAX
             codes = grpc.StatusCode
@@ -127,8 +132,7 @@ class _RpcCallable:
                 codes.DEADLINE_EXCEEDED if is_late else codes.RESOURCE_EXHAUSTED,
                 f"{FUTURE_THREADS_MAX} futures are in flight on this channel: use grpc.aio",
             )
-        if timeout_s is not None:
-            exchange.timeout_s = timeout_s - (time.monotonic() - began_s)
+        exchange.timeout_s = exchange.time_remaining()
         return _RpcFuture(exchange, self._run, self._threads.release)
 
     def _exchange(
@@ -136,20 +140,37 @@ class _RpcCallable:
         request: Any = None,
         timeout: float | None = None,
         metadata: Any = None,
+        credentials: grpc.CallCredentials | None = None,
+        wait_for_ready: bool | None = None,
+        compression: grpc.Compression | None = None,
         *,
         request_iterator: Any = None,
-        **options: Any,
     ) -> _BlockingRpcExchange:
         sent = request if request_iterator is None else request_iterator
+        options = {
+            "credentials": credentials,
+            "wait_for_ready": wait_for_ready,
+            "compression": compression,
+        }
         return _BlockingRpcExchange(self._channels, self._method, sent, timeout, metadata, options)
 
     def _run(self, exchange: _BlockingRpcExchange) -> Any:
         try:
-            return self._attempts.run(self._channels.service, exchange)
+            return self._run_when_ready(exchange)
         except grpc.RpcError as error:
             # Return the error instead of raising it. A gRPC error also acts as a call object, which
             # raises the error when the application reads its result.
             return error
+
+    def _run_when_ready(self, exchange: _BlockingRpcExchange) -> Any:
+        while True:
+            try:
+                return self._attempts.run(self._channels.service, exchange)
+            except SettledRpcError as error:
+                if exchange.is_cancelled or (pause_s := exchange.pause_until_ready(error)) is None:
+                    raise
+            time.sleep(pause_s)
+            exchange.start_again()
 
 
 class _BlockingRpcExchange(RpcExchange, BlockingExchange[Any]):
@@ -165,7 +186,7 @@ class _BlockingRpcExchange(RpcExchange, BlockingExchange[Any]):
                 for unused in self._channels.pools.take_unused():
                     unused.close()
             if not _connected(channel, call.timeout_s):
-                raise self._not_connected(call)
+                raise self._not_connected(call.upstream.address)
             rpc = self._start(channel, self._arguments(call, time.monotonic() - began_s))
         except BaseException:
             self._release()
@@ -175,6 +196,8 @@ class _BlockingRpcExchange(RpcExchange, BlockingExchange[Any]):
             if rpc.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
                 raise rpc
             self.status = status_of(rpc.code())
+        elif not isinstance(rpc, grpc.Call):
+            return _IteratedStream(rpc, functools.partial(self._end_stream, call))
         return rpc
 
     def discard(self, response: Any) -> None:
@@ -189,12 +212,16 @@ class _BlockingRpcExchange(RpcExchange, BlockingExchange[Any]):
             lease.users.discard(user)
 
     def send_untouched(self) -> Any:
-        rpc = self._start(self._channels.plain(), self._with((), self.timeout_s))
+        channel = self._channels.plain()
+        # gRPC itself would wait for DNS for ever, even if the name became that of a service.
+        if self._options["wait_for_ready"] and not _connected(channel, self.timeout_s):
+            raise self._not_connected(self._channels.service)
+        rpc = self._start(channel, self._with((), self.time_remaining()))
         self.status = 200 if self.is_streaming else status_of(rpc.code())
         return rpc
 
     def hand_over(self, response: Any, call: GovernedCall) -> bool:
-        if self.is_streaming:
+        if self.is_streaming and not isinstance(response, _IteratedStream):
             # The callback must not reference `response`: gRPC cancels an abandoned stream when that
             # object is garbage-collected, and a reference would prevent it.
             state = response._state
@@ -230,8 +257,10 @@ class _BlockingRpcExchange(RpcExchange, BlockingExchange[Any]):
 
 def _connected(channel: Any, timeout_s: float | None) -> bool:
     # Use gRPC's private channel object, because the public `subscribe` would start a polling thread
-    # for each instance.
+    # for each instance. Instrumentation wraps channels, and keeps the inner one under that name.
     core = channel._channel
+    while isinstance(core, grpc.Channel):
+        core = core._channel  # type: ignore[attr-defined]
     state = core.check_connectivity_state(True)  # noqa: FBT003
     if state != _READY:
         until_s = time.time() + (sooner(timeout_s, CONNECT_S_MAX) or 0.0)
@@ -239,6 +268,41 @@ def _connected(channel: Any, timeout_s: float | None) -> bool:
             core.watch_connectivity_state(state, until_s)
             state = core.check_connectivity_state(True)  # noqa: FBT003
     return bool(state == _READY)
+
+
+class _IteratedStream:
+    """A stream that instrumentation has reduced to an iterator. Only reading reveals its end."""
+
+    def __init__(
+        self, messages: Iterator[Any], end: Callable[[grpc.StatusCode | None], None]
+    ) -> None:
+        self._messages = messages
+        self._end: Callable[[grpc.StatusCode | None], None] | None = end
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> Any:
+        try:
+            return next(self._messages)
+        except StopIteration:
+            self._ended(grpc.StatusCode.OK)
+            raise
+        except BaseException as error:
+            self._ended(error.code() if isinstance(error, grpc.Call) else None)
+            raise
+
+    def close(self) -> None:
+        """Abandon the stream. grpcio cancels it once nothing refers to it."""
+        self._messages = iter(())
+        self._ended(None)
+
+    __del__ = close
+
+    def _ended(self, code: grpc.StatusCode | None) -> None:
+        end, self._end = self._end, None
+        if end is not None:
+            end(code)
 
 
 @grpc.Call.register
@@ -278,6 +342,8 @@ class SettledRpcError(grpc.RpcError):
     def details(self) -> str:
         return self._details
 
+    debug_error_string = details
+
     def initial_metadata(self) -> tuple[Any, ...]:
         return ()
 
@@ -315,7 +381,6 @@ class _RpcFuture:
     ) -> None:
         exchange.is_cancellable = True
         self._exchange = exchange
-        self._began_s = time.monotonic()
         self._future: concurrent.futures.Future[Any] = concurrent.futures.Future()
         context = contextvars.copy_context()
         # Add this callback first, so that it releases the thread's slot before the application's
@@ -357,8 +422,7 @@ class _RpcFuture:
     is_active = running
 
     def time_remaining(self) -> float | None:
-        timeout_s = self._exchange.timeout_s
-        return None if timeout_s is None else max(0.0, self._began_s + timeout_s - time.monotonic())
+        return self._exchange.time_remaining()
 
     def add_done_callback(self, callback: Callable[[Any], None]) -> None:
         self._future.add_done_callback(lambda _: callback(self))

@@ -6,6 +6,7 @@ certainly was not sent. gRPC's UNAVAILABLE code alone would not prove that.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
@@ -21,13 +22,14 @@ from ssgovern.capabilities.rules.hooks.rpc.statuses import code_of, status_of
 from ssgovern.capabilities.rules.language.model import CannedAnswer, ConnectionPolicy
 from ssgovern.capabilities.rules.sdk.balancing import Upstream
 from ssgovern.capabilities.rules.sdk.call import AttemptError, GovernedCall
-from ssgovern.errors import DeadlineExceededError, SsGovernError
+from ssgovern.errors import DeadlineExceededError, NoInstanceError, SsGovernError
 
 Shape: TypeAlias = Literal["unary_unary", "unary_stream", "stream_unary", "stream_stream"]
 ChannelOptions: TypeAlias = Sequence[tuple[str, Any]]
 
 CONNECT_S_MAX = 20.0
 """gRPC's own limit for one connection attempt."""
+_RECONNECT_MS, _RECONNECT_MS_MAX = 100, 1000
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,10 +58,11 @@ class RpcChannels:
         library: Any,
         service: str,
         credentials: grpc.ChannelCredentials | None,
-        options: ChannelOptions,
-        compression: grpc.Compression | None,
+        options: ChannelOptions | None,
         idempotent: Iterable[str],
+        **arguments: Any,
     ) -> None:
+        """`arguments` are passed on to the library for each channel."""
         self.service = service
         self.pools = InstancePools(
             self._to_instance, methodcaller("close"), is_async=library is not grpc
@@ -67,8 +70,8 @@ class RpcChannels:
         self.is_closed = False
         self._library = library
         self._credentials = credentials
-        self._options = options
-        self._compression = compression
+        self._options = list(options or ())
+        self._arguments = arguments
         self._idempotent = [idempotent] if isinstance(idempotent, str) else list(idempotent)
         self._plain: list[Any] = []
 
@@ -91,21 +94,24 @@ class RpcChannels:
         return [*plain, *self.pools.take_all()]
 
     def _to_instance(self, _host: str, upstream: Upstream, _policy: ConnectionPolicy) -> Any:
+        given = dict(self._options)
         ours = {
-            "grpc.default_authority": self.service.rpartition("@@")[2],
+            "grpc.default_authority": given.get(
+                "grpc.ssl_target_name_override", self.service.rpartition("@@")[2]
+            ),
             "grpc.enable_http_proxy": 0,
             "grpc.use_local_subchannel_pool": 1,
             # With gRPC's default backoff, reconnecting to an instance that restarts at the same
             # address could take up to two minutes.
-            "grpc.initial_reconnect_backoff_ms": 100,
-            "grpc.max_reconnect_backoff_ms": 1000,
+            "grpc.initial_reconnect_backoff_ms": _RECONNECT_MS,
+            "grpc.max_reconnect_backoff_ms": _RECONNECT_MS_MAX,
         }
-        return self._open(upstream.address, list((ours | dict(self._options)).items()))
+        return self._open(upstream.address, list((ours | given).items()))
 
     def _open(self, address: str, options: ChannelOptions) -> Any:
         if self._credentials is None:
-            return self._library.insecure_channel(address, options, self._compression)
-        return self._library.secure_channel(address, self._credentials, options, self._compression)
+            return self._library.insecure_channel(address, options, **self._arguments)
+        return self._library.secure_channel(address, self._credentials, options, **self._arguments)
 
 
 class RpcExchange(Exchange[Any]):
@@ -135,6 +141,9 @@ class RpcExchange(Exchange[Any]):
         self._options = options
         self._lease: InstancePool[Any] | None = None
         self._is_unreachable = False
+        self._began_s = time.monotonic()
+        self._patience_s = timeout_s
+        self._pause_ms = _RECONNECT_MS
         self.is_streaming = method.shape != "unary_unary"
         self.path = self.route = method.path
         self.rpc = method.path.removeprefix("/")
@@ -151,6 +160,33 @@ class RpcExchange(Exchange[Any]):
             return "connect"
         is_late = isinstance(error, grpc.RpcError) and error.code() is _LATE
         return "timeout" if is_late else None
+
+    def time_remaining(self) -> float | None:
+        """Return what is left of the caller's time-out."""
+        if self._patience_s is None:
+            return None
+        return max(0.0, self._began_s + self._patience_s - time.monotonic())
+
+    def pause_until_ready(self, error: Exception) -> float | None:
+        """Return the pause before the RPC starts again because of `wait_for_ready`, or None.
+
+        The whole call starts again, so it finds any instance that has registered in the meantime.
+        """
+        is_unready = self._is_unreachable or isinstance(error.__cause__, NoInstanceError)
+        if not (is_unready and self._options.get("wait_for_ready")):
+            return None
+        pause_s = self._pause_ms / 1000.0
+        self._pause_ms = min(2 * self._pause_ms, _RECONNECT_MS_MAX)
+        return sooner(pause_s, self.time_remaining())
+
+    def start_again(self) -> None:
+        """Prepare for another call after such a pause. Raises the RPC's error if it has ended."""
+        self._is_unreachable = False
+        self.timeout_s = self.time_remaining()
+        if self._channels.is_closed:
+            raise self._error(grpc.StatusCode.CANCELLED, "the channel is closed")
+        if self.timeout_s == 0.0:
+            raise self._error(_LATE, f"no instance of {self._channels.service} was ready in time")
 
     def canned(self, answer: CannedAnswer) -> Any:
         code = code_of(answer.status)
@@ -190,8 +226,8 @@ class RpcExchange(Exchange[Any]):
         if self._lease is not None:
             self._lease.users.discard(self)
 
-    def _not_connected(self, call: GovernedCall) -> Exception:
-        details = f"cannot connect to {self._channels.service} at {call.upstream.address}"
+    def _not_connected(self, address: str) -> Exception:
+        details = f"cannot connect to {self._channels.service} at {address}"
         self._is_unreachable = True
         return self._error(grpc.StatusCode.UNAVAILABLE, details)
 
@@ -211,8 +247,8 @@ class RpcExchange(Exchange[Any]):
         kept = [each for each in self._metadata if each[0] not in replaced]
         return {**self._options, "timeout": timeout_s, "metadata": (*kept, *headers)}
 
-    def _end_stream(self, call: GovernedCall, code: grpc.StatusCode) -> None:
-        if code is not grpc.StatusCode.CANCELLED:
+    def _end_stream(self, call: GovernedCall, code: grpc.StatusCode | None) -> None:
+        if code is not None and code is not grpc.StatusCode.CANCELLED:
             call.answered(status_of(code))
         call.end()
         self._release()
