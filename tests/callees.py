@@ -53,6 +53,7 @@ class Callee:
         self.seen: list[Seen] = []
         self.go = threading.Event()
         self.port = 0
+        self.retry_after_s = 0
 
 
 class HttpCallee(Callee):
@@ -93,13 +94,16 @@ class _Handler(BaseHTTPRequestHandler):
         if mode == "hang":
             callee.go.wait(PATIENCE_S)
         self.close_connection = mode in ("reset", "half")
-        if self.path == "/stream":
+        if self.path.endswith("/stream"):
             self.wfile.write(b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n1\r\na\r\n")
             callee.go.wait(PATIENCE_S)
             self.wfile.write(b"" if mode == "half" else b"1\r\nb\r\n0\r\n\r\n")
         elif mode != "reset":
             status = mode if isinstance(mode, int) else 200
-            self.wfile.write(b"HTTP/1.1 %d X\r\nContent-Length: %d\r\n\r\n" % (status, len(name)))
+            head = b"HTTP/1.1 %d X\r\nContent-Length: %d\r\n" % (status, len(name))
+            if callee.retry_after_s:
+                head += b"Retry-After: %d\r\n" % callee.retry_after_s
+            self.wfile.write(head + b"\r\n")
             self.wfile.write(b"" if mode == "half" else name)
 
     do_GET = do_POST = answer  # noqa: N815
@@ -131,6 +135,8 @@ class RpcCallee(Callee, grpc.GenericRpcHandler):
             if self.mode == "hang":
                 self.go.wait(PATIENCE_S)
             elif self.mode != 200:
+                if pushback_ms := self.retry_after_s * 1000:
+                    context.set_trailing_metadata([("grpc-retry-pushback-ms", str(pushback_ms))])
                 context.abort(code_of(self.mode if isinstance(self.mode, int) else 503), self.name)
             if details.method.endswith("/stream"):
                 yield b"a"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import gc
 import json
 import socket
@@ -16,13 +17,14 @@ from typing import Any
 
 import grpc
 import pytest
-from callees import FACES, HttpCallee, Scene, publish_rules
+from callees import FACES, HttpCallee, RpcCallee, Scene, publish_rules
 from certificates import Papers, node_certificate
 from processes import free_port
 from waiting import wait_until
 
 import ssgovern
 from ssgovern.capabilities.rules.hooks.rpc import blocking_channel
+from ssgovern.capabilities.rules.sdk.call import FAIR_ATTEMPT_S
 from ssgovern.capabilities.rules.sdk.context import CURRENT, CallContext, monotonic_s
 from ssgovern.capabilities.rules.sdk.governor import governor_of
 
@@ -109,6 +111,89 @@ def test_an_unsafe_call_is_sent_once(scene: Scene) -> None:
     assert scene.call("/post", body=b"17")[0] == 503
     assert scene.call("/get", body=[b"1", b"7"])[0] == 503
     assert sum(len(each.seen) for each in callees) == 2
+
+
+def test_a_long_retry_after_prevents_the_retry(scene: Scene) -> None:
+    """An instance that asks for an hour's pause is not called again for this call."""
+    callee = scene.callee("a", 503)
+    callee.retry_after_s = 3600
+    assert (scene.call()[0], len(callee.seen)) == (503, 1)
+
+
+def test_the_callers_traceparent_survives(scene: Scene) -> None:
+    """A request's own trace headers arrive unchanged, with their flags."""
+    callee = scene.callee("a")
+    own = {"traceparent": f"00-{'a' * 32}-{'b' * 16}-03", "tracestate": "shop=1"}
+    scene.call(headers=own)
+    assert own.items() <= callee.seen[0].headers.items()
+
+
+@pytest.mark.parametrize("name", FACES)
+def test_a_host_with_a_port_can_be_a_service(
+    name: str, registry: ssgovern.blocking.Registry, service: str
+) -> None:
+    """`services` maps `host:port` to instances at other ports, and `Host` stays as written."""
+    scene = Scene(registry, service, FACES[name](registry, services={"shop:8000": service}))
+    try:
+        callee = scene.callee("a")
+        assert scene.face.call("shop:8000") == (200, b"a")
+        assert scene.face.is_rpc or callee.seen[0].headers["host"] == "shop:8000"
+    finally:
+        scene.close()
+        gc.collect()
+
+
+@pytest.mark.parametrize("name", FACES)
+def test_an_outside_host_obeys_rules_on_the_ordinary_path(
+    name: str, registry: ssgovern.blocking.Registry, service: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Its calls use the proxy and carry none of our headers, but are retried, limited and cut."""
+    proxy = (RpcCallee if "grpc" in name else HttpCallee)("proxy", 503)
+    address = f"127.0.0.1:{proxy.port}"
+    if "grpc" in name:
+        # gRPC has a resolver of its own, which must not be asked.
+        library = grpc.aio if name == "grpc" else grpc
+        dial = library.insecure_channel
+        monkeypatch.setattr(library, "insecure_channel", lambda _, *a, **k: dial(address, *a, **k))
+    else:
+        monkeypatch.setenv("http_proxy", f"http://{address}")
+    trusting = {"trust_env": True} if name == "aiohttp" else {}
+    scene = Scene(registry, f"{service}.example", FACES[name](registry, **trusting))
+    scene.callees.append(proxy)
+    try:
+        calls = "{match: {path: /post}, timeout: 100ms}, {retry: {attempts: 2}}"
+        scene.rules(call=calls, limit=BULKHEAD)
+        with ssgovern.lane("gray"):
+            assert (scene.call()[0], len(proxy.seen)) == (503, 2)
+        assert not {"traceparent", "baggage", "ssg-attempt"} & set(proxy.seen[1].headers)
+        assert scene.face.is_rpc or proxy.seen[1].path == f"http://{scene.service}/get"
+        proxy.mode = "hang"
+        with pytest.raises(scene.face.timeout_error):
+            scene.call("/post")
+        proxy.mode = 200
+        read, close = scene.face.stream(scene.service)
+        assert (read(), scene.call()) == (b"a", (429, b"full"))
+        close()
+        del read, close
+    finally:
+        scene.close()
+        gc.collect()
+
+
+@only([*ASYNCHRONOUS, "grpc-blocking"])
+def test_cancellations_eject_a_hung_instance(scene: Scene) -> None:
+    """A caller that stops waiting for a hung instance has the effect of a time-out."""
+    callees, face = (scene.callee("a", "hang"), scene.callee("b", "hang")), scene.face
+    scene.rules(breaker="{open-when: {in-a-row: 1}}")
+    if face.loop is None:
+        cancel = face.channel(scene.service).unary_unary("/get").future(b"").cancel
+    else:
+        request = face.request(scene.service, "/get", {}, None, None)
+        task = face.loop.call_sync(lambda: asyncio.create_task(request))
+        cancel = functools.partial(face.loop.call_sync, task.cancel)
+    wait_until(lambda: any(each.seen for each in callees))
+    threading.Timer(2 * FAIR_ATTEMPT_S, cancel).start()
+    wait_until(lambda: len(scene.governor.state().ejected) == 1)
 
 
 @only(HTTP)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -25,6 +26,7 @@ from opentelemetry.trace import SpanKind
 from waiting import wait_until
 
 import ssgovern
+from ssgovern.capabilities.rules.sdk.call import FAIR_ATTEMPT_S
 
 INSTRUMENTORS: dict[str, Any] = {
     "httpx": HTTPXClientInstrumentor,
@@ -86,7 +88,8 @@ def test_the_client_span_is_the_callees_parent(
     spans = instrument(name) if when == "before" else None
     scene.reopen(name, **({"idempotent": ["*"]} if "grpc" in name else {}))
     spans = spans or instrument(name)
-    callee = scene.callee("a", 503)
+    callee, own_spans = scene.callee("a", 503), []
+    scene.governor.counts.span_sink = own_spans.append
     with ssgovern.lane("gray"):
         assert scene.call("/shop/get")[0] == 503
     assert [each.headers["service-lane"] for each in callee.seen] == ["gray"] * 2
@@ -95,6 +98,7 @@ def test_the_client_span_is_the_callees_parent(
     finished = spans.get_finished_spans()
     assert sorted(map(traceparent_of, finished)) == sorted(received)
     assert {each.kind for each in finished} == {SpanKind.CLIENT}
+    assert not own_spans
     if not scene.face.is_rpc:
         assert finished[0].attributes["http.url"] == f"http://{scene.service}/shop/get"
 
@@ -119,6 +123,18 @@ def test_an_instrumented_stream_holds_its_place(
     wait_until(lambda: scene.in_flight() == 0)
     [span] = spans.get_finished_spans()
     assert callee.seen[0].headers["traceparent"] == traceparent_of(span)
+
+
+def test_a_cancelled_instrumented_rpc_is_no_answer(scene: Scene, instrument: Instrument) -> None:
+    """Under interceptors too, an RPC that its caller cancels counts against a hung instance."""
+    instrument("grpc")
+    get = scene.reopen("grpc").unary_unary("/shop/get")
+    callees, loop = (scene.callee("a", "hang"), scene.callee("b", "hang")), scene.face.loop
+    scene.rules(breaker="{open-when: {in-a-row: 1}}")
+    rpc = loop.call_sync(lambda: get(b""))
+    wait_until(lambda: any(each.seen for each in callees))
+    threading.Timer(2 * FAIR_ATTEMPT_S, loop.call_sync, [rpc.cancel]).start()
+    wait_until(lambda: len(scene.governor.state().ejected) == 1)
 
 
 def test_an_instrumented_future_answers(scene: Scene, instrument: Instrument) -> None:

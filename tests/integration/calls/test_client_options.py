@@ -320,15 +320,25 @@ def test_interceptors_of_an_asynchronous_channel_run(scene: Scene) -> None:
 
 
 @pytest.mark.parametrize("name", GRPC)
-@pytest.mark.parametrize("before", ["dead", "none"])
-def test_wait_for_ready_waits_for_an_instance(scene: Scene, name: str, before: str) -> None:
+@pytest.mark.parametrize("before", ["dead", "gone", "unknown"])
+def test_wait_for_ready_waits_for_an_instance(
+    scene: Scene, name: str, before: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The RPC outlasts a time without a reachable instance, but not its own time-out."""
     channel, face = scene.reopen(name), scene.face
-    registration = scene.register(free_port())
+    # gRPC has a resolver of its own, which must not be asked for the unknown name.
+    library, nowhere = grpc.aio if name == "grpc" else grpc, f"127.0.0.1:{free_port()}"
+    dial = library.insecure_channel
+    monkeypatch.setattr(
+        library,
+        "insecure_channel",
+        lambda target, *a, **k: dial(nowhere if target == scene.service else target, *a, **k),
+    )
+    registration = None if before == "unknown" else scene.register(free_port())
     with pytest.raises(grpc.RpcError) as raised:
         scene.call()
     assert raised.value.code() is grpc.StatusCode.UNAVAILABLE
-    if before == "none":
+    if before == "gone":
         registration.deregister(wait=True)
 
     def call(timeout_s: float) -> Any:

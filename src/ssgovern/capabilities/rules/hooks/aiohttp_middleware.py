@@ -42,6 +42,11 @@ from ssgovern.errors import DeadlineExceededError, SsGovernError
 
 _REPEATED = (aiohttp.ClientOSError, aiohttp.ServerDisconnectedError)
 """The errors after which aiohttp would retry a request by itself, bypassing our retry budget."""
+_UNSENT = (
+    aiohttp.ClientConnectorError,
+    aiohttp.ClientHttpProxyError,
+    aiohttp.ConnectionTimeoutError,
+)
 _URLS_MAX = 128
 _NEEDS_WRITER = "stream_writer" in inspect.signature(ClientResponse.__init__).parameters
 
@@ -120,12 +125,9 @@ class _AiohttpExchange(AsyncExchange[ClientResponse]):
         # Change a copy, because an outer middleware may send the request again.
         headers, request.headers = request.headers, request.headers.copy()
         request.headers.update(call.headers())
-        request.url = _url_at(url.scheme, call.upstream.address, url.raw_path, url.raw_query_string)
-        request.proxy = request.response = None
-        if url.scheme != "http":
-            request.server_hostname = self._tls_name()
-            if request.is_ssl() and self.target.probe_tls is None:
-                self.target.probe_tls = self._probe_tls()
+        request.response = None
+        if not call.upstream.is_outside:
+            self._aim(call.upstream)
         task = asyncio.current_task(request.loop)
         assert task is not None, "aiohttp sends requests only from tasks"
         earlier_cancels = task.cancelling()
@@ -144,15 +146,26 @@ class _AiohttpExchange(AsyncExchange[ClientResponse]):
                 raise (aiohttp.ServerTimeoutError if is_sent else aiohttp.ConnectionTimeoutError)(
                     f"{self._url.host} at {call.upstream.address} did not answer in time"
                 ) from None
-            if isinstance(error, _REPEATED) and not isinstance(error, aiohttp.ClientConnectorError):
+            is_sent = not isinstance(error, aiohttp.ClientConnectorError)
+            if isinstance(error, _REPEATED) and is_sent and not call.upstream.is_outside:
                 raise aiohttp.ClientConnectionResetError(str(error)) from error
             raise
         finally:
             request.url, request.headers = url, headers
         if deadlines.remove(task, None) is None:
             task.uncancel()
-        self.status = response.status
+        self.status, self.retry_after = response.status, response.headers.get("retry-after")
         return response
+
+    def _aim(self, upstream: Upstream) -> None:
+        """Point the request at an instance."""
+        request, url = self._request, self._url
+        request.url = _url_at(url.scheme, upstream.address, url.raw_path, url.raw_query_string)
+        request.proxy = None
+        if url.scheme != "http":
+            request.server_hostname = self._tls_name()
+            if request.is_ssl() and self.target.probe_tls is None:
+                self.target.probe_tls = self._probe_tls()
 
     async def discard(self, response: ClientResponse) -> None:
         response.release()
@@ -186,7 +199,7 @@ class _AiohttpExchange(AsyncExchange[ClientResponse]):
         return response
 
     def failure(self, error: Exception) -> AttemptError | None:
-        if isinstance(error, (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError)):
+        if isinstance(error, _UNSENT):
             return "connect"
         if isinstance(error, TimeoutError):
             # A plain TimeoutError means that the session's total time-out has expired, so no time

@@ -152,9 +152,7 @@ class _HttpxExchange(Exchange[Any]):
     def translate(self, error: SsGovernError) -> Exception:
         library = self._setup.library
         is_late = isinstance(error, DeadlineExceededError)
-        mapped: Exception = (library.TimeoutException if is_late else library.ConnectError)(
-            str(error)
-        )
+        mapped: Exception = (library.ReadTimeout if is_late else library.ConnectError)(str(error))
         return mapped
 
     def hand_over(self, response: Any, call: GovernedCall) -> bool:
@@ -174,16 +172,17 @@ class _HttpxExchange(Exchange[Any]):
 
     def _copy(self, upstream: Upstream, headers: HeaderPairs) -> _Attempt:
         deadline = _Deadline(self._timeouts, monotonic() + MIRROR_TIMEOUT_S)
-        return self._attempt(upstream, DEFAULT_POLICY, _encoded(headers), deadline)
+        return self._attempt(upstream, DEFAULT_POLICY, headers, deadline)
 
     def _attempt(
         self,
         upstream: Upstream,
         policy: ConnectionPolicy,
-        added: list[tuple[bytes, bytes]],
+        headers: HeaderPairs,
         deadline: _Deadline,
     ) -> _Attempt:
         request, transports = self._request, self._setup.transports
+        added = _encoded(headers)
         replaced = dict(added)
         outgoing = self._setup.library.Request(
             request.method,
@@ -196,6 +195,9 @@ class _HttpxExchange(Exchange[Any]):
             # Transports may use `content`, which exists only once the body has been read.
             outgoing.read()
         attempt = _Attempt(outgoing)
+        if upstream.is_outside:
+            attempt.transport = transports.ordinary(request.url)
+            return attempt
         if self.target.probe_tls is None and request.url.scheme == "https":
             self.target.probe_tls = transports.probe_tls
         transport = transports.given(request.url)
@@ -210,6 +212,7 @@ class _HttpxExchange(Exchange[Any]):
     def _note(self, response: Any, attempt: _Attempt) -> None:
         """Record what the head of an attempt's response says."""
         self.status = response.status_code
+        self.retry_after = raw_header(response.headers.raw, "retry-after")
         if attempt.lease is None and response.extensions.get("http_version") == b"HTTP/1.1":
             # The application's transport has TLS settings of its own, which probes need too.
             stream = response.extensions.get("network_stream")
@@ -232,7 +235,8 @@ class AsyncHttpxExchange(_HttpxExchange, AsyncExchange[Any]):
 
     async def send(self, call: GovernedCall) -> Any:
         transports, deadline = self._setup.transports, self._deadline(call)
-        attempt = self._attempt(call.upstream, call.connections, call.raw_headers(), deadline)
+        added = call.headers()
+        attempt = self._attempt(call.upstream, call.connections, added, deadline)
         try:
             if transports.pools.retired:
                 await _close_unused(transports)
@@ -256,6 +260,8 @@ class AsyncHttpxExchange(_HttpxExchange, AsyncExchange[Any]):
         except BaseException:
             attempt.release()
             raise
+        finally:
+            _note_tracing(call, added, attempt)
         attempt.release()
         return response
 
@@ -286,7 +292,8 @@ class BlockingHttpxExchange(_HttpxExchange, BlockingExchange[Any]):
 
     def send(self, call: GovernedCall) -> Any:
         transports, deadline = self._setup.transports, self._deadline(call)
-        attempt = self._attempt(call.upstream, call.connections, call.raw_headers(), deadline)
+        added = call.headers()
+        attempt = self._attempt(call.upstream, call.connections, added, deadline)
         try:
             if transports.pools.retired:
                 _close_unused_blocking(transports)
@@ -307,6 +314,8 @@ class BlockingHttpxExchange(_HttpxExchange, BlockingExchange[Any]):
         except BaseException:
             attempt.release()
             raise
+        finally:
+            _note_tracing(call, added, attempt)
         attempt.release()
         return response
 
@@ -428,6 +437,12 @@ async def _close_unused(transports: HttpxTransports) -> None:
 def _close_unused_blocking(transports: HttpxTransports) -> None:
     for transport in transports.pools.take_unused():
         transport.close()
+
+
+def _note_tracing(call: GovernedCall, added: HeaderPairs, attempt: _Attempt) -> None:
+    """If the transport replaced our `traceparent`, instrumentation has recorded the attempt."""
+    if added and raw_header(attempt.request.headers.raw, "traceparent") != added[0][1]:
+        call.traced_elsewhere()
 
 
 def _is_small(response: Any) -> bool:

@@ -16,7 +16,7 @@ import requests
 import urllib3
 from requests.adapters import BaseAdapter, HTTPAdapter
 from requests.utils import DEFAULT_CA_BUNDLE_PATH
-from urllib3.exceptions import ConnectTimeoutError, ReadTimeoutError
+from urllib3.exceptions import ConnectTimeoutError, ProxyError, ReadTimeoutError
 
 from ssgovern.capabilities.rules.hooks.attempts import BlockingAttempts
 from ssgovern.capabilities.rules.hooks.exchange import (
@@ -152,7 +152,7 @@ class _RequestsExchange(BlockingExchange[requests.Response]):
             call.timeout_s,
             stream=bool(self._options.get("stream")),
         )
-        self.status = response.status_code
+        self.status, self.retry_after = response.status_code, response.headers.get("retry-after")
         return response
 
     def discard(self, response: requests.Response) -> None:
@@ -168,9 +168,11 @@ class _RequestsExchange(BlockingExchange[requests.Response]):
 
     def failure(self, error: Exception) -> AttemptError | None:
         cause = error.args[0] if error.args else None
+        reason = getattr(cause, "reason", None)
+        if isinstance(reason, ProxyError):
+            reason = reason.original_error
         # This also covers refused connections, because urllib3's NewConnectionError is a subclass
         # of ConnectTimeoutError.
-        reason = getattr(cause, "reason", None)
         if isinstance(reason, ConnectTimeoutError):
             return "connect"
         if isinstance(error, requests.Timeout) or isinstance(reason or cause, ReadTimeoutError):
@@ -194,7 +196,7 @@ class _RequestsExchange(BlockingExchange[requests.Response]):
 
     def translate(self, error: SsGovernError) -> Exception:
         is_late = isinstance(error, DeadlineExceededError)
-        kind = requests.Timeout if is_late else requests.ConnectionError
+        kind = requests.ReadTimeout if is_late else requests.ConnectionError
         return kind(str(error), request=self._request)
 
     def hand_over(self, response: requests.Response, call: GovernedCall) -> bool:
@@ -218,17 +220,19 @@ class _RequestsExchange(BlockingExchange[requests.Response]):
         *,
         stream: bool,
     ) -> requests.Response:
+        inner, pools, options = self._adapter._inner, self._adapter._pools, dict(self._options)
+        if timeout_s is not None:
+            total_s = max(timeout_s, _LEAST_S)
+            connect_s = sooner(self._connect_s, total_s)
+            options["timeout"] = urllib3.Timeout(total_s, connect_s, self._read_s)
+        if upstream.is_outside:
+            return _sent(inner, self._request, options, stream=stream)
         outgoing = self._request.copy()
         outgoing.headers.setdefault("Host", self.host)
         outgoing.headers.update(headers)
         # A session adds this header after a redirect, but this request bypasses the proxy.
         outgoing.headers.pop("Proxy-Authorization", None)
-        options: dict[str, Any] = {**self._options, "proxies": {}}
-        if timeout_s is not None:
-            total_s = max(timeout_s, _LEAST_S)
-            connect_s = sooner(self._connect_s, total_s)
-            options["timeout"] = urllib3.Timeout(total_s, connect_s, self._read_s)
-        inner, pools = self._adapter._inner, self._adapter._pools
+        options["proxies"] = {}
         if not hasattr(inner, "poolmanager"):
             _warn_once(type(inner).__qualname__)
             return _sent(inner, outgoing, options, stream=stream)

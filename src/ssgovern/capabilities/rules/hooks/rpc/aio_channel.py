@@ -168,7 +168,7 @@ class _AioExchange(RpcExchange, AsyncExchange[Any]):
             code = await _code(rpc)
             if code is grpc.StatusCode.DEADLINE_EXCEEDED:
                 await rpc
-            self.status = status_of(code)
+            self._note(code, await rpc.trailing_metadata())
         except BaseException:
             if rpc is not None:
                 rpc.cancel()

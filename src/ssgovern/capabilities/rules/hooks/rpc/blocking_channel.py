@@ -188,20 +188,23 @@ class _BlockingRpcExchange(RpcExchange, BlockingExchange[Any]):
             if not _connected(channel, call.timeout_s):
                 raise self._not_connected(call.upstream.address)
             rpc = self._start(channel, self._arguments(call, time.monotonic() - began_s))
-        except BaseException:
+        except BaseException as error:
             self._release()
+            if isinstance(error, grpc.FutureCancelledError):
+                call.cancelled()
             raise
         if not self.is_streaming:
             self._release()
             if rpc.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
                 raise rpc
-            self.status = status_of(rpc.code())
+            self._note(rpc.code(), rpc.trailing_metadata())
         elif not isinstance(rpc, grpc.Call):
             return _IteratedStream(rpc, functools.partial(self._end_stream, call))
         return rpc
 
     def discard(self, response: Any) -> None:
         response.cancel()
+        self._release()
 
     def send_copy(self, upstream: Upstream, headers: HeaderPairs) -> None:
         channels, user = self._channels, object()
@@ -297,7 +300,7 @@ class _IteratedStream:
         self._messages = iter(())
         self._ended(None)
 
-    __del__ = close
+    __del__ = cancel = close
 
     def _ended(self, code: grpc.StatusCode | None) -> None:
         end, self._end = self._end, None

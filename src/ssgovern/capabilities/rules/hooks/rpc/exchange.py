@@ -68,6 +68,8 @@ class RpcChannels:
             self._to_instance, methodcaller("close"), is_async=library is not grpc
         )
         self.is_closed = False
+        self.is_traced = False
+        """Whether OpenTelemetry instruments the channels, and so records each attempt."""
         self._library = library
         self._credentials = credentials
         self._options = list(options or ())
@@ -110,8 +112,14 @@ class RpcChannels:
 
     def _open(self, address: str, options: ChannelOptions) -> Any:
         if self._credentials is None:
-            return self._library.insecure_channel(address, options, **self._arguments)
-        return self._library.secure_channel(address, self._credentials, options, **self._arguments)
+            channel = self._library.insecure_channel(address, options, **self._arguments)
+        else:
+            credentials = self._credentials
+            channel = self._library.secure_channel(address, credentials, options, **self._arguments)
+        # OpenTelemetry wraps a blocking channel, and replaces the functions of `grpc.aio`.
+        makers = type(channel), self._library.insecure_channel
+        self.is_traced = any(each.__module__.startswith("opentelemetry.") for each in makers)
+        return channel
 
 
 class RpcExchange(Exchange[Any]):
@@ -217,6 +225,8 @@ class RpcExchange(Exchange[Any]):
         """
         channels = self._channels
         self._is_unreachable = False
+        if call.upstream.is_outside:
+            return channels.plain()
         self._lease = channels.pools.lease(
             channels.service, self.target, call.upstream, call.connections, self
         )
@@ -237,6 +247,8 @@ class RpcExchange(Exchange[Any]):
         For a streaming RPC, the rule's time-out covers only connecting, not the stream.
         """
         headers: HeaderPairs = call.headers()
+        if self._channels.is_traced:
+            call.traced_elsewhere()
         timeout_s = self.timeout_s if self.is_streaming else sooner(call.timeout_s, self.timeout_s)
         if self.is_streaming:
             headers = [each for each in headers if each[0] != "ssg-timeout"]
@@ -246,6 +258,13 @@ class RpcExchange(Exchange[Any]):
         replaced = dict(headers)
         kept = [each for each in self._metadata if each[0] not in replaced]
         return {**self._options, "timeout": timeout_s, "metadata": (*kept, *headers)}
+
+    def _note(self, code: grpc.StatusCode, trailers: Iterable[tuple[str, Any]] | None) -> None:
+        """Record the end of a unary attempt. A server's pushback is gRPC's `Retry-After`."""
+        self.status, self.retry_after = status_of(code), None
+        for name, value in trailers or ():
+            if name == "grpc-retry-pushback-ms" and value.isdecimal():
+                self.retry_after = str(float(value) / 1000.0)
 
     def _end_stream(self, call: GovernedCall, code: grpc.StatusCode | None) -> None:
         if code is not None and code is not grpc.StatusCode.CANCELLED:
