@@ -55,9 +55,9 @@ def test_every_command_prints_what_the_page_shows(tmp_path: Path) -> None:
 
     def check(command: str, shown: str) -> None:
         done = subprocess.run(command, capture_output=True, timeout=60, check=False, **shell)
-        assert (done.returncode, done.stderr) == (0, ""), command
+        assert (done.returncode, bool(done.stderr)) == (0, "warning:" in shown), done
         parts = (re.escape(" ".join(part.split())) for part in (shown or "...").split("..."))
-        assert re.fullmatch(".*".join(parts), " ".join(done.stdout.split())), done.stdout
+        assert re.fullmatch(".*".join(parts), " ".join((done.stdout + done.stderr).split())), done
 
     def is_called(version: str) -> bool:
         # Many paths, of which the canary takes some.

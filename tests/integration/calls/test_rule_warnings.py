@@ -86,6 +86,9 @@ def test_publishing_by_http_warns_too(rules_node: NodeProcess) -> None:
         ("{kind: call, service: Stok, rules: [{timeout: 1s}]}", "did you mean stock?"),
         ("{kind: call, service: billing, rules: [{timeout: 1s}]}", "billing in the group money"),
         ("{kind: call, service: api.stripe.com, rules: [{timeout: 1s}]}", ""),
+        ("{kind: call, service: 'pay.example:8443', rules: []}", "write pay.example"),
+        ("{kind: call, service: '10.0.0.7:80', rules: []}", "calls to an address"),
+        ("{kind: limit, service: stock-db, rules: [{concurrency: 5}]}", ""),
         ("{kind: limit, service: mysql, rules: [{concurrency: 5}]}", ""),
         ("{kind: call, service: stock, rules: [{match: {path: '/a/<int:id>'}}]}", "plain text"),
         ("{kind: call, service: stock, rules: [{match: {path: '/v1/{id}:undo'}}]}", ""),
@@ -106,3 +109,19 @@ def test_explain_names_near_services(rules_node: NodeProcess) -> None:
     """A mistyped service is not just a service without instances."""
     assert "did you mean stock?" in run(rules_node, "explain", "--to", "stocks").stderr
     assert not run(rules_node, "explain", "--to", "stock").stderr
+
+
+def test_explain_knows_outside_hosts(rules_node: NodeProcess) -> None:
+    """Their limits act at the caller, and they need no instance and get no retry."""
+    limit = "{kind: limit, service: pay.example, rules: [{rate: 5/s}]}"
+    done = run(
+        rules_node, "explain", "--to", "pay.example", "--rules", "-", "--live", "--json", text=limit
+    )
+    found = json.loads(done.stdout)
+    assert [(each["step"], each["rule"]) for each in found["steps"]] == [
+        ("switch", ""),
+        ("limit", "pay.example.limit#1"),
+        ("attempt", ""),
+    ]
+    assert found["steps"][-1]["outcome"] == "no retry"
+    assert (found["result"].endswith("is an outside host)"), done.stderr) == (True, "")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from typing import NamedTuple
 from urllib.parse import parse_qsl
 
@@ -10,6 +11,7 @@ from ssgovern.capabilities.rules.checking.doubts import labels_text
 from ssgovern.capabilities.rules.language import model
 from ssgovern.capabilities.rules.language.reference import RuleDecision, decide
 from ssgovern.capabilities.rules.language.request import PlainRequest
+from ssgovern.capabilities.rules.sdk.outside import NO_RETRY, for_outside, has_own
 from ssgovern.model.instance import Instance
 
 
@@ -75,6 +77,27 @@ def explain(
     rules: model.RuleSet, service: str, request: PlainRequest, instances: Sequence[Instance] | None
 ) -> Explanation:
     """Explain a call of `service`. If `instances` is None, the explanation omits them."""
+    # Without a list of instances, only a route's labels show that a dotted name is a service.
+    is_listed = any(e.to or e.split for e in rules.routes) if instances is None else bool(instances)
+    if "." in service and has_own(rules) and not is_listed:
+        return _explain_outside(for_outside(rules), service, request)
+    return _explain(rules, service, request, instances)
+
+
+def _explain_outside(rules: model.RuleSet, host: str, request: PlainRequest) -> Explanation:
+    rules = replace(rules, calls=(*rules.calls, model.CallRule(retry=NO_RETRY)))
+    steps, result = _explain(rules, host, request, None)
+    kept = (
+        each
+        for each in steps
+        if each.step in ("switch", "limit", "attempt") or (each.rule and each.step != "balance")
+    )
+    return Explanation(tuple(kept), f"{result} ({host} is an outside host)")
+
+
+def _explain(
+    rules: model.RuleSet, service: str, request: PlainRequest, instances: Sequence[Instance] | None
+) -> Explanation:
     decision = decide(rules, service, request, instances or ())
     steps = list(_lane_steps(decision))
     if (switch := decision.switch) is not None:
@@ -100,6 +123,9 @@ def explain(
         result += f"; {_percent(failing)} of such calls fail" if failing else ""
     else:
         result = f"the call fails: no instance of {service} may receive it"
+        breakers = decision.breakers.values()
+        if rescue := next((each for each in breakers if each.fallback or each.answer), None):
+            result += f", and the caller gets {_instead(rescue)}"
     return Explanation(tuple(steps), result)
 
 
@@ -187,7 +213,8 @@ def _route_steps(decision: RuleDecision, *, are_known: bool) -> Iterator[Explain
 
 
 def _call_steps(call: model.CallRule | None) -> Iterator[ExplainedStep]:
-    rule, call = "" if call is None else call.id, call or model.CallRule()
+    call = call or model.CallRule()
+    rule = call.id if call.document else ""
     balance = call.balance or model.BalancePolicy()
     outcome = f"{balance.by}{balance.key and f' of {balance.key}'}"
     outcome += ", own zone first" if balance.near == "zone" else ""

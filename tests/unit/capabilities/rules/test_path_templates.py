@@ -64,6 +64,12 @@ def test_ambiguous_templates_are_rejected(path: str) -> None:
         limit(f"{{path: '{path}'}}")
 
 
+def test_a_template_without_quotes_gets_a_hint() -> None:
+    """Inside a flow mapping, YAML reads its brace as syntax."""
+    with pytest.raises(InvalidArgumentError, match="put a path template in quotes"):
+        limit("{path: /orders/{id}}")
+
+
 def test_a_template_hides_exactly_the_paths_that_it_fits() -> None:
     """`covers` is never refuted by a path, and finds the usual mistakes of order."""
     patterns = ["/a/{x}", "/a/{y}", "/a/b", "/a/*", "/a/{x:path}", "/{x}/b", "/a/{x}/*", "*/{x}"]

@@ -10,7 +10,12 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 
 from ssgovern.capabilities.rules.language import model
-from ssgovern.capabilities.rules.language.matching import compile_labels, is_template, labels_of
+from ssgovern.capabilities.rules.language.matching import (
+    compile_labels,
+    is_template,
+    labels_of,
+    parse_address,
+)
 from ssgovern.model.instance import Instance
 
 _NAMED_MAX = 8
@@ -20,6 +25,12 @@ _FOREIGN_PARAMETER = re.compile(r"\{[^/]*\}|<[\w:]+>|/:\w+")
 
 def doubts_of(document: model.RuleDocument, now_s: float) -> Iterator[str]:
     """Yield the warnings that need nothing but the document."""
+    service = document.service
+    host = re.sub(r":[0-9]+$", "", service)
+    if host == "localhost" or parse_address(host) or parse_address(service):
+        yield f"{document.title}: no rule governs calls to an address: call a name instead"
+    elif host != service and "." in host:
+        yield f"{document.title}: the rules of an outside host name no port: write {host}"
     for rule in (each for each in document.rules if each.on):
         if not rule.in_force(now_s):
             yield f"{rule.id} has ended: its 'until' has passed"

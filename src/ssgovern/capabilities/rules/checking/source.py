@@ -106,6 +106,10 @@ def read_yaml(
         problem = ": ".join(filter(None, (error.context, error.problem)))
         near = text[max(0, mark.index - 1) : mark.index + 1]
         hint = f": {_QUOTE}" if re.search("[*!@%]", near) else ""
+        if re.fullmatch(r"\S\{", near):
+            hint = ': put a path template in quotes, as in "/orders/{id}"'
+        elif ":\xa0" in text:
+            hint = ": replace the no-break space after a ':' by an ordinary one"
         raise fault_at(_spot(mark, first_line), f"not valid YAML: {problem}{hint}") from None
     except yaml.reader.ReaderError as error:
         at = error.position

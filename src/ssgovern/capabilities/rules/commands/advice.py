@@ -68,14 +68,15 @@ async def _mismatches(
 
 
 async def unknown_service(registry: Registry, group: str, service: str) -> str:
-    """Return a warning if a service has no instances, or else ""."""
+    """Return a warning if a name has no instances and looks like no outside host, or else ""."""
     if service == EVERY_SERVICE or await registry.get(service, group=group):
         return ""
     try:
         services = [each.key for each in await registry.services()]
     except PermissionDeniedError:
         services = []
-    return _unknown(service, group, services)
+    is_outside = "." in service and not _near(service, group, services)
+    return "" if is_outside else _unknown(service, group, services)
 
 
 def _unknown(service: str, group: str, services: Sequence[ServiceKey]) -> str:
@@ -84,7 +85,9 @@ def _unknown(service: str, group: str, services: Sequence[ServiceKey]) -> str:
 
 
 def _near(service: str, group: str, services: Sequence[ServiceKey]) -> list[str]:
-    own = {each.service.lower(): each.service for each in services if each.group == group}
+    # A typing error hardly changes the length. A block named `orders-db` is no misspelt `orders`.
+    names = (each.service for each in services if each.group == group)
+    own = {each.lower(): each for each in names if abs(len(each) - len(service)) <= 2}
     close = get_close_matches(service.lower(), own, cutoff=_NEAR_RATIO)
     elsewhere = [f"{service} in the group {each.group}" for each in services if each[2] == service]
     return [*(own[each] for each in close), *elsewhere][:3]

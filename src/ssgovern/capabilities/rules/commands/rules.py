@@ -16,6 +16,7 @@ from ssgovern.capabilities.rules.commands.files import read_documents, read_text
 from ssgovern.capabilities.rules.explaining import explain, request_from
 from ssgovern.capabilities.rules.importers.conversion import convert
 from ssgovern.capabilities.rules.java.checking import left_out
+from ssgovern.capabilities.rules.java.sentinel import special_resources
 from ssgovern.capabilities.rules.language.items import DocumentName, check_service
 from ssgovern.capabilities.rules.language.model import EVERY_SERVICE, RuleDocument
 from ssgovern.capabilities.rules.store import RuleStore, rules_for
@@ -62,6 +63,7 @@ def check(paths: tuple[str, ...], java: bool, as_json: bool) -> int:
     """Check files and folders of rules, without a server."""
     found = read_documents(paths)
     unshown = left_out((each.checked.document for each in found.values()), time.time())
+    resources = list(special_resources(each.checked.document for each in found.values()))
     if as_json:
         rows = [
             {
@@ -73,7 +75,7 @@ def check(paths: tuple[str, ...], java: bool, as_json: bool) -> int:
             for name, local in found.items()
         ]
         for_java = [{"rule": e.rule.id, "library": e.library, "reason": e.reason} for e in unshown]
-        print_json({"documents": rows, "not_shown_to_java": for_java})
+        print_json({"documents": rows, "not_shown_to_java": for_java, "java_notes": resources})
         return EXIT_OK
     for name, local in found.items():
         count = counted(len(local.checked.document.rules), "rule")
@@ -82,6 +84,8 @@ def check(paths: tuple[str, ...], java: bool, as_json: bool) -> int:
             click.echo(f"  note: {visible(note)}")
     if java:
         click.echo("\n".join(visible(str(each)) for each in unshown) or "Java receives every rule.")
+        for each in resources:
+            click.echo(f"note: {visible(each)}")
     elif unshown:
         count = counted(len({each.rule.id for each in unshown}), "rule")
         click.echo(f"Sentinel or Dubbo cannot express {count}: --java says why.")
@@ -326,7 +330,7 @@ def _left(ids: Sequence[str] | None, most: int = 3) -> str:
 Examples:
   ss-govern rules import --from sentinel orders-flow-rules.json --service orders > orders.yaml
   ss-govern rules import --from polaris routings.json ratelimits.json > rules.yaml
-  kubectl get virtualservices,destinationrules -o yaml | ss-govern rules import --from istio -
+  kubectl get vs,dr,se -n prod -o yaml | ss-govern rules import --from istio -
 """,
 )
 @click.option(
@@ -337,6 +341,9 @@ Examples:
     help="The tool that wrote the files.",
 )
 @click.option("--service", default="", help="The service of Sentinel rules that name no app.")
+@click.option(
+    "--namespace", default="", help="Only the rules for this namespace of Istio or Polaris."
+)
 @click.argument(
     "files",
     metavar="FILE...",
@@ -345,11 +352,16 @@ Examples:
     type=click.Path(exists=True, dir_okay=False, allow_dash=True),
 )
 @_json_option
-def import_rules(tool: str, service: str, files: tuple[str, ...], as_json: bool) -> int:
+def import_rules(
+    tool: str, service: str, namespace: str, files: tuple[str, ...], as_json: bool
+) -> int:
     """Convert another tool's rules and print them as YAML. Nothing is published.
 
-    Rules and fields that cannot be converted are listed on standard error, and in YAML comments.
+    Rules and fields that are left out or act differently here are listed on standard error, and in
+    YAML comments. Read them before you apply the result.
     """
+    if namespace and tool == "sentinel":
+        raise click.UsageError("Sentinel's rules have no namespace: leave out --namespace")
     texts = {}
     for file in files:
         try:
@@ -357,7 +369,7 @@ def import_rules(tool: str, service: str, files: tuple[str, ...], as_json: bool)
         except SsGovernError as error:
             raise InvalidArgumentError(f"{file}: {error.message}", field="FILE") from None
     importer = import_module(f"ssgovern.capabilities.rules.importers.{tool}")
-    found = convert(importer.carry_over, texts, service)
+    found = convert(importer.carry_over, texts, service, namespace)
     if as_json:
         print_json({"yaml": found.text, "rules": found.rules, "notes": found.notes})
     else:

@@ -100,6 +100,12 @@ class ForeignFields:
             raise NotCarriedError(f"{self._path}{name} is no number")
         return number
 
+    def quota(self, name: str) -> float:
+        """Return a number that must be present, because a default of 0 would reject every call."""
+        if not self.text(name):
+            raise NotCarriedError(f"{self._path}{name} is missing")
+        return self.number(name)
+
     def flag(self, name: str, *, default: bool = False) -> bool:
         """Return a field as true or false."""
         return self.text(name, str(default)).lower() == "true"
@@ -147,9 +153,11 @@ class Converted(NamedTuple):
 class Conversion:
     """Collects converted rules, and notes on the fields that could not be converted."""
 
-    def __init__(self, service: str) -> None:
+    def __init__(self, service: str, namespace: str = "") -> None:
         self.service = service
         """The service that an imported rule applies to if the rule does not name one."""
+        self.namespace = namespace
+        """The other tool's namespace whose rules are wanted; empty for all."""
         self.notes: dict[str, None] = {}
         self.documents: dict[tuple[str, str], Plain] = {}
         self._checked: dict[tuple[str, str], tuple[list[Any], int]] = {}
@@ -185,6 +193,10 @@ class Conversion:
     def note(self, sentence: str) -> None:
         """Record that something was dropped or will behave differently."""
         self.notes[f"{self._origin}: {sentence}"] = None
+
+    def remark(self, sentence: str) -> None:
+        """Record a difference that concerns many rules, once."""
+        self.notes[sentence] = None
 
     def add(self, service: str, kind: str, rule: Plain) -> None:
         """Append a rule to a service's document. If the rule is not valid in our rule language,
@@ -231,10 +243,13 @@ class Conversion:
 
 
 def convert(
-    carry_over: Callable[[list[Any], Conversion], None], files: Mapping[str, str], service: str
+    carry_over: Callable[[list[Any], Conversion], None],
+    files: Mapping[str, str],
+    service: str,
+    namespace: str = "",
 ) -> Converted:
     """Run an importer over the texts of files. Raises InvalidArgumentError if one is unreadable."""
-    conversion = Conversion(service)
+    conversion = Conversion(service, namespace)
     values = [each for file, text in files.items() for each in _values_in(file, text)]
     with conversion.converting("the input"):
         carry_over(values, conversion)
@@ -316,18 +331,6 @@ def starting_with(text: str) -> str:
     return f"{text}*" if exactly(text) == text else f"~{re.escape(text)}.*"
 
 
-def path_pattern(template: str) -> str:
-    """Convert a path template with `{name}`, `*` or `**` to a path pattern of our rules."""
-    pieces = re.split(r"(\{[^}]*\}|\*\*|\*)", template)
-    if len(pieces) == 1 or pieces[1:] == ["**", ""]:
-        return template.removesuffix("*")
-    wild = {"**": ".*", "*": "[^/]*"}
-    return "~" + "".join(
-        wild.get(each, "[^/]+") if index % 2 else re.escape(each)
-        for index, each in enumerate(pieces)
-    )
-
-
 def put_condition(match: Plain, path: DataPath, patterns: object) -> None:
     """Add a condition, such as `("headers", "x-user")`, to a match."""
     for step in path[:-1]:
@@ -357,7 +360,7 @@ def calls_per(count: float, period_s: float = 1) -> str:
     """Format a rate, such as `5/s`. A fractional count is scaled up together with the period, so
     that 0.5 calls per second become `5/10s`.
     """
-    scale = next((each for each in (1, 10, 100) if round(count * each, 6).is_integer()), 1000)
+    scale = next((each for each in (1, 10, 100) if not round(count * each, 6) % 1), 1000)
     period = seconds(float(period_s * scale))
     return f"{round(count * scale)}/{'s' if period == '1s' else period}"
 

@@ -46,14 +46,34 @@ _KEYS = {"headers": "header:", "query": "query:", "caller": "caller", "ip": "ip"
 def carry_over(values: list[Any], conversion: Conversion) -> None:
     """Convert the rules of all files, in the order of their priorities."""
     found = sorted(_rules_in(values, 0), key=lambda each: str(each.get("priority") or 0).zfill(10))
-    namespaces = sorted({str(each["namespace"]) for each in found if each.get("namespace")})
-    if len(namespaces) > 1:
-        conversion.note(f"rules of the namespaces {', '.join(namespaces)} are merged")
+    if chosen := conversion.namespace:
+        found = [each for each in found if chosen in ({*_namespaces_in(each)} or {chosen})]
+    if len(namespaces := sorted({*_namespaces_in(found)})) > 1:
+        conversion.remark(
+            f"services and callers of the namespaces {', '.join(namespaces)} are merged"
+            + ("" if chosen else ": to keep them apart, import each with --namespace")
+        )
     for number, rule in enumerate(found, 1):
         fields = ForeignFields(rule)
         with conversion.converting(f"rule {rule.get('name') or number}", fields):
             fields.ignore(f"{_BOOKKEEPING} priority")
             next(each for marks, each in _KINDS if fields.has(*marks))(fields, conversion)
+    if conversion.documents:
+        conversion.remark("values are now compared with their case, which Polaris for Java ignores")
+
+
+def _namespaces_in(value: object) -> Iterator[str]:
+    """Yield the namespaces of the services and callers that rules name, at any depth."""
+    left = [value]
+    while left:
+        each = left.pop()
+        if isinstance(each, dict):
+            if isinstance(name := each.get("namespace"), str) and name not in ("", "*"):
+                yield name
+            # `cluster` is the rate limit server, which is in Polaris' own namespace.
+            left += [inner for key, inner in each.items() if key != "cluster"]
+        elif isinstance(each, list):
+            left += each
 
 
 def _rules_in(value: object, depth: int) -> Iterator[Plain]:
@@ -229,6 +249,8 @@ def _place_of_label(key: str) -> tuple[str, ...]:
 def _route(
     rule: Plain, fields: ForeignFields, labels: str, callee: str, conversion: Conversion
 ) -> None:
+    if any("ip" in each for each in rule["match"].get("any", [rule["match"]])):
+        raise NotCarriedError("callers do not know their own address: match by a label instead")
     by_priority: dict[float, list[Plain]] = {}
     services = set()
     for each in fields.children("destinations"):
@@ -254,8 +276,8 @@ def _route(
 def _rate_limit(fields: ForeignFields, conversion: Conversion) -> None:
     head = _head(fields, is_on=not fields.flag("disable"))
     method = fields.child("method")
-    match, by = _interface(method), []
-    if match and method.word("type", _COMPARISONS) != "EXACT":
+    match, by, combines = _interface(method), [], fields.flag("regex_combine")
+    if match and method.word("type", _COMPARISONS) != "EXACT" and not combines:
         by.append("path")
     conditions = [_argument(each, _OF_LIMITS) for each in fields.children("arguments")]
     # Polaris repeats the arguments as labels, for its older clients.
@@ -263,17 +285,18 @@ def _rate_limit(fields: ForeignFields, conversion: Conversion) -> None:
     for place, patterns in conditions or [(_place_of_label(k), v) for k, v in labels.items()]:
         put_condition(match, place, patterns or "*")
         is_single = isinstance(patterns, str) and patterns and exactly(patterns) == patterns
+        # `regex_combine` does not join the values of an argument that accepts any value.
         if not is_single and place[0] in _KEYS:
-            by.append(_KEYS[place[0]] + "".join(place[1:]))
+            by += [] if combines and patterns else [_KEYS[place[0]] + "".join(place[1:])]
         elif place[0] == "caller-labels":
             counted = "" if is_single else ", and all its values share one counter"
             conversion.note(f"the custom argument {place[1]} became a label of the caller{counted}")
     if match.get("ip") == "*":
         del match["ip"]
-    rule = head | {"match": match, "by": [] if fields.flag("regex_combine") else by}
+    rule = head | {"match": match, "by": by}
     wait_s = fields.number("max_queue_delay", 1)
-    if fields.text("action").upper() == "UNIRATE":
-        rule |= {"burst": 1, "wait": seconds(wait_s)}
+    if (action := fields.text("action", "REJECT").upper()) not in ("REJECT", "UNIRATE"):
+        conversion.note(f"not carried over: the action {action}; excess calls are rejected")
     is_open = fields.word("failover", ("FAILOVER_LOCAL", "FAILOVER_PASS")) == "FAILOVER_PASS"
     is_total = fields.word("amount_mode", ("GLOBAL_TOTAL", "SHARE_EQUALLY")) == "GLOBAL_TOTAL"
     is_shared = fields.word("type", ("GLOBAL", "LOCAL")) == "GLOBAL" and is_total
@@ -282,15 +305,17 @@ def _rate_limit(fields: ForeignFields, conversion: Conversion) -> None:
     service, concurrency = fields.text("service"), fields.child("concurrency_amount")
     if fields.word("resource", ("QPS", "CONCURRENCY")) == "CONCURRENCY":
         conversion.add(
-            service, "limit", rule | {"concurrency": int(concurrency.number("maxAmount"))}
+            service, "limit", rule | {"concurrency": int(concurrency.quota("maxAmount"))}
         )
         return
+    of_rates: Plain = {"burst": 1, "wait": seconds(wait_s)} if action == "UNIRATE" else {}
     if is_shared:
-        rule |= {"shared": True, "alone": "open" if is_open else ""}
+        of_rates |= {"shared": True, "alone": "open" if is_open else ""}
     for amount in fields.children("amounts"):
         amount.ignore("precision")
-        rate = calls_per(amount.number("maxAmount"), _duration_s(amount))
-        conversion.add(service, "limit", rule | {"rate": rate})
+        most, period_s = amount.quota("maxAmount"), _duration_s(amount)
+        allowed = of_rates | {"rate": calls_per(most, period_s)} if most else {"concurrency": 0}
+        conversion.add(service, "limit", rule | allowed)
 
 
 def _duration_s(amount: ForeignFields) -> float:
@@ -402,23 +427,28 @@ def _lane_group(fields: ForeignFields, conversion: Conversion) -> None:
         entry.ignore("type")
         selector.ignore("@type")
         entrances.append(_caller(selector) or "*")
-    for rule in fields.children("rules"):
-        rule.ignore(f"{_BOOKKEEPING} group_name")
-        head, traffic = _head(rule, is_on=rule.flag("enable")), rule.child("traffic_match_rule")
-        match = any_of([_match(each, conversion) for each in _alternatives(traffic)])
-        value = rule.text("default_label_value") or head["name"]
-        values = [exactly(str(each)) for each in as_list(rule.take("label_values")) or [value]]
-        is_strict = rule.word("match_mode", ("STRICT", "PERMISSIVE")) == "STRICT"
-        lane = {
-            "name": re.sub("[^a-z0-9]+", "-", value.lower()).strip("-")[:32],
-            "order": int(rule.number("priority")) or None,
-            "otherwise": "fail" if is_strict else "baseline",
-            "enter": [{"at": entrances, "match": match}] if entrances else [],
-            "members": {rule.text("label_key", "lane"): values},
-        }
-        conversion.add_lane(head | lane)
-        if is_strict:
-            conversion.note(f"{value} is strict for all services, not only for those of its group")
+    for number, rule in enumerate(fields.children("rules"), 1):
+        with conversion.converting_part(number, rule):
+            _lane(rule, entrances, conversion)
+
+
+def _lane(rule: ForeignFields, entrances: list[str], conversion: Conversion) -> None:
+    rule.ignore(f"{_BOOKKEEPING} group_name")
+    head, traffic = _head(rule, is_on=rule.flag("enable")), rule.child("traffic_match_rule")
+    match = any_of([_match(each, conversion) for each in _alternatives(traffic)])
+    value = rule.text("default_label_value") or head["name"]
+    values = [exactly(str(each)) for each in as_list(rule.take("label_values")) or [value]]
+    is_strict = rule.word("match_mode", ("STRICT", "PERMISSIVE")) == "STRICT"
+    lane = {
+        "name": re.sub("[^a-z0-9]+", "-", value.lower()).strip("-")[:32],
+        "order": int(rule.number("priority")) or None,
+        "otherwise": "fail" if is_strict else "baseline",
+        "enter": [{"at": entrances, "match": match}] if entrances else [],
+        "members": {rule.text("label_key", "lane"): values},
+    }
+    conversion.add_lane(head | lane)
+    if is_strict:
+        conversion.note(f"{value} is strict for all services, not only for those of its group")
 
 
 def _detection(_fields: ForeignFields, _conversion: Conversion) -> None:

@@ -18,14 +18,19 @@ from ssgovern.capabilities.rules.importers.conversion import (
     as_list,
     calls_per,
     exactly,
-    path_pattern,
     percent,
     seconds,
 )
+from ssgovern.capabilities.rules.java.sentinel import DUBBO_RESOURCE
+from ssgovern.capabilities.rules.language.matching import parse_address
 
 _SYSTEM = ("highestSystemLoad", "highestCpuUsage", "avgRt", "maxThread", "qps")
-_HTTP = re.compile(r"(?:([A-Z]+):)?(?:https?://([^/:]+)(?::\d+)?|(?=/))(/.*)?")
-_RPC = re.compile(r"(\w+(?:\.\w+)+)(?:[:/](\w+)(?:\(.*\))?)?")
+_HTTP = re.compile(r"(?:okhttp:)?(?:([A-Z]+):)?(?:https?://([^/:]+)(:\d+)?|(?=/))(/.*)?")
+_GRPC = re.compile(r"\w+(?:\.\w+)+/\w+")
+_JAVA_TYPE = re.compile(r"(?:[a-z]\w*\.){2,}[A-Z][\w$]*")
+_SPRING_WILDCARD = re.compile(r"(\{(?:[^{}]|\{[^{}]*\})*\}|\*\*|\*|\?)")
+_CLOSED = {"concurrency": 0}
+_ORIGIN = "limitApp became 'caller', which only governed callers send, in the header ssg-caller"
 
 
 class _Resource(NamedTuple):
@@ -35,7 +40,7 @@ class _Resource(NamedTuple):
     service: str
     match: Plain
     at: str = ""
-    """Where its rules apply: `caller` if the resource is an outgoing call, otherwise empty."""
+    """Where its rules apply: `caller` for an outgoing call or a block of code, otherwise empty."""
 
 
 def carry_over(values: list[Any], conversion: Conversion) -> None:
@@ -45,11 +50,17 @@ def carry_over(values: list[Any], conversion: Conversion) -> None:
     rules = [
         each | each["rule"] if isinstance(each.get("rule"), dict) else each for each in entries
     ]
+    if not any(ForeignFields(each).has("resource", *_SYSTEM) for each in rules):
+        return
+    # `--service` may rename one app, but must not merge several.
+    renames = conversion.service and len({str(e["app"]) for e in rules if e.get("app")}) == 1
+    apps = [conversion.service if renames else e.get("app") or conversion.service for e in rules]
+    rules = [each | {"app": app} for each, app in zip(rules, apps, strict=True)]
     for number, rule in enumerate(rules, 1):
         fields = ForeignFields(rule)
-        if fields.has("resource", *_SYSTEM):
-            with conversion.converting(f"rule {number} ({rule.get('resource', 'system')})", fields):
-                _convert(fields, rules, conversion)
+        name = rule.get("resource") or ("system" if fields.has(*_SYSTEM) else "no resource")
+        with conversion.converting(f"rule {number} ({name})", fields):
+            _convert(fields, rules, conversion)
 
 
 def _entries_in(value: object) -> list[Any]:
@@ -63,9 +74,7 @@ def _entries_in(value: object) -> list[Any]:
 
 def _convert(fields: ForeignFields, rules: list[Plain], conversion: Conversion) -> None:
     fields.ignore("id ip port gmtCreate gmtModified rule")
-    app = conversion.service or fields.text("app")
-    fields.ignore("app")
-    if not app:
+    if not (app := fields.text("app")):
         raise NotCarriedError("it names no app: pass --service")
     if fields.has(*_SYSTEM):
         _system(fields, app, conversion)
@@ -73,30 +82,96 @@ def _convert(fields: ForeignFields, rules: list[Plain], conversion: Conversion) 
         raise NotCarriedError(
             "it limits a route of Spring Cloud Gateway, whose paths are not in it"
         )
+    elif not fields.text("resource").strip() or fields.number("count") < 0:
+        raise NotCarriedError("Sentinel ignores a rule without a resource or with a negative count")
     elif fields.has("timeWindow"):
-        _degrade(fields, _resource(fields, app), conversion)
+        _degrade(fields, _resource(fields, app, conversion), conversion)
     elif fields.has("count"):
-        _flow(fields, _resource(fields, app), rules, conversion)
+        _flow(fields, _resource(fields, app, conversion), rules, conversion)
     else:
-        _authority(fields, _resource(fields, app), conversion)
+        _authority(fields, _resource(fields, app, conversion), conversion)
 
 
-def _resource(fields: ForeignFields, app: str) -> _Resource:
+# --- resources -----------------------------------------------------------------------------
+
+
+def _resource(fields: ForeignFields, app: str, conversion: Conversion) -> _Resource:
     name = fields.text("resource")
-    if fields.flag("regex") and name.startswith("/"):
+    if fields.flag("regex"):
+        if not name.removeprefix("^").startswith("/"):
+            raise NotCarriedError("its regular expression is not one of paths")
+        conversion.note(
+            "all paths that fit now count together; Sentinel counts each resource apart"
+        )
         return _Resource(name, app, {"path": f"~{name}"})
     if http := _HTTP.fullmatch(name):
-        match = ({"method": http[1]} if http[1] else {}) | {"path": path_pattern(http[3] or "/")}
-        if http[2] and ("." in http[2] or http[2] == "localhost"):
-            raise NotCarriedError(f"{http[2]} is a host and not a service, so no rule governs it")
-        if http[2]:
-            return _Resource(name, http[2], {"caller": exactly(app), **match}, "caller")
-        return _Resource(name, app, match)
-    if rpc := _RPC.fullmatch(name):
-        return _Resource(name, app, {"rpc": f"{rpc[1]}/{rpc[2] or '*'}"})
-    raise NotCarriedError(
-        "its resource is a name in the code, not a path or an RPC method: replace it by the path"
+        return _http_resource(http, app, conversion)
+    dubbo = DUBBO_RESOURCE.fullmatch(name)
+    if _GRPC.fullmatch(name) or (dubbo and (dubbo[2] or _JAVA_TYPE.fullmatch(dubbo[1]))):
+        # Both sides of a call use this name, and so does an annotated method that has no other.
+        conversion.note(f"taken for an RPC that {app} serves: correct it if {app} makes the call")
+        return _Resource(name, app, {"rpc": f"{dubbo[1]}/{dubbo[2] or '*'}" if dubbo else name})
+    if re.search(r"[\s*?:/()]", name):
+        raise NotCarriedError("its resource is no path, RPC method or plain name: write it by hand")
+    conversion.note(f'it applies to the code that {app} puts under ssgovern.guard("{name}")')
+    return _Resource(name, name, {"caller": exactly(app)}, "caller")
+
+
+def _http_resource(http: re.Match[str], app: str, conversion: Conversion) -> _Resource:
+    method, host, port, path = http.groups()
+    match: Plain = {"method": method} if method else {}
+    # Spring's adapter guards `GET:http://host` on every call of the host, whatever its path.
+    if path or not method:
+        match["path"] = _paths(path or "/**", conversion)
+    if not host:
+        return _Resource(http[0], app, match)
+    if host == "localhost" or parse_address(host):
+        raise NotCarriedError(f"{host} is an address and not a name, so no rule governs it")
+    if port:
+        conversion.note(f"it now applies to every port of {host}")
+    return _Resource(http[0], host.lower(), {"caller": exactly(app), **match}, "caller")
+
+
+def _paths(route: str, conversion: Conversion) -> str | list[str]:
+    """Convert a route of Spring to path patterns."""
+    pieces = _SPRING_WILDCARD.split(route)
+    if len(pieces) == 1:
+        return route
+    conversion.remark(
+        "a resource with {name} or * now covers every path that fits; in Spring it covers only the "
+        "route of that name, and no path that a more specific route serves"
     )
+    if rest := re.fullmatch(r"([^*?]*)/(?:\*\*|\{\*\w+\})", route):
+        # Spring's `/**` also fits the path that it follows.
+        paths = [each for each in (rest[1], f"{rest[1]}/*") if each]
+        if all(map(_is_plain_template, paths[:-1])):
+            return paths if len(paths) > 1 else paths[0]
+    if _is_plain_template(route):
+        return route
+
+    def expression(wildcard: str) -> str:
+        if wildcard.startswith(("**", "{*")):
+            return ".*"
+        _, colon, own = wildcard[1:-1].partition(":")
+        return f"(?:{own})" if colon else {"*": "[^/]*", "?": "[^/]"}.get(wildcard, "[^/]+")
+
+    return "~" + "".join(expression(e) if n % 2 else re.escape(e) for n, e in enumerate(pieces))
+
+
+def _is_plain_template(route: str) -> bool:
+    """Whether each of a route's wildcards is a `{name}` that is alone in its segment."""
+    return all(re.fullmatch(r"[^{}*?]*(\{\w+\}[^{}*?]*)?", each) for each in route.split("/"))
+
+
+def _from(resource: _Resource, callers: str | list[str], conversion: Conversion) -> Plain:
+    """Return the match for the calls of a resource that come from some callers."""
+    if resource.at:
+        raise NotCarriedError("it depends on the caller's own caller (limitApp)")
+    conversion.remark(_ORIGIN)
+    return resource.match | {"caller": callers}
+
+
+# --- kinds ---------------------------------------------------------------------------------
 
 
 def _flow(
@@ -104,55 +179,76 @@ def _flow(
 ) -> None:
     if fields.number("strategy"):
         raise NotCarriedError("it depends on another resource (strategy relate or chain)")
-    origin, count = fields.text("limitApp", "default"), fields.number("count")
-    rule: Plain = {"name": resource.name, "match": dict(resource.match)}
-    if origin == "other":
-        named = {str(r.get("limitApp")) for r in rules if r.get("resource") == resource.name}
-        others = [f"!{exactly(each)}" for each in sorted(named - {"default", "other", "None"})]
-        rule["match"]["caller"] = ["*", *others]
-    elif origin != "default":
-        rule["match"]["caller"] = exactly(origin)
+    origin = fields.text("limitApp", "default")
+    rule: Plain = {"name": resource.name, "match": resource.match}
     if fields.has("paramIdx"):
+        # Sentinel does not read the `limitApp` of a parameter rule.
         rule |= {"on": False, "by": [f"query:argument-{fields.number('paramIdx'):.0f}"]}
         conversion.note("turned off: in 'by', name the header or query parameter of its argument")
-    elif count <= 0:
-        conversion.add(resource.service, "switch", rule | {"on": True, "answer": {"status": 429}})
-        return
     elif origin == "other":
-        rule["by"] = ["caller"]
+        named = {
+            each.text("limitApp", "default")
+            for each in map(ForeignFields, rules)
+            if (each.take("app"), each.take("resource")) == (resource.service, resource.name)
+            and each.has("count")
+            and not each.has("timeWindow", "paramIdx")
+        }
+        others = [f"!{exactly(each)}" for each in sorted(named - {"default", "other"})]
+        rule |= {"match": _from(resource, ["*", *others], conversion), "by": ["caller"]}
+    elif origin != "default":
+        rule["match"] = _from(resource, exactly(origin), conversion)
     conversion.add(
         resource.service, "limit", rule | {"at": resource.at} | _amount(fields, conversion)
     )
 
 
 def _amount(fields: ForeignFields, conversion: Conversion) -> Plain:
-    count, behaviour = fields.number("count"), fields.number("controlBehavior")
-    wait_ms, cluster = fields.number("maxQueueingTimeMs", 500), fields.child("clusterConfig")
+    count, behaviour = fields.quota("count"), fields.number("controlBehavior")
+    is_by_argument, cluster = fields.has("paramIdx"), fields.child("clusterConfig")
+    wait_ms = fields.number("maxQueueingTimeMs", 0 if is_by_argument else 500)
     is_shared = fields.flag("clusterMode") and cluster.number("thresholdType") == 1
     is_open = not cluster.flag("fallbackToLocalWhenFail", default=True)
     fields.ignore("warmUpPeriodSec refResource")
     cluster.ignore(" ".join(cluster.raw))
-    if fields.number("grade", 1) == 0:
+    if (grade := fields.number("grade", 1)) not in (0, 1):
+        raise NotCarriedError("Sentinel ignores a rule of this grade")
+    if fields.flag("clusterMode") and not (is_shared and grade):
+        conversion.note("each process now counts for itself: only a total rate can be 'shared'")
+    if grade == 0:
         return {"concurrency": int(count)}
-    amount: Plain = {"rate": calls_per(count, fields.number("durationInSec", 1))}
+    # Only a paced rule uses the fraction of its count. Elsewhere a count of 0.5 admits no call.
+    is_paced = behaviour in (2, 3)
+    if not (count := count if is_paced and not is_by_argument else int(count)):
+        return _CLOSED
+    period_s = fields.number("durationInSec", 1) if is_by_argument else 1
+    amount: Plain = {"rate": calls_per(count, period_s)}
     if behaviour in (1, 3):
         conversion.note("the limit has no warm-up: see balance.warmup in a call rule")
-    if behaviour in (2, 3):
+    if is_paced:
         amount |= {"burst": 1, "wait": seconds(wait_ms / 1000)}
-    elif extra := fields.number("burstCount"):
+    elif is_by_argument and (extra := fields.number("burstCount")):
         amount["burst"] = int(count + extra)
+    if is_shared and not is_open:
+        conversion.note("without a node, a process keeps its last share, not the whole count")
     return amount | ({"shared": True, "alone": "open" if is_open else ""} if is_shared else {})
 
 
 def _degrade(fields: ForeignFields, resource: _Resource, conversion: Conversion) -> None:
-    grade, count = fields.number("grade"), fields.number("count")
+    # Sentinel's breakers do not read `limitApp`.
+    fields.ignore("limitApp")
+    grade, count = fields.number("grade"), fields.quota("count")
     slow_ratio, pause = fields.number("slowRatioThreshold", 1), fields.number("timeWindow")
+    if grade not in (0, 1, 2) or (grade == 1 and count >= 1):
+        raise NotCarriedError("Sentinel never opens a breaker of this grade and count")
+    ratio = count if grade == 1 else slow_ratio
     when: Plain = {
-        "ratio": percent(100 * (count if grade == 1 else slow_ratio)),
+        # Sentinel opens only above its threshold, unless that is 100 %; ours opens on reaching it.
+        "ratio": percent(100 * ratio + (0.01 if ratio < 1 else 0)),
         "of-at-least": int(fields.number("minRequestAmount", 5)),
         "within": seconds(fields.number("statIntervalMs", 1000) / 1000),
     }
-    rule: Plain = {"name": resource.name, "match": resource.match, "level": "method"}
+    level = "method" if {"path", "rpc"} & resource.match.keys() else "service"
+    rule: Plain = {"name": resource.name, "match": resource.match, "level": level}
     if grade == 0:
         rule["failure"] = {
             "status": [],
@@ -162,22 +258,22 @@ def _degrade(fields: ForeignFields, resource: _Resource, conversion: Conversion)
     elif grade == 2:
         when = {"in-a-row": int(count) + 1}
         conversion.note("its count of errors in a period became errors in a row")
-    if fields.text("limitApp", "default") != "default":
-        conversion.note("not carried over: limitApp")
+    if not resource.at:
+        conversion.note("the breaker is now in each governed caller, and stops no other caller")
     times = {"open-when": when, "open-for": seconds(pause), "longest": seconds(pause)}
     conversion.add(resource.service, "breaker", rule | times)
 
 
 def _authority(fields: ForeignFields, resource: _Resource, conversion: Conversion) -> None:
     callers = [exactly(e.strip()) for e in fields.text("limitApp").split(",") if e.strip()]
-    if not callers:
-        raise NotCarriedError("it has neither a count nor callers")
-    is_allow_list = fields.number("strategy") == 0
+    strategy = fields.number("strategy")
+    if not callers or strategy not in (0, 1) or any(fields.unread()):
+        raise NotCarriedError("it has no count, and is no authority rule")
     # For an allow list, reject every named caller that is not listed. As in Sentinel, a request
     # that names no caller is let through.
-    match = {"caller": ["*", *(f"!{each}" for each in callers)] if is_allow_list else callers}
-    rule = {"name": resource.name, "on": True, "match": resource.match | match}
-    conversion.add(resource.service, "switch", rule | {"answer": {"status": 403}})
+    rejected = callers if strategy else ["*", *(f"!{each}" for each in callers)]
+    rule = {"name": resource.name, "match": _from(resource, rejected, conversion)}
+    conversion.add(resource.service, "limit", rule | _CLOSED | {"answer": {"status": 403}})
 
 
 def _system(fields: ForeignFields, app: str, conversion: Conversion) -> None:
@@ -185,11 +281,16 @@ def _system(fields: ForeignFields, app: str, conversion: Conversion) -> None:
     found = {name: value for name in _SYSTEM if (value := fields.number(name, -1)) >= 0}
     for name, value in found.items():
         amounts: dict[str, Plain] = {
-            "qps": {"rate": calls_per(value)},
-            "maxThread": {"concurrency": int(value)},
+            "qps": {"rate": calls_per(int(value))} if value >= 1 else _CLOSED,
+            # Sentinel rejects a call only if more than `maxThread` calls are running already.
+            "maxThread": {"concurrency": int(value) + 1},
             "avgRt": {"adaptive": {"median": seconds(value / 1000)}},
         }
         if (amount := amounts.get(name)) is None:
             conversion.note(f"not carried over: {name}; an adaptive limit protects a process")
-        else:
-            conversion.add(app, "limit", {"name": f"system {name}", **amount})
+            continue
+        if name == "avgRt":
+            conversion.note(
+                "avgRt became an adaptive limit, which keeps the median and not the mean"
+            )
+        conversion.add(app, "limit", {"name": f"system {name}", **amount})

@@ -10,6 +10,7 @@ after the called service.
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Literal, NamedTuple
 
@@ -34,8 +35,8 @@ from ssgovern.capabilities.rules.language.model import (
     BreakerRule,
     FailureTest,
     LimitRule,
-    Match,
     Rule,
+    RuleDocument,
     RuleSet,
     SwitchRule,
 )
@@ -58,6 +59,8 @@ _PACING = 2
 _SLOW_RATIO, _ERROR_RATIO = 0, 1
 _RESERVED_CALLERS = ("default", "other")
 _EVERY_FAILURE = FailureTest()
+DUBBO_RESOURCE = re.compile(r"(?:dubbo:provider:)?((?:\w+\.)+[\w$]+)(?::([\w$]+)\([^()]*\))?")
+"""How Sentinel's adapter for Dubbo names an interface, and a method with its argument types."""
 
 
 class SentinelRule(NamedTuple):
@@ -114,6 +117,21 @@ def obstacles(rules: RuleSet) -> Iterator[tuple[Rule, str]]:
     return ((each.rule, each.obstacle) for each in found if each.obstacle)
 
 
+def special_resources(documents: Iterable[RuleDocument]) -> Iterator[str]:
+    """Name the limits that Sentinel receives under a resource that a program may not have."""
+    for rule in (each for document in documents for each in document.rules):
+        if not (isinstance(rule, LimitRule) and rule.at == "callee"):
+            continue
+        if (found := express(rule, _at_callee).translation) is None:
+            continue
+        resource = found.fields.get("resource")
+        served = f"{rule.id} has the resource {resource!r} in Sentinel"
+        if rule.by:
+            yield f"{served}, which the program's code must guard"
+        elif resource in rule.match.rpc:
+            yield f"{served}, as for gRPC; for Dubbo, name the rule INTERFACE:METHOD(TYPE,TYPE)"
+
+
 def _for_callers(service: str, rules: RuleSet) -> Iterator[Expression[Rule, SentinelRule]]:
     def translate(rule: Rule) -> SentinelRule:
         _require_known_callee(rule)
@@ -141,7 +159,7 @@ def _require_known_callee(rule: Rule) -> None:
 def _at_callee(rule: LimitRule) -> SentinelRule:
     match = rule.match
     require_only(match, "path", "rpc", "caller")
-    found = _limit(rule, _resource(match))
+    found = _limit(rule, _resource(rule))
     if not match.caller:
         return found
     require(found.type == "flow", "it matches by 'caller' only with a path or rpc and without 'by'")
@@ -151,9 +169,18 @@ def _at_callee(rule: LimitRule) -> SentinelRule:
     return SentinelRule("flow", {**found.fields, "limitApp": caller})
 
 
-def _resource(match: Match) -> str:
-    """Return the resource that a match selects, or "" for all incoming calls."""
+def _resource(rule: LimitRule) -> str:
+    """Return the resource that a rule selects, or "" for all incoming calls."""
+    match = rule.match
     names = (*match.path, *match.rpc)
+    # `rpc` has no argument types, so the rule's name supplies the resource of a Dubbo method.
+    dubbo = DUBBO_RESOURCE.fullmatch(rule.name.partition(" ")[0])
+    if dubbo and names == (f"{dubbo[1]}/{dubbo[2] or '*'}",):
+        return dubbo[0]
+    require(
+        not (match.rpc and re.match(r"[\w.:$]+:[\w$]+\(", rule.name)),
+        "its name is not the whole Dubbo resource of its 'rpc': INTERFACE:METHOD(TYPE,TYPE)",
+    )
     require(
         len(names) <= 1 and all(map(is_literal, names)),
         "it counts each resource apart: name exactly one path or rpc, without a pattern",
@@ -174,6 +201,8 @@ def _limit(rule: LimitRule, resource: str) -> SentinelRule:
     if rule.rate is None:
         assert rule.concurrency is not None, "a limit has a rate, a concurrency or is adaptive"
         require(not rule.wait_s, "it cannot 'wait' for a free place")
+        if not (resource or rule.concurrency):
+            return SentinelRule("system", {"qps": 0})
         if not resource:
             # Subtract one: Sentinel rejects a call only if more than `maxThread` calls are already
             # running.

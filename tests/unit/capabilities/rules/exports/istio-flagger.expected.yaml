@@ -1,7 +1,7 @@
 # DestinationRule stock: not carried over: spec.trafficPolicy.tls
-# VirtualService orders: left out: the host shop.example.com is no service of the cluster
+# VirtualService orders: left out: the host shop.example.com is no service of the cluster, and no ServiceEntry names it
+# VirtualService orders, http[0]: only idempotent methods are retried, for 20% of calls: see retry.methods
 # VirtualService orders, http[0]: left out its route: it sends calls to another service, orders-primary
-# VirtualService orders, http[0]: only idempotent methods are retried: see retry.methods
 # VirtualService orders, http[0]: not carried over: rewrite
 # VirtualService stock, http[0]: left out: it is for a gateway, not for calls between services
 # VirtualService stock, http[3]: left out its route rule: rule 3 of stock.route can never match: rule 2 of stock.route comes before it and matches all of its requests. Reorder them, or narrow the earlier one
@@ -12,7 +12,7 @@ rules:
   attempt-timeout: 2s
   retry:
     attempts: 3
-    on: ['502', '503', '504', timeout, connect, refused]
+    on: ['502', '503', '504', connect, refused, reset, timeout]
 ---
 kind: route
 service: stock
@@ -31,4 +31,4 @@ rules:
 kind: call
 service: stock
 rules:
-- balance: {by: weighted-random}
+- balance: {by: weighted-random, near: none}

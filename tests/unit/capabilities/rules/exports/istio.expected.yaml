@@ -1,9 +1,11 @@
+# DestinationRule orders: maxConnections now holds for each instance, not for all together
 # DestinationRule orders: not carried over: spec.trafficPolicy.tls, spec.trafficPolicy.connectionPool.http.http1MaxPendingRequests
-# VirtualService orders, http[1]: left out: match.authority has no counterpart
-# VirtualService orders, http[2]: left out its route: it sends calls to another service, monolith
-# VirtualService orders, http[3]: not carried over: retryOn cancelled
-# VirtualService orders, http[3]: only idempotent methods are retried: see retry.methods
-# VirtualService orders, http[3]: not carried over: headers
+# VirtualService shop/orders, http[0]: callers do not get their pods' labels: register them with app in their metadata, or change the rule
+# VirtualService shop/orders, http[1]: left out: match.authority has no counterpart
+# VirtualService shop/orders, http[2]: left out its route: it sends calls to another service, monolith
+# VirtualService shop/orders, http[3]: not carried over: retryOn cancelled
+# VirtualService shop/orders, http[3]: only idempotent methods are retried, for 20% of calls: see retry.methods
+# VirtualService shop/orders, http[3]: not carried over: headers
 # VirtualService edge: left out: it is for a gateway, not for calls between services
 kind: breaker
 service: orders
@@ -11,6 +13,7 @@ rules:
 - level: instance
   open-when: {in-a-row: 7}
   open-for: 900s
+  longest: 900s
   never-more-than: 100%
 ---
 kind: route
@@ -43,16 +46,16 @@ rules:
     - path: /v2/*
       headers: {end-user: ann}
     - caller-labels: {app: tester}
-  balance: {by: hash, key: 'header:x-user'}
+  balance: {by: hash, key: 'header:x-user', near: none}
   connections: {max: 50}
 - match: {path: /legacy*}
-  balance: {by: hash, key: 'header:x-user'}
+  balance: {by: hash, key: 'header:x-user', near: none}
   connections: {max: 50}
 - name: canary
   timeout: 90s
   attempt-timeout: 500ms
   retry:
     attempts: 4
-    on: ['502', '503', '504', timeout, connect]
-  balance: {by: hash, key: 'header:x-user'}
+    on: ['502', '503', '504', connect, refused, reset, timeout]
+  balance: {by: hash, key: 'header:x-user', near: none}
   connections: {max: 50}

@@ -6,6 +6,7 @@
 # rule codes: its return codes are no HTTP statuses: 5xx counts as a failure
 # rule codes: not carried over: faultDetectConfig
 # rule health: left out: it probes instances: add probe.http to the service's breaker rule
+# values are now compared with their case, which Polaris for Java ignores
 kind: route
 service: orders
 rules:

@@ -2,6 +2,7 @@
 # rule per user: not carried over: adjuster
 # rule payments: not carried over: faultDetectConfig
 # rule canary: only the first priority is kept: without it, calls go to any instance
+# values are now compared with their case, which Polaris for Java ignores
 kind: route
 service: orders
 rules:

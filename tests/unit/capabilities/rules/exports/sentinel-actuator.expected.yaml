@@ -1,7 +1,8 @@
-# rule 2 (GET:http://pay.example.com): left out: pay.example.com is a host and not a service, so no rule governs it
-# rule 3 (checkout): left out: its resource is a name in the code, not a path or an RPC method: replace it by the path
-# rule 6 (GET:http://localhost:8080/slow): left out: localhost is a host and not a service, so no rule governs it
+# rule 3 (checkout): it applies to the code that web puts under ssgovern.guard("checkout")
+# a resource with {name} or * now covers every path that fits; in Spring it covers only the route of that name, and no path that a more specific route serves
+# rule 6 (GET:http://localhost:8080/slow): left out: localhost is an address and not a name, so no rule governs it
 # rule 7 (system): not carried over: highestSystemLoad; an adaptive limit protects a process
+# rule 7 (system): avgRt became an adaptive limit, which keeps the median and not the mean
 # rule 8 (GET:/items): turned off: in 'by', name the header or query parameter of its argument
 # rule 8 (GET:/items): not carried over: paramFlowItemList
 kind: limit
@@ -18,11 +19,27 @@ rules:
   by: ['query:argument-0']
   rate: 10/s
 ---
+kind: limit
+service: pay.example.com
+rules:
+- name: GET:http://pay.example.com
+  match: {caller: web, method: GET}
+  at: caller
+  concurrency: 0
+---
+kind: limit
+service: checkout
+rules:
+- name: checkout
+  match: {caller: web}
+  at: caller
+  rate: 5/s
+---
 kind: breaker
 service: stock
 rules:
 - name: GET:http://stock/items/{id}
-  match: {caller: web, method: GET, path: '~/items/[^/]+'}
+  match: {caller: web, method: GET, path: '/items/{id}'}
   level: method
   failure:
     status: []
@@ -32,8 +49,8 @@ rules:
   open-for: 10s
   longest: 10s
 - name: GET:http://stock
-  match: {caller: web, method: GET, path: /}
-  level: method
-  open-when: {ratio: 40%, of-at-least: 5, within: 1s}
+  match: {caller: web, method: GET}
+  level: service
+  open-when: {ratio: 40.01%, of-at-least: 5, within: 1s}
   open-for: 20s
   longest: 20s

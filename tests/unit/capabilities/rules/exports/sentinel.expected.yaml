@@ -1,6 +1,11 @@
+# a resource with {name} or * now covers every path that fits; in Spring it covers only the route of that name, and no path that a more specific route serves
+# limitApp became 'caller', which only governed callers send, in the header ssg-caller
 # rule 4 (GET:http://stock/items/**): the limit has no warm-up: see balance.warmup in a call rule
 # rule 5 (/search): left out: it depends on another resource (strategy relate or chain)
-# rule 6 (getTemplate): left out: its resource is a name in the code, not a path or an RPC method: replace it by the path
+# rule 6 (getTemplate): it applies to the code that orders puts under ssgovern.guard("getTemplate")
+# rule 7 (com.shop.Orders:place(java.lang.String)): taken for an RPC that orders serves: correct it if orders makes the call
+# rule 7 (com.shop.Orders:place(java.lang.String)): the breaker is now in each governed caller, and stops no other caller
+# rule 8 (/orders): the breaker is now in each governed caller, and stops no other caller
 # rule 9 (/items): turned off: in 'by', name the header or query parameter of its argument
 # rule 9 (/items): not carried over: paramFlowItemList
 # rule 10 (system): not carried over: highestCpuUsage; an adaptive limit protects a process
@@ -8,7 +13,7 @@ kind: limit
 service: orders
 rules:
 - name: POST:/orders/{id}/pay
-  match: {method: POST, path: '~/orders/[^/]+/pay'}
+  match: {method: POST, path: '/orders/{id}/pay'}
   rate: 5/10s
   burst: 1
   wait: 500ms
@@ -29,15 +34,32 @@ rules:
   by: ['query:argument-0']
   rate: 5/s
   burst: 7
-- {name: system maxThread, concurrency: 200}
+- {name: system maxThread, concurrency: 201}
+- name: /admin/**
+  match:
+    path: [/admin, /admin/*]
+    caller: ['*', '!web', '!app']
+  concurrency: 0
+  answer: {status: 403}
 ---
 kind: limit
 service: stock
 rules:
 - name: GET:http://stock/items/**
-  match: {caller: orders, method: GET, path: /items/*}
+  match:
+    caller: orders
+    method: GET
+    path: [/items, /items/*]
   at: caller
   rate: 50/s
+---
+kind: limit
+service: getTemplate
+rules:
+- name: getTemplate
+  match: {caller: orders}
+  at: caller
+  rate: 10/s
 ---
 kind: breaker
 service: orders
@@ -49,22 +71,12 @@ rules:
     status: []
     errors: [timeout]
     slower-than: 300ms
-  open-when: {ratio: 60%, of-at-least: 5, within: 10s}
+  open-when: {ratio: 60.01%, of-at-least: 5, within: 10s}
   open-for: 10s
   longest: 10s
 - name: /orders
   match: {path: /orders}
   level: method
-  open-when: {ratio: 50%, of-at-least: 5, within: 1s}
+  open-when: {ratio: 50.01%, of-at-least: 5, within: 1s}
   open-for: 5s
   longest: 5s
----
-kind: switch
-service: orders
-rules:
-- name: /admin/**
-  on: true
-  match:
-    path: /admin/*
-    caller: ['*', '!web', '!app']
-  answer: {status: 403}

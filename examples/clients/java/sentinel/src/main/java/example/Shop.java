@@ -30,7 +30,7 @@ public class Shop {
     }
 
     /** Every route is a resource, so limits on a path or on the whole service need no code. */
-    @GetMapping("/orders")
+    @GetMapping({"/orders", "/orders/{id}"})
     String orders(@RequestParam(defaultValue = "0") int ms) throws InterruptedException {
         Thread.sleep(Math.min(ms, 5000));
         return "orders";

@@ -1,0 +1,326 @@
+"""An imported rule does what it did in its own tool, or a note says how it differs."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+import yaml
+
+from ssgovern.capabilities.rules.checking.documents import check_text
+from ssgovern.capabilities.rules.checking.source import split_documents
+from ssgovern.capabilities.rules.importers import istio, polaris, sentinel
+from ssgovern.capabilities.rules.importers.conversion import Converted, convert
+from ssgovern.capabilities.rules.java import sentinel as serving
+from ssgovern.capabilities.rules.java.checking import left_out
+from ssgovern.capabilities.rules.language.model import RuleDocument, RuleSet
+from ssgovern.capabilities.rules.language.reference import holds
+from ssgovern.capabilities.rules.language.request import PlainRequest
+
+
+def documents(found: Converted) -> list[RuleDocument]:
+    return [check_text(text).document for _, text in split_documents(found.text)]
+
+
+def rules(found: Converted, kind: str) -> list[Any]:
+    return [rule for each in documents(found) if each.kind == kind for rule in each.rules]
+
+
+def says(found: Converted, words: str) -> bool:
+    return any(words in note for note in found.notes)
+
+
+# --- Istio ---------------------------------------------------------------------------------
+
+TO = "route: [{destination: {host: stock}}]"
+
+
+def resource(kind: str, spec: str, head: str = "name: stock") -> str:
+    version = "apiVersion: networking.istio.io/v1"
+    return f"{{{version}, kind: {kind}, metadata: {{{head}}}, spec: {{{spec}}}}}"
+
+
+def routed(http: str, head: str = "name: stock", host: str = "stock", more: str = "") -> str:
+    return resource("VirtualService", f"hosts: [{host}], http: [{{{http}}}], {more}", head)
+
+
+def policy(traffic: str, head: str = "name: stock", host: str = "stock") -> str:
+    return resource("DestinationRule", f"host: {host}, trafficPolicy: {{{traffic}}}", head)
+
+
+def from_istio(*resources: str, namespace: str = "") -> Converted:
+    text = "".join(f"---\n{each}\n" for each in resources)
+    return convert(istio.carry_over, {"file": text}, "", namespace)
+
+
+def test_namespaces_are_not_merged() -> None:
+    """Services of one name are left out until a namespace is chosen."""
+    both = [routed(f"{TO}, timeout: {s}s", f"namespace: {n}") for n, s in (("dev", 1), ("prod", 2))]
+    assert (from_istio(*both).rules, says(from_istio(*both), "--namespace")) == (0, True)
+    assert [each.timeout_s for each in rules(from_istio(*both, namespace="prod"), "call")] == [2]
+
+
+@pytest.mark.parametrize(
+    ("text", "reason"),
+    [
+        (
+            policy("outlierDetection: {interval: 1s}", "namespace: dev", "stock.prod.svc"),
+            "callers in",
+        ),
+        (routed(TO, "namespace: dev", "stock.prod.svc", "exportTo: [.]"), "callers in"),
+        (routed("route: [{destination: {host: stock.dev.svc}}]", "namespace: prod"), "another"),
+        (resource("DestinationRule", "host: stock, workloadSelector: {a: b}"), "workloadSelector"),
+        (routed(f"match: [{{gateways: [mesh], sourceLabels: {{a: b}}}}], {TO}"), "ignores"),
+        (routed(f"match: [{{uri: {{prefix: /a}}, ignoreUriCase: true}}], {TO}"), "ignoreUriCase"),
+        ("{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute}", "only VirtualService"),
+    ],
+)
+def test_a_resource_that_would_reach_other_calls_is_left_out(text: str, reason: str) -> None:
+    """A rule for some callers or for another service does not become one for all."""
+    found = from_istio(text)
+    assert (found.rules, says(found, reason)) == (0, True), found.notes
+
+
+def test_the_older_of_two_resources_for_a_host_wins() -> None:
+    """As in Istio, whatever the order of the file."""
+    heads = {n: f"name: r{n}, creationTimestamp: '202{n}-01-01T00:00:00Z'" for n in (2, 1)}
+    found = from_istio(
+        *(routed(f"{TO}, timeout: {n}s", head) for n, head in heads.items()),
+        *(policy(f"connectionPool: {{tcp: {{maxConnections: {n}}}}}", e) for n, e in heads.items()),
+    )
+    [call] = rules(found, "call")
+    assert (call.timeout_s, call.connections.max) == (1, 1)
+    assert says(found, "sidecars use only VirtualService r1")
+    assert says(found, "r2: left out its trafficPolicy")
+
+
+@pytest.mark.parametrize(
+    ("fields", "status", "in_a_row", "is_noted"),
+    [
+        ("consecutiveGatewayErrors: 9", ("5xx",), 5, False),
+        ("consecutiveGatewayErrors: 2", ("502", "503", "504"), 2, True),
+        ("consecutiveGatewayErrors: 9, consecutive5xxErrors: 0", ("502", "503", "504"), 9, False),
+        ("consecutiveGatewayErrors: 2, consecutive5xxErrors: 7", ("5xx",), 7, True),
+        ("consecutiveErrors: 1", ("5xx",), 5, True),
+    ],
+)
+def test_five_5xx_eject_unless_turned_off(
+    fields: str, status: tuple[str, ...], in_a_row: int, is_noted: bool
+) -> None:
+    """Envoy's default for 5xx stays in force beside a threshold for gateway errors."""
+    found = from_istio(policy(f"outlierDetection: {{{fields}, maxEjectionPercent: 50}}"))
+    [rule] = rules(found, "breaker")
+    assert (rule.failure.status, rule.open_when.in_a_row, rule.longest_s) == (status, in_a_row, 300)
+    assert bool(found.notes) == is_noted
+
+
+def test_outlier_detection_that_is_off_ejects_nothing() -> None:
+    """Without a rule, our default ejection would apply."""
+    [rule] = rules(from_istio(policy("outlierDetection: {consecutive5xxErrors: 0}")), "breaker")
+    assert rule.never_more_than == 0
+
+
+def test_a_hash_sends_a_key_to_one_instance_from_every_zone() -> None:
+    """The preference for the caller's zone is off, and a key that callers lack is not used."""
+    hashed = "outlierDetection: {interval: 1s}, loadBalancer: {consistentHash: {%s}}"
+    [call] = rules(from_istio(policy(hashed % "httpHeaderName: X-User")), "call")
+    assert (call.balance.key, call.balance.near) == ("header:x-user", "none")
+    [call] = rules(found := from_istio(policy(hashed % "useSourceIp: true")), "call")
+    assert (call.balance.by, says(found, "do not stick")) == ("least-loaded", True)
+
+
+@pytest.mark.parametrize(
+    ("retries", "attempts", "attempt_s", "on"),
+    [
+        ("attempts: 0, perTryTimeout: 1s", 1, None, None),
+        ("attempts: 2, perTryTimeout: 1s", 3, 1, {"connect", "refused"}),
+        ("attempts: 2, retryOn: reset", 3, None, {"connect", "refused", "reset", "timeout"}),
+        ("attempts: 2, retryOn: cancelled", 1, None, None),
+        ("attempts: 30, retryOn: '503'", 10, None, {"503"}),
+    ],
+)
+def test_retries(retries: str, attempts: int, attempt_s: int | None, on: set[str] | None) -> None:
+    """A call is repeated for the causes for which Envoy repeats it, not for our defaults."""
+    [call] = rules(from_istio(routed(f"{TO}, retries: {{{retries}}}")), "call")
+    assert (call.retry.attempts, call.attempt_timeout_s) == (attempts, attempt_s)
+    assert on is None or {*call.retry.on} == on
+
+
+def test_istios_matches() -> None:
+    """Braces are text, the expression `*` is presence, and a missing last route is noted."""
+    match = "match: [{uri: {prefix: '/a/{id}/'}, headers: {x: {regex: '*'}}}]"
+    [route] = rules(found := from_istio(routed(f"{match}, {TO}")), "route")
+    requests = [PlainRequest(path=each, headers={"x": ""}) for each in ("/a/{id}/b", "/a/7/b")]
+    assert [holds(route.match, each) for each in requests] == [True, False]
+    assert says(found, "404")
+
+
+def test_a_subset_with_labels_of_pods_is_noted() -> None:
+    """Instances have a version, but no label `app` unless they register it."""
+    subsets = resource("DestinationRule", "host: stock, subsets: [{name: a, labels: {app: s}}]")
+    found = from_istio(subsets, routed("route: [{destination: {host: stock, subset: a}}]"))
+    assert says(found, "register them with app")
+
+
+def test_a_service_entry_makes_an_outside_host() -> None:
+    """Its time-out becomes a rule for that host."""
+    route = "timeout: 3s, route: [{destination: {host: pay.example}}]"
+    entry = resource("ServiceEntry", "hosts: [pay.example]")
+    [call] = rules(from_istio(entry, routed(route, host="pay.example")), "call")
+    assert (call.document, call.timeout_s) == ("pay.example.call", 3)
+
+
+# --- Sentinel ------------------------------------------------------------------------------
+
+
+def from_sentinel(*listed: str, service: str = "shop") -> Converted:
+    text = json.dumps([yaml.safe_load(f"{{{each}}}") for each in listed])
+    return convert(sentinel.carry_over, {"file": text}, service)
+
+
+@pytest.mark.parametrize(
+    "rule",
+    [
+        "resource: /export, count: 0",
+        "resource: /export, count: 0.5",
+        "resource: /export, count: 0, grade: 0",
+        "resource: /export, limitApp: web, strategy: 1",
+        "resource: /export, limitApp: app, strategy: 0",
+        "qps: 0",
+    ],
+)
+def test_what_sentinel_closes_is_closed_at_the_service(rule: str) -> None:
+    """A switch would stop only governed callers."""
+    [limit] = rules(from_sentinel(rule), "limit")
+    assert (limit.at, limit.concurrency) == ("callee", 0)
+    assert holds(limit.match, PlainRequest(path="/export", caller="web"))
+
+
+@pytest.mark.parametrize(
+    ("name", "fitting", "others"),
+    [
+        ("/a/{id}", ["/a/7"], ["/a", "/a/7/b"]),
+        ("/a/{id}/**", ["/a/7", "/a/7/b/c"], ["/a", "/ab"]),
+        ("/a/{*rest}", ["/a", "/a/b/c"], ["/ab"]),
+        ("/a/{id:[0-9]{2}}/?", ["/a/17/x"], ["/a/xy/x", "/a/17/xy"]),
+        ("GET:http://stock", ["/", "/a/b"], []),
+    ],
+)
+def test_springs_resources(name: str, fitting: list[str], others: list[str]) -> None:
+    """Routes keep their wildcards, and a host without a path stands for all of its paths."""
+    [limit] = rules(from_sentinel(f"resource: '{name}', count: 5"), "limit")
+    requests = [PlainRequest(method="GET", caller="shop", path=each) for each in fitting + others]
+    assert [each.path for each in requests if holds(limit.match, each)] == fitting
+
+
+@pytest.mark.parametrize(
+    ("name", "is_served"),
+    [
+        ("/orders/{id}", True),
+        ("order.create", True),
+        ("com.shop.Orders", True),
+        ("com.shop.Orders:place(java.lang.String,int[])", True),
+        ("dubbo:provider:com.shop.Orders:list()", True),
+        ("shop.v1.Orders/Place", True),
+        (f"com.shop.Orders:place({','.join(['java.lang.String'] * 12)})", False),
+        ("GET:/orders", False),
+        ("GET:http://stock", False),
+        ("http://stock", False),
+        ("/files/**", False),
+    ],
+)
+def test_a_resource_returns_to_sentinel_unchanged_or_not_at_all(name: str, is_served: bool) -> None:
+    """`check --java` names each rule that is not served."""
+    [document] = documents(from_sentinel(*(f"resource: '{name}', count: {n}" for n in (5, 6))))
+    ruled = RuleSet.of([document], 0)
+    served = serving.render("shop", "flow", ruled, [serving.Callee(document.service, ruled)])
+    assert [each["resource"] for each in json.loads(served or "[]")] == [name] * 2 * is_served
+    assert bool(left_out([document], 0)) != is_served
+
+
+def test_resources_that_a_program_may_lack_are_named() -> None:
+    """An RPC method without Dubbo's name is served as for gRPC."""
+    text = (
+        "{kind: limit, service: a, rules: [{match: {rpc: a.B/c}, rate: 1/s}, {by: ip, rate: 1/s}]}"
+    )
+    first, second = serving.special_resources([check_text(text).document])
+    assert ("for Dubbo" in first, "'by ip'" in second) == (True, True)
+
+
+def test_a_name_in_the_code_becomes_a_guarded_block() -> None:
+    """A dot does not make it an RPC interface."""
+    found = from_sentinel("resource: order.create, count: 5")
+    assert [each.title for each in documents(found)] == ["order.create.limit"]
+    assert says(found, 'ssgovern.guard("order.create")')
+
+
+@pytest.mark.parametrize(
+    "rule",
+    [
+        "resource: /a, count: -1",
+        "resource: /a, count: null",
+        "resource: /a, count: 5, grade: 2",
+        "resource: /a, grade: 1, limitApp: default",
+        "resource: /a, count: 1, grade: 1, timeWindow: 5",
+        "resource: 'GET:/a.*', regex: true, count: 5",
+        "resource: 'GET:http://stock/a', count: 5, limitApp: web",
+        "resource: 'dubbo:consumer:a.b.C:d()', count: 5",
+        "resourse: /a, count: 5",
+    ],
+)
+def test_a_rule_without_a_counterpart_gets_a_note(rule: str) -> None:
+    """It never becomes a rule that rejects calls which Sentinel admits."""
+    found = from_sentinel("resource: /b, count: 1", rule)
+    assert (found.rules, says(found, "left out")) == (1, True)
+
+
+def test_other_callers_are_those_without_a_flow_rule_of_that_app() -> None:
+    """Several apps stay apart, also with `--service`."""
+    found = from_sentinel(
+        "app: a, resource: /x, count: 1, limitApp: other",
+        "app: a, resource: /x, count: 1, limitApp: web",
+        "app: a, resource: /x, strategy: 1, limitApp: cron",
+        "app: b, resource: /x, count: 1, limitApp: batch",
+    )
+    assert [each.service for each in documents(found)] == ["a", "b"]
+    assert rules(found, "limit")[0].match.caller == ("*", "!web")
+
+
+# --- Polaris -------------------------------------------------------------------------------
+
+
+def from_polaris(*listed: str, namespace: str = "") -> Converted:
+    text = json.dumps([yaml.safe_load(f"{{{each}}}") for each in listed])
+    return convert(polaris.carry_over, {"file": text}, "", namespace)
+
+
+def test_polaris_namespaces_are_found_at_any_depth() -> None:
+    """Routes name them only in their destinations."""
+    route = "enable: true, routing_config: {destinations: [{namespace: N, service: N}]}"
+    both = [route.replace("N", each) for each in ("dev", "prod")]
+    assert says(from_polaris(*both), "dev, prod are merged")
+    assert [each.service for each in documents(from_polaris(*both, namespace="dev"))] == ["dev"]
+
+
+def test_polaris_limits() -> None:
+    """An amount of 0 closes, and `regex_combine` keeps the values of `*` apart."""
+    arguments = (
+        "[{type: HEADER, key: a, value: {value: '*'}},"
+        " {type: QUERY, key: b, value: {type: IN, value: '1,2'}}]"
+    )
+    closed, counted = rules(
+        from_polaris(
+            "service: a, amounts: [{maxAmount: 0}]",
+            f"service: a, amounts: [{{maxAmount: 5}}], regex_combine: true, arguments: {arguments}",
+        ),
+        "limit",
+    )
+    assert (closed.concurrency, counted.by) == (0, ("header:a",))
+
+
+def test_a_polaris_route_by_address_is_left_out() -> None:
+    """Callers evaluate routes, and have no `ip`."""
+    source = "{arguments: [{type: CALLER_IP, value: {value: 10.0.0.1}}]}"
+    found = from_polaris(f"routing_config: {{sources: [{source}], destinations: [{{service: a}}]}}")
+    assert (found.rules, says(found, "own address")) == (0, True)
