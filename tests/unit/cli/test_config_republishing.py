@@ -118,20 +118,20 @@ def test_stored_content_survives_a_stricter_syntax_check(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A version that was accepted once can be restored, relabelled and applied unchanged."""
-    (tmp_path / "a.yaml").write_text("a: 1\n")
-
-    def refuse(_content: bytes, _type: str) -> None:
-        raise InvalidArgumentError("stricter")
+    twice = "a: 1\na: 1\n"
+    (tmp_path / "a.yaml").write_text(twice)
 
     async def body(command: Command, store: Configuration) -> None:
-        await store.publish("a.yaml", "a: 1\n")
+        with monkeypatch.context() as lenient:
+            lenient.setattr(validation, "check_syntax", lambda _content, _type: None)
+            await store.publish("a.yaml", twice)
         await store.publish("a.yaml", "a: 2\n")
-        monkeypatch.setattr(validation, "check_syntax", refuse)
+        await store.publish("a.yaml.schema.json", "{}")
+        with pytest.raises(InvalidArgumentError, match="not valid yaml: line 2"):
+            await store.publish("a.yaml", twice)
         assert (await store.restore("a.yaml", 1)).version == 3
-        assert (await store.publish("a.yaml", "a: 1\n", description="d")).version == 4
+        assert (await store.publish("a.yaml", twice, description="d")).version == 4
         assert await command("apply", tmp_path) == 0
-        with pytest.raises(InvalidArgumentError, match="stricter"):
-            await store.publish("a.yaml", "a: 3\n")
 
     with_commands(body)
 
