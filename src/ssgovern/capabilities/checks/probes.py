@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
-import re
 import socket
 import ssl
 from collections.abc import Awaitable, Callable
@@ -25,6 +24,7 @@ from ssgovern.errors import InvalidArgumentError
 from ssgovern.model.health import ProbeTarget, parse_target
 from ssgovern.model.hosts import Address
 from ssgovern.service.health import TargetPolicy, literal_addresses
+from ssgovern.transport.http_probe import LINE_BYTES_MAX, status_of
 from ssgovern.wire.handmade import varint
 from ssgovern.wire.pb import model_pb2
 
@@ -33,11 +33,7 @@ TIMED_OUT = "no answer within"
 
 _PASSING = model_pb2.CHECK_STATE_PASSING
 _CRITICAL = model_pb2.CHECK_STATE_CRITICAL
-_STATUS_LINE = re.compile(rb"HTTP/1\.[01] ([1-5][0-9][0-9])[ \r\n]")
-_LINE_BYTES_MAX = 4096
-_LINES_MAX = 64
-_REST_BYTES_MAX = 64 << 10
-_REST_S = 0.2
+_MESSAGE_BYTES_MAX = 4096
 _ADDRESSES_MAX = 4
 _LOOKUP_THREADS = 16
 _LOOKUP_QUEUED_S_MAX = 0.5
@@ -173,59 +169,24 @@ async def _connect(
     is_http = check.kind == model_pb2.CHECK_KIND_HTTP
     is_tls = target.is_https if is_http else check.tls
     async with asyncio.timeout_at(deadline):
-        reader, writer = await asyncio.open_connection(
+        stream = await asyncio.open_connection(
             address,
             target.address.port,
             ssl=_tls_context(verify=not check.tls_skip_verify) if is_tls else None,
             server_hostname=target.address.host.removesuffix(".") if is_tls else None,
-            limit=_LINE_BYTES_MAX,
+            limit=LINE_BYTES_MAX,
         )
-    try:
-        if not is_http:
-            return CheckResult(_PASSING, "connected")
-        writer.write(_request(check, target))
-        async with asyncio.timeout_at(deadline):
-            status = await read_status(reader)
-        # Read a short response to its end, so that the target logs no connection reset.
-        with suppress(OSError, asyncio.IncompleteReadError):
-            async with asyncio.timeout(_REST_S):
-                await reader.readexactly(_REST_BYTES_MAX)
-        return _http_result(status)
-    finally:
-        # Abort the connection. A graceful close would wait for the target, and would keep the file
-        # descriptor open after the probe has ended.
-        writer.transport.abort()
-
-
-def _request(check: model_pb2.Check, target: ProbeTarget) -> bytes:
-    body = check.body.encode()
+    if not is_http:
+        stream[1].transport.abort()
+        return CheckResult(_PASSING, "connected")
     headers = {"Host": str(target.address), "User-Agent": "ss-govern check", "Accept": "*/*"}
     for name, value in sorted(check.headers.items()):
         headers.pop(name.title(), None)
         headers[name] = value
-    headers["Connection"] = "close"
-    if body or check.method in ("POST", "PUT", "PATCH"):
-        headers["Content-Length"] = str(len(body))
-    lines = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
-    return f"{check.method or 'GET'} {target.path} HTTP/1.1\r\n{lines}\r\n".encode() + body
-
-
-async def read_status(reader: asyncio.StreamReader) -> int:
-    """Return the status of a response, skipping interim ones; 0 if the response is not HTTP."""
-    is_first_line = True
-    for _ in range(_LINES_MAX):
-        try:
-            line = await reader.readline()
-        except ValueError:
-            break
-        if is_first_line:
-            found = _STATUS_LINE.match(line)
-            if found is None:
-                break
-            if int(found[1]) >= 200:
-                return int(found[1])
-        is_first_line = not line.strip()
-    return 0
+    method, body = check.method or "GET", check.body.encode()
+    return _http_result(
+        await status_of(stream, target.path, headers, method=method, body=body, deadline=deadline)
+    )
 
 
 def _http_result(status: int) -> CheckResult:
@@ -257,7 +218,7 @@ async def _call_grpc(
         ("grpc.default_authority", str(target.address)),
         ("grpc.enable_http_proxy", 0),
         ("grpc.enable_retries", 0),
-        ("grpc.max_receive_message_length", _LINE_BYTES_MAX),
+        ("grpc.max_receive_message_length", _MESSAGE_BYTES_MAX),
         # Use a private connection pool. gRPC's shared pool would remember earlier failures, and
         # would back off instead of connecting.
         ("grpc.use_local_subchannel_pool", 1),

@@ -10,16 +10,15 @@ import asyncio
 import os
 import ssl
 from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import dataclass
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
 import click
 
+from ssgovern.transport.http_probe import LINE_BYTES_MAX, status_of
+
 _LOCAL = ("127.0.0.1", "::1")
-_LINE_BYTES_MAX = 8192
-_REST_S = 0.2
 
 
 class HttpCheck(NamedTuple):
@@ -96,7 +95,7 @@ class Readiness:
         fault = ""
         for each in hosts:
             try:
-                return await asyncio.open_connection(each, port, ssl=context, limit=_LINE_BYTES_MAX)
+                return await asyncio.open_connection(each, port, ssl=context, limit=LINE_BYTES_MAX)
             except UnicodeError:
                 # Encoding the host name failed, because a DNS label is empty or too long.
                 return f"{each!r} is not a valid host name"
@@ -123,28 +122,15 @@ class Readiness:
         made = await self._connect(check.host, check.port, context)
         if isinstance(made, str):
             return made
-        reader, writer = made
         host = f"[{check.host}]" if ":" in check.host else check.host or "localhost"
+        headers = {"Host": f"{host}:{check.port}", "User-Agent": "ss-govern", "Accept": "*/*"}
         try:
-            writer.write(
-                f"GET {check.target} HTTP/1.1\r\nHost: {host}:{check.port}\r\n"
-                "User-Agent: ss-govern\r\nAccept: */*\r\nConnection: close\r\n\r\n".encode()
-            )
-            line = (await reader.readline()).decode("latin-1").strip()
-            with suppress(TimeoutError):
-                # Drain the response so that the program sees no connection reset. The timeout
-                # guards against an endless body.
-                async with asyncio.timeout(_REST_S):
-                    while await reader.read(_LINE_BYTES_MAX):
-                        pass
-        except (OSError, ValueError) as error:
+            status = await status_of(made, check.target, headers)
+        except OSError as error:
             return f"GET {check.target}: {error}"
-        finally:
-            writer.close()
-        version, _, status = line.partition(" ")
-        if not version.startswith("HTTP/"):
-            return f"GET {check.target}: the response is not HTTP"
-        return "" if status[:1] in ("2", "3") else f"GET {check.target}: {status}"
+        if 200 <= status < 400:
+            return ""
+        return f"GET {check.target}: {status or 'the response is not HTTP'}"
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,10 +19,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from processes import free_port
 
-from ssgovern.capabilities.checks.probes import NameLookups, probe, read_status
+from ssgovern.capabilities.checks.probes import NameLookups, probe
 from ssgovern.model.health import CheckState, HealthCheck
 from ssgovern.node.tls.certificates import write_pem
 from ssgovern.service.health import TargetPolicy
+from ssgovern.transport.http_probe import read_status
 from ssgovern.wire.codec import check_to_wire
 
 Handler = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]

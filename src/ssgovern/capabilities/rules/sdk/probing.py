@@ -6,7 +6,6 @@ Rules need these two measurements in addition to the results of calls.
 from __future__ import annotations
 
 import asyncio
-import re
 import threading
 from ssl import SSLContext
 from urllib.parse import quote
@@ -14,14 +13,12 @@ from urllib.parse import quote
 from ssgovern.capabilities.rules.sdk.balancing import Upstream
 from ssgovern.capabilities.rules.sdk.breaking import Circuit
 from ssgovern.capabilities.rules.sdk.target import CallTarget
+from ssgovern.transport.http_probe import LINE_BYTES_MAX, status_of
 
 PROBE_TIMEOUT_S = 2.0
 LAG_TICK_S = 0.02
 LAG_IDLE_S = 10.0
 """The timer that measures lag stops if no limit has read it for this long."""
-
-_is_success = re.compile(rb"HTTP/1\.[01] [23][0-9][0-9]").fullmatch
-_STATUS_BYTES = len("HTTP/1.1 200")
 
 
 async def probe_until_closed(target: CallTarget, circuit: Circuit) -> None:
@@ -68,21 +65,20 @@ def _probed(target: CallTarget, circuit: Circuit) -> Upstream | None:
 
 
 async def _responds(upstream: Upstream, service: str, path: str, tls: SSLContext | None) -> bool:
-    request = (
-        f"GET {quote(path, safe='/?&=%:@+,')} HTTP/1.1\r\nHost: {quote(service)}\r\n"
-        "User-Agent: ssgovern-probe\r\nConnection: close\r\n\r\n"
-    )
+    headers = {"Host": quote(service), "User-Agent": "ssgovern-probe"}
+    deadline = asyncio.get_running_loop().time() + PROBE_TIMEOUT_S
     try:
-        async with asyncio.timeout(PROBE_TIMEOUT_S):
-            reader, writer = await asyncio.open_connection(
-                upstream.host, upstream.port, ssl=tls, server_hostname=service if tls else None
+        async with asyncio.timeout_at(deadline):
+            stream = await asyncio.open_connection(
+                upstream.host,
+                upstream.port,
+                ssl=tls,
+                server_hostname=service if tls else None,
+                limit=LINE_BYTES_MAX,
             )
-            try:
-                writer.write(request.encode())
-                return _is_success(await reader.readexactly(_STATUS_BYTES)) is not None
-            finally:
-                writer.transport.abort()
-    except (OSError, EOFError, UnicodeError):
+        status = await status_of(stream, quote(path, safe="/?&=%:@+,"), headers, deadline=deadline)
+        return 200 <= status < 400
+    except (OSError, UnicodeError):
         # `OSError` covers time-outs and TLS errors. `UnicodeError` means that the host name cannot
         # be encoded for DNS.
         return False
