@@ -443,7 +443,7 @@ def test_a_running_bridge_renews_its_copies_and_notices_a_lost_one(
             assert (list(mirror.copies.values()), progress.problems) == ([kept], 0)
             await side.remove(kept)
         finally:
-            http.close()
+            await http.close()
             await gateway.close()
 
     asyncio.run(renew())

@@ -132,7 +132,7 @@ async def run_bridge(
     except OldRegistryError as error:
         return _fail(error, as_json=target.json)
     finally:
-        end.http.close()
+        await end.http.close()
         await gateway.close()
 
 

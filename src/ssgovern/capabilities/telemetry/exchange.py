@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import json
-import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+
+import httpx
 
 from ssgovern import limits
 from ssgovern.errors import (
@@ -17,6 +18,7 @@ from ssgovern.errors import (
     error_from_wire,
 )
 from ssgovern.model import instance_id
+from ssgovern.transport.causes import first_cause
 from ssgovern.transport.tls import Trust
 from ssgovern.wire.pb.telemetry_pb2 import CollectorAddress
 
@@ -26,8 +28,6 @@ PART_PATH = "/ssg/v1/part"
 """A query to this path is answered from one collector's own store."""
 TEST_RECEIVER_PATH = "/ssg/v1/test-receiver"
 """A request to this path sends a test message to the alarm receiver named in its body."""
-
-_HEAD = re.compile(rb"HTTP/1\.1 ([0-9]{3}) .*?\r\ncontent-length: ([0-9]{1,10})\r\n", re.S | re.I)
 
 
 class AnswerBytes:
@@ -72,43 +72,40 @@ async def post(
     UnavailableError, DeadlineExceededError or OverloadedError.
     """
     address = instance_id(collector.host, collector.port)
-    head = (
-        f"POST {path} HTTP/1.1\r\nhost: collector\r\nauthorization: Bearer {key}\r\n"
-        f"content-type: application/json\r\ncontent-length: {len(body)}\r\n\r\n"
-    )
-    reader, writer = await _connect(collector, trust)
+    context, name = trust or (False, None)
+    connect_s = limits.TELEMETRY_CONNECT_MS / 1000.0
     try:
-        async with asyncio.timeout(timeout_ms / 1000.0):
-            writer.write(head.encode() + body)
-            found = _HEAD.match(await reader.readuntil(b"\r\n\r\n"))
-            if found is None or int(found[2]) > limits.TELEMETRY_ANSWER_BYTES_MAX:
+        request = httpx.Request(
+            "POST",
+            httpx.URL(
+                scheme="https" if trust else "http", host=collector.host, port=collector.port
+            ).join(path),
+            headers={"authorization": f"Bearer {key}", "content-type": "application/json"},
+            content=body,
+            extensions={"sni_hostname": name, "timeout": {"connect": connect_s}},
+        )
+        # A bare transport uses no proxy, follows no redirect and logs no request.
+        async with (
+            httpx.AsyncHTTPTransport(verify=context) as transport,
+            asyncio.timeout(connect_s + timeout_ms / 1000.0),
+        ):
+            response = await transport.handle_async_request(request)
+            size = response.headers.get("content-length", "")
+            is_plain = size.isdecimal() and "content-encoding" not in response.headers
+            if not is_plain or int(size) > limits.TELEMETRY_ANSWER_BYTES_MAX:
                 raise UnavailableError(f"{address} does not answer like a collector")
-            reserve(int(found[2]))
-            answer = await reader.readexactly(int(found[2]))
+            reserve(int(size))
+            answer = await response.aread()
     except TimeoutError:
         raise DeadlineExceededError(f"the collector at {address} did not answer in time") from None
-    except (OSError, asyncio.IncompleteReadError, asyncio.LimitOverrunError):
+    except (httpx.ConnectError, httpx.ConnectTimeout, httpx.InvalidURL, ValueError) as error:
+        why = str(first_cause(error)) or "no answer in time"
+        raise UnavailableError(f"cannot connect to the collector at {address}: {why}") from None
+    except (httpx.TransportError, OSError):
         raise UnavailableError(f"the collector at {address} closed the connection") from None
-    finally:
-        writer.transport.abort()
-    if found[1] != b"200":
+    if response.status_code != 200:
         raise _error_of(answer, address)
     return answer
-
-
-async def _connect(
-    collector: CollectorAddress, trust: Trust | None
-) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    context, name = trust or (None, None)
-    try:
-        async with asyncio.timeout(limits.TELEMETRY_CONNECT_MS / 1000.0):
-            return await asyncio.open_connection(
-                collector.host, collector.port, ssl=context, server_hostname=name
-            )
-    except (OSError, ValueError) as error:
-        address = instance_id(collector.host, collector.port)
-        why = str(error) or "no answer in time"
-        raise UnavailableError(f"cannot connect to the collector at {address}: {why}") from None
 
 
 def _error_of(problem: bytes, address: str) -> SsGovernError:

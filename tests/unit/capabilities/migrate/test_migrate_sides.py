@@ -6,7 +6,6 @@ import asyncio
 import gzip
 import json
 import threading
-import zlib
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -21,8 +20,12 @@ from processes import free_port
 
 from ssgovern.capabilities.migrate.copies import MARKS, SideInstance, copy_of
 from ssgovern.capabilities.migrate.sides import consul, eureka, nacos
-from ssgovern.capabilities.migrate.sides.http import OldRegistryHttp, parse_servers, read_response
-from ssgovern.capabilities.migrate.sides.side import NameFilter, OldRegistryError
+from ssgovern.capabilities.migrate.sides.http import OldRegistryHttp, parse_servers
+from ssgovern.capabilities.migrate.sides.side import (
+    NameFilter,
+    OldRegistryDownError,
+    OldRegistryError,
+)
 from ssgovern.cli.app import app
 from ssgovern.model import Instance, Status
 
@@ -153,12 +156,20 @@ def test_patterns_ignore_case_and_skipping_wins() -> None:
     assert [wanted(each) for each in ("shop-a", "shop-test", "bank")] == [True, False, False]
 
 
-def response_in(received: bytes) -> tuple[int, bytes, bool]:
-    async def read() -> tuple[int, bytes, bool]:
-        reader = asyncio.StreamReader()
-        reader.feed_data(received)
-        reader.feed_eof()
-        return await read_response(reader)
+def response_in(received: bytes) -> tuple[int, bytes]:
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await reader.readuntil(b"\r\n\r\n")
+        writer.write(received)
+        writer.close()
+
+    async def read() -> tuple[int, bytes]:
+        async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
+            servers = parse_servers(f"127.0.0.1:{server.sockets[0].getsockname()[1]}", 1, "")
+            http = OldRegistryHttp("Eureka", servers, 30, None)
+            try:
+                return (await http.send("GET", "/"))[:2]
+            finally:
+                await http.close()
 
     return asyncio.run(read())
 
@@ -169,14 +180,13 @@ RESPONSES = [
     b"HTTP/1.1 200 \r\nTransfer-Encoding: chunked\r\n\r\n2;x\r\nhe\r\n3\r\nllo\r\n0\r\n\r\n",
     b"HTTP/1.0 200 OK\r\nContent-Encoding: gzip\r\n\r\n" + ZIPPED,
 ]
-BAD_RESPONSE = (EOFError, ValueError, zlib.error)
 
 
 @pytest.mark.parametrize("received", RESPONSES)
 def test_a_response_is_read_whole_or_not_at_all(received: bytes) -> None:
     """Each framing yields the body, and a response that is cut off is an error."""
     assert response_in(received)[:2] == (200, b"hello")
-    with pytest.raises(BAD_RESPONSE):
+    with pytest.raises(OldRegistryDownError):
         response_in(received[:-3])
 
 
@@ -184,7 +194,7 @@ def test_a_response_is_read_whole_or_not_at_all(received: bytes) -> None:
 @settings(max_examples=100, deadline=None)
 def test_a_damaged_response_raises_only_known_errors(whole: bytes, at: int, noise: bytes) -> None:
     """The client reports these errors as an outage."""
-    with suppress(*BAD_RESPONSE):
+    with suppress(OldRegistryDownError):
         assert response_in(whole[:at] + noise + whole[at + 1 :])[0] < 1000
 
 

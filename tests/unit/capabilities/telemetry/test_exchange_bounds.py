@@ -105,7 +105,7 @@ def test_answers_share_a_bound_on_bytes(monkeypatch: pytest.MonkeyPatch) -> None
 
     def ask(reserve: Callable[[int], None]) -> bytes:
         collector = pb.CollectorAddress(host="127.0.0.1", port=port)
-        return asyncio.run(exchange.post(collector, None, "/", "", b"", 20_000, reserve))
+        return asyncio.run(exchange.post(collector, None, "/", "key", b"", 20_000, reserve))
 
     with serving(*[answering(OK)] * 3) as port:
         with answers.share() as first, answers.share() as second:

@@ -1,4 +1,4 @@
-"""A small HTTP/1.1 client for the old registry, because the command line has no HTTP library.
+"""Sends requests to the servers of the old registry.
 
 It follows no redirect and uses no proxy, so credentials reach only the addresses that the user
 gave. Invariants: every request has a deadline; every answer is bounded; no error holds a secret.
@@ -12,19 +12,19 @@ import os
 import ssl
 import zlib
 from collections.abc import Mapping, Sequence
+from contextlib import aclosing
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 from urllib.parse import quote, quote_plus, unquote, urlencode, urlsplit
 
+import httpx
+
 from ssgovern.capabilities.migrate.sides.side import OldRegistryDownError, OldRegistryError
+from ssgovern.transport.causes import first_cause
 from ssgovern.version import __version__
 
 BODY_BYTES_MAX = 256 << 20
-_HEADERS_MAX = 200
-_IDLE_MAX = 32
 _EXCERPT_CHARS = 200
-
-_Stream = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,18 +86,16 @@ class OldRegistryHttp:
         self._servers = servers
         self._server = servers[0]
         self._timeout_s = timeout_s
-        self._tls = tls
-        self._idle: list[_Stream] = []
+        # A bare transport, because a client would log each URL with the token in its query.
+        self._transport = httpx.AsyncHTTPTransport(verify=True if tls is None else tls)
         self.secrets: dict[str, str] = {}
         """Secrets that must not appear in error messages, keyed by their purpose. An error message
         quotes the server's answer, which may echo a secret from the request.
         """
 
-    def close(self) -> None:
-        """Close the idle connections."""
-        for _, writer in self._idle:
-            writer.transport.abort()
-        self._idle.clear()
+    async def close(self) -> None:
+        """Close the connections."""
+        await self._transport.aclose()
 
     async def send(
         self,
@@ -117,10 +115,9 @@ class OldRegistryHttp:
                 if status not in (502, 503, 504):
                     return OldAnswer(status, received, f"{method} {server}{path}")
                 why = f"status {status}"
-            except (OSError, EOFError, ValueError, asyncio.LimitOverrunError, zlib.error) as error:
-                why = _why(error, self._timeout_s)
+            except (OSError, httpx.RequestError, zlib.error) as error:
+                why = _why(first_cause(error), self._timeout_s)
             if server is self._server:
-                self.close()
                 self._server = self._servers[(self._servers.index(server) + 1) % len(self._servers)]
         raise OldRegistryDownError(
             f"{self._title} at {server} does not answer ({why}); check the URL and that it runs"
@@ -171,94 +168,49 @@ class OldRegistryHttp:
         headers: Mapping[str, str] | None,
     ) -> tuple[int, bytes]:
         fields = {
-            "Host": server.authority,
             "User-Agent": f"ss-govern-migrate/{__version__}",
             "Accept": "application/json",
             "Accept-Encoding": "gzip",
             "Content-Length": str(len(body)),
             **(headers or {}),
         }
-        lines = [f"{method} {server.path}{target} HTTP/1.1", *map(": ".join, fields.items())]
-        request = "\r\n".join([*lines, "", ""]).encode() + body
-        if self._idle:
-            try:
-                return await self._over(self._idle.pop(), server, request)
-            except (ConnectionError, EOFError):
-                # The server has closed this idle connection, and probably the older ones.
-                self.close()
-        tls = self._tls if server.is_tls else None
-        stream = await asyncio.open_connection(server.host, server.port, ssl=tls)
-        return await self._over(stream, server, request)
-
-    async def _over(self, stream: _Stream, server: OldServer, request: bytes) -> tuple[int, bytes]:
-        is_kept = False
+        request = httpx.Request(
+            method,
+            str(server),
+            headers={name.encode(): value.encode() for name, value in fields.items()},
+            content=body,
+            # A URL would lose the `..` in a key, and with it name another one.
+            extensions={"target": f"{server.path}{target}".encode()},
+        )
         try:
-            stream[1].write(request)
-            status, body, is_reusable = await read_response(stream[0])
-            is_kept = is_reusable and server is self._server and len(self._idle) < _IDLE_MAX
-            return status, body
-        finally:
-            if is_kept:
-                self._idle.append(stream)
-            else:
-                stream[1].transport.abort()
+            response = await self._transport.handle_async_request(request)
+        except (httpx.ReadError, httpx.RemoteProtocolError):
+            # The server may have closed an idle connection just as it was used again.
+            response = await self._transport.handle_async_request(request)
+        received = bytearray()
+        async with aclosing(response):
+            async for piece in response.aiter_raw():
+                received += piece
+                if len(received) > BODY_BYTES_MAX:
+                    raise httpx.DecodingError("too long")
+        is_zipped = received and response.headers.get("content-encoding", "").lower() == "gzip"
+        return response.status_code, _unzipped(received) if is_zipped else bytes(received)
 
 
-async def read_response(reader: asyncio.StreamReader) -> tuple[int, bytes, bool]:
-    """Return a response's status and body, and whether the connection can be used again."""
-    version, _, rest = (await reader.readuntil(b"\n")).partition(b" ")
-    if not version.startswith(b"HTTP/1."):
-        raise ValueError("not HTTP")
-    status = int(rest[:3])
-    headers = await _read_headers(reader)
-    is_reusable = version == b"HTTP/1.1" and b"close" not in headers.get(b"connection", b"")
-    body = bytearray()
-    if status in (204, 304):
-        return status, b"", is_reusable
-    if b"chunked" in headers.get(b"transfer-encoding", b""):
-        while size := int((await reader.readuntil(b"\n")).partition(b";")[0], 16):
-            _check_size(len(body) + size)
-            body += await reader.readexactly(size)
-            await reader.readuntil(b"\n")
-        await _read_headers(reader)
-    elif b"content-length" in headers:
-        body += await reader.readexactly(_check_size(int(headers[b"content-length"])))
-    else:
-        is_reusable = False
-        while piece := await reader.read(1 << 16):
-            _check_size(len(body) + len(piece))
-            body += piece
-    if body and headers.get(b"content-encoding") == b"gzip":
-        inflater = zlib.decompressobj(zlib.MAX_WBITS | 16)
-        inflated = inflater.decompress(body, BODY_BYTES_MAX)
-        if not inflater.eof:
-            raise ValueError("cut off or too long")
-        return status, inflated, is_reusable
-    return status, bytes(body), is_reusable
-
-
-async def _read_headers(reader: asyncio.StreamReader) -> dict[bytes, bytes]:
-    headers: dict[bytes, bytes] = {}
-    for _ in range(_HEADERS_MAX):
-        line = (await reader.readuntil(b"\n")).strip().lower()
-        if not line:
-            return headers
-        name, _colon, value = line.partition(b":")
-        headers[name] = value.strip()
-    raise ValueError("too many headers")
-
-
-def _check_size(size_bytes: int) -> int:
-    if size_bytes > BODY_BYTES_MAX:
-        raise ValueError("too long")
-    return size_bytes
+def _unzipped(body: bytearray) -> bytes:
+    # httpx's own decoder has no bound, and accepts a body that was cut off.
+    inflater = zlib.decompressobj(zlib.MAX_WBITS | 16)
+    inflated = inflater.decompress(body, BODY_BYTES_MAX)
+    if not inflater.eof:
+        raise zlib.error("cut off or too long")
+    return inflated
 
 
 def _is_word(text: str) -> bool:
     return text.isascii() and text.isprintable() and " " not in text
 
 
-def _why(error: Exception, timeout_s: float) -> str:
+def _why(error: BaseException, timeout_s: float) -> str:
     if isinstance(error, ssl.SSLCertVerificationError):
         return f"{error.verify_message}: name its CA with --old-ca"
     if isinstance(error, ssl.SSLError):
@@ -268,6 +220,6 @@ def _why(error: Exception, timeout_s: float) -> str:
     if isinstance(error, OSError):
         number = error.errno or 0
         return os.strerror(number) if number > 0 else str(error.strerror or error)
-    if isinstance(error, EOFError):
-        return "it closed the connection"
-    return f"its answer is not HTTP, or longer than {BODY_BYTES_MAX >> 20} MiB"
+    if isinstance(error, httpx.LocalProtocolError):
+        return "the credentials contain a character that a header cannot hold"
+    return f"it closed the connection, or its answer is not HTTP or over {BODY_BYTES_MAX >> 20} MiB"
