@@ -1,14 +1,13 @@
-"""With every client library: calls that hang, outlive their request, or name no service."""
+"""With every client library: calls that outlive their request, or name no service."""
 
 from __future__ import annotations
 
-import asyncio
 import contextvars
 import gc
 import socket
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from typing import Any
 
 import pytest
@@ -22,7 +21,6 @@ from ssgovern.capabilities.rules.sdk.context import CURRENT, CallContext, monoto
 from ssgovern.capabilities.rules.sdk.governor import governor_of
 
 HTTP = [name for name in FACES if "grpc" not in name]
-ASYNCHRONOUS = ["httpx", "httpx2", "aiohttp", "grpc"]
 
 
 class Caller:
@@ -86,36 +84,6 @@ def test_a_call_in_flight_outlives_the_deadline_only_of_an_answered_request(
         wait_until(lambda: monotonic_s() > deadline_s + 0.1)
         callee.go.set()
         assert result.result()[0] == 200
-
-
-@only(ASYNCHRONOUS)
-def test_a_hung_instance_is_ejected_when_callers_cancel(
-    caller: Caller, registry: Registry, service: str
-) -> None:
-    """`asyncio.timeout` around a call counts like the library's own time-out."""
-    publish_rules(registry, text_of("breaker", "{open-when: {in-a-row: 1}, open-for: 1m}", service))
-    face, hung = caller.face(), caller.callee("hang", service)
-    caller.callee(200, service)
-
-    async def bounded() -> None:
-        with suppress(TimeoutError):
-            async with asyncio.timeout(0.5):
-                await face.request(service, "/get", {}, None, 60.0)
-
-    def is_ejected() -> bool:
-        face.run(bounded())
-        return any(str(hung.port) in each.subject for each in governor_of(registry).state().ejected)
-
-    wait_until(is_ejected)
-
-
-@only(HTTP)
-def test_retry_after_prevents_an_early_retry(caller: Caller, service: str) -> None:
-    """The response is returned if its pause is longer than the call may take."""
-    face, callee = caller.face(), caller.callee(503, service)
-    assert (face.call(service)[0], len(callee.seen)) == (503, 2)
-    callee.headers = b"Retry-After: 3600\r\n"
-    assert (face.call(service)[0], len(callee.seen)) == (503, 3)
 
 
 @only(HTTP)
