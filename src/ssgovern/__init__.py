@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from ssgovern.capabilities.configuration.sdk.configuration import Configuration
     from ssgovern.capabilities.configuration.sdk.layers import ConfigLayers
     from ssgovern.capabilities.configuration.sdk.prefix import ConfigChange, ConfigPrefix
+    from ssgovern.capabilities.configuration.sdk.tree import Tagged
     from ssgovern.capabilities.configuration.sdk.values import (
         Audience,
         ConfigItem,
@@ -168,6 +169,7 @@ __all__ = [
     "Subscriber",
     "Subscription",
     "SwitchedOffError",
+    "Tagged",
     "Tls",
     "UnauthenticatedError",
     "UnavailableError",
@@ -255,6 +257,7 @@ _HOMES = {
     "Subscriber": "ssgovern.client.operating.subscribers",
     "Subscription": "ssgovern.client.following.subscription",
     "SwitchedOffError": "ssgovern.errors",
+    "Tagged": "ssgovern.capabilities.configuration.sdk.tree",
     "Tls": "ssgovern.client.connecting.tls",
     "UnauthenticatedError": "ssgovern.errors",
     "UnavailableError": "ssgovern.errors",

@@ -138,7 +138,7 @@ class Code(enum.IntEnum):
         (str | int, "7", 7),
         (int | str, "007", "007"),
         (float | int, "1", 1),
-        (bool | str, "NO", "NO"),
+        (bool | str, "'NO'", "NO"),
         (str | list[str], "a, b", "a, b"),
         (tuple[str, int], "[1.10, '5']", ("1.10", 5)),
         (tuple[str, int], "[a]", FAULT),
@@ -182,8 +182,8 @@ def test_typed_formats_get_no_other_value(record: Any) -> None:
 
 
 def test_without_a_model_only_clear_spellings_are_converted() -> None:
-    texts = ["22:30", "0123", "1e3", "NO", "=", "2024-13-45", "2024_01"]
-    values = {"1": 1, "1_000": 1000, "0x10": 16, "1.5": 1.5, "off": False, "true": True, "~": None}
+    texts = ["22:30", "0123", "1e3", "=", "2024-13-45", "2024_01"]
+    values = {"1": 1, "1_000": 1000, "0x10": 16, "1.5": 1.5, "OFF": False, "true": True, "~": None}
     got = read("".join(f"- {each}\n" for each in [*texts, *values]))
     assert list(map(repr, got)) == list(map(repr, [*texts, *values.values()]))
     assert read("on: 2026-01-02\n404: !Ref x\n") == {

@@ -29,10 +29,10 @@ _SCALAR_TAGS = {
 }
 _WORDS: dict[str, Any] = {
     **dict.fromkeys(("~", "null", "Null", "NULL")),
-    **dict.fromkeys(("true", "True", "TRUE", "yes", "Yes", "on", "On"), True),
-    **dict.fromkeys(("false", "False", "FALSE", "no", "No", "off", "Off"), False),
+    **dict.fromkeys(("true", "True", "TRUE", "yes", "Yes", "YES", "on", "On", "ON"), True),
+    **dict.fromkeys(("false", "False", "FALSE", "no", "No", "NO", "off", "Off", "OFF"), False),
 }
-"""`NO`, `ON` and `OFF` are left out: they are a country, a province and a log level."""
+"""YAML 1.1's words, as Spring reads them. As text, `enabled: OFF` would be true in an `if`."""
 _WHOLE = r"[-+]?(?:0|[1-9][0-9]{0,999}|[1-9][0-9]{0,2}(?:_[0-9]{3}){1,333})"
 _GUESS = re.compile(
     rf"(?P<int>{_WHOLE}|[-+]?0x[0-9a-fA-F]{{1,999}}|[-+]?0b[01]+)"
