@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import io
 import os
 import re
+import zipfile
 from base64 import b64encode
 from collections.abc import Mapping
 from typing import Any
@@ -211,7 +213,7 @@ def test_items_are_copied_to_another_namespace(site: Guarded) -> None:
 
     page, stale = previewed(form)
     assert re.findall(r"<(?:ins|del)>(.*?)<", page) == ["pool: 1", "pool: 4"]
-    assert "Secret items left out: 1" in page
+    assert "<code>default/db.yaml</code>: secret" in page
     site.publish("pool: 5\n", KEY)
     assert send(site, do, stale).status_code == 400
     _, one = previewed(form | {"item": "orders.yaml"})
@@ -219,9 +221,27 @@ def test_items_are_copied_to_another_namespace(site: Guarded) -> None:
     assert send(site, do, one).json() == {"told": "Items published: 1"}
     copied = site.ask(PUBLISHED.replace("prod", "test"), headers=bearer("admin")).json()
     assert (copied["content"], copied["comment"]) == ("pool: 5\n", "copied from prod/default")
-    assert send(site, do, previewed(form)[1]).json() == {"told": "Items published: 1"}
+    assert send(site, do, previewed(form)[1]).json() == {"told": "Items published: 1; left out: 1"}
     assert send(site, review, form | {"ns": "prod"}).status_code == 400
     assert send(site, review, form | {"item": "missing"}).status_code == 404
+
+
+def test_an_import_keeps_what_the_file_does_not_state(site: Guarded) -> None:
+    """A folder that was zipped again updates the content only, and its empty file is noted."""
+    item, admin = "/api/v1/namespaces/prod/config/G/orders", bearer("admin")
+    described = {"type": "yaml", "description": "d", "labels": {"team": "x"}}
+    site.ask(item, "PUT", headers=admin, json={"content": "a: 1", **described})
+    file = io.BytesIO()
+    with zipfile.ZipFile(file, "w") as archive:
+        for name, text in (("x/G/orders", "a: 2"), ("x/G/empty.json", ""), ("x/.meta.yml", "")):
+            archive.writestr(name, text)
+    form = {"file": b64encode(file.getvalue()).decode(), "ns": "prod"}
+    page = send(site, "/review/config/import", form).text
+    assert "<code>x/G/empty.json</code>: the file is empty" in page
+    form |= dict(re.findall(r'name="(seen)" value="(\w+)"', page))
+    told = send(site, "/do/config/import", form).json()["told"]
+    assert told == "Items published: 1; left out: 1"
+    assert {"content": "a: 2", **described}.items() <= site.ask(item, headers=admin).json().items()
 
 
 def test_a_secret_is_shown_on_a_click(site: Guarded) -> None:

@@ -18,10 +18,19 @@ from ssgovern.cli.options import Target
 from ssgovern.errors import InvalidArgumentError, NotFoundError
 from ssgovern.sim.world.runtime import SimRuntime
 
-COPY = {"every": False, "to_namespace": None, "to_group": None, "dry_run": False, "comment": ""}
+COPY = {
+    "every": False,
+    "all_groups": False,
+    "to_namespace": None,
+    "to_group": None,
+    "dry_run": False,
+    "comment": "",
+}
 IMPORT = {
     "layout": None,
     "environment": "",
+    "folder": "",
+    "secrets": (),
     "invalid_as_text": False,
     "encoding": "",
     "dry_run": False,
@@ -116,7 +125,7 @@ def test_a_group_round_trips_through_a_zip_file(
             configuration = registry.configuration
             await configuration.publish("shop/a.yaml", "a: 1\n", labels={"team": "x"})
             await configuration.publish("b.txt", b"\xff")
-            await call(export_items, target, file=file, prefix="")
+            await call(export_items, target, file=file, prefix="", all_groups=False)
             await call(import_items, target, file=file, **IMPORT)
             await configuration.publish("shop/a.yaml", "a: 2\n")
             await configuration.delete("b.txt")
@@ -151,12 +160,12 @@ def test_secrets_are_copied_and_neither_shown_nor_exported(
             await call(copy, target, names=("db.txt",), **COPY | {"to_namespace": "prod"})
             copied = await other.configuration.get("db.txt")
             assert (copied.text, copied.secret) == ("hush 2", True)
-        await call(export_items, target, file=tmp_path / "all.zip", prefix="")
+        await call(export_items, target, file=tmp_path / "all.zip", prefix="", all_groups=False)
 
     run(body)
     said = capsys.readouterr()
     assert said.out == f"compare secret db.txt\nwrote 0 items to {tmp_path / 'all.zip'}\n"
-    assert said.err == "1 secret item left out\n"
+    assert said.err.startswith("1 changed.\nleft out default/db.txt: secret;")
 
 
 def test_all_files_are_validated_before_import(tmp_path: Path) -> None:
@@ -165,7 +174,7 @@ def test_all_files_are_validated_before_import(tmp_path: Path) -> None:
     file = tmp_path / "nacos.zip"
     with zipfile.ZipFile(file, "w") as archive:
         archive.writestr("SHOP/a.yaml", "a: @b@")
-        archive.writestr("SHOP/b c.txt", "")
+        archive.writestr("SHOP/b c.txt", "b")
         archive.writestr("DEFAULT_GROUP/d.yaml", "d: 1")
 
     async def body(target: Target) -> None:

@@ -13,7 +13,13 @@ from typing import Any
 import pytest
 
 from ssgovern import limits
-from ssgovern.capabilities.configuration.content.zips import Archive, write_archive
+from ssgovern.capabilities.configuration.content.zips import (
+    Archive,
+    ArchiveOptions,
+    ExportChoice,
+    Unpacked,
+    write_archive,
+)
 from ssgovern.capabilities.configuration.sdk.syntax import plain_value
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
@@ -27,8 +33,20 @@ def zipped(files: Mapping[str, bytes | str], **options: Any) -> io.BytesIO:
     return file
 
 
+def opened(file: io.BytesIO, **options: str) -> Archive:
+    return Archive(file, ArchiveOptions(**options))
+
+
+def unpacked(archive: Archive) -> list[Unpacked]:
+    return list(filter(None, map(archive.unpack, archive.listing.items)))
+
+
 def contents(archive: Archive) -> dict[str, bytes]:
-    return {f"{each.group}/{each.name}": archive.content(each).content for each in archive.items}
+    return {f"{each.group}/{each.name}": each.content for each in unpacked(archive)}
+
+
+def left_out(archive: Archive) -> dict[str, str]:
+    return dict(archive.listing.left_out.keys())
 
 
 def version(content: bytes, type_: str, **said: Any) -> ConfigVersion:
@@ -39,31 +57,32 @@ def version(content: bytes, type_: str, **said: Any) -> ConfigVersion:
 
 
 def test_export_and_import_round_trip() -> None:
-    """Items round-trip exactly with their metadata, including binary and dot-named ones."""
+    """Items round-trip exactly with their metadata, including binary, empty and dot-named ones."""
     file = io.BytesIO()
     items = {
         "shop/orders.yaml": version("池: 3\r\n".encode(), "yaml", labels={"team": "shop", "b": ""}),
-        "notes": version(b"\xff\x00", "text", description="说明\n: {x"),
-        ".env": version(b"A=1", "properties"),
+        "notes": version(b"\xff\x00", "text", description="说明!!now\n: {x"),
+        ".env": version(b"A=1", "properties", labels={"zones": "a, b", "x=y": "z"}),
+        ".metadata.yml": version(b"", "yaml"),
+        "a\\b+c+d.metadata": version(b"x", "text"),
     }
-    with write_archive(file, "default") as add:
+    with write_archive(file) as add:
         for name, each in items.items():
-            add(name, each)
-    archive = Archive(file)
-    for found in archive.items:
-        wanted = items[found.name]
-        assert archive.content(found).content == wanted.content
-        assert (found.group, found.type) == ("default", wanted.type)
-        assert (found.description, found.labels) == (wanted.description, wanted.labels)
-    assert len(archive.items) == len(items)
+            add("de/fault", name, each)
+    found = unpacked(opened(file))
+    for item in found:
+        wanted = items[item.name]
+        assert (item.group, item.type, item.content) == ("de/fault", wanted.type, wanted.content)
+        assert (item.description or "", item.labels or {}) == (wanted.description, wanted.labels)
+    assert len(found) == len(items)
 
 
-def test_a_path_traversal_name_is_not_exported() -> None:
-    with (
-        pytest.raises(InvalidArgumentError, match="would lead out of the zip file"),
-        write_archive(io.BytesIO(), "default") as add,
-    ):
-        add("../../etc/passwd", version(b"", "text"))
+def test_a_name_that_is_no_path_is_not_exported() -> None:
+    """A name that would lead out of the archive, or repeat a path, is noted and left out."""
+    choice = ExportChoice()
+    places = [("g", "../../etc/passwd"), ("g", "folder/"), ("g", "a/b"), ("g/a", "b")]
+    assert [each for each in places if choice.accept(*each, secret=False, trial=0)] == [places[2]]
+    assert [each.kind for each in choice.left_out] == ["name"] * 3
 
 
 def test_files_of_nacos() -> None:
@@ -80,21 +99,21 @@ metadata:
 - {appName: '', configTags: null, dataId: page, desc: null, group: SHOP, type: html}
 """
     files = {"DEFAULT_GROUP/orders": "a: 1\r\n", "SHOP/page": "<p>"}
-    archive = Archive(zipped({**files, ".metadata.yml": said}))
-    [orders, page] = archive.items
+    archive = opened(zipped({**files, ".metadata.yml": said}))
+    [orders, page] = unpacked(archive)
     assert (orders.group, orders.name, orders.type) == ("DEFAULT_GROUP", "orders", "yaml")
     assert (orders.description, orders.labels) == ("what orders runs with", {"a": "", "b": ""})
-    assert (page.group, page.type, page.description, page.labels) == ("SHOP", "text", "", {})
+    assert (page.group, page.type, page.description, page.labels) == ("SHOP", "text", None, None)
     assert contents(archive)["DEFAULT_GROUP/orders"] == b"a: 1\r\n"
-    old = Archive(zipped({**files, ".meta.yml": "DEFAULT_GROUP.orders.app=shop"}))
-    assert [each.type for each in old.items] == ["text", "text"]
+    old = opened(zipped({**files, ".meta.yml": "DEFAULT_GROUP.orders.app=shop"}))
+    assert [each.type for each in unpacked(old)] == [None, None]
 
 
 def test_a_hand_made_archive() -> None:
     """Top-level files have no group, and files added by the operating system are skipped."""
     names = ("a.yaml", "shop/b/c.toml", ".DS_Store", "__MACOSX/shop/._b", "shop/.schema.json")
     files = zipped(dict.fromkeys(names, "{}"))
-    assert [(each.group, each.name) for each in Archive(files).items] == [
+    assert [(each.group, each.name) for each in unpacked(opened(files))] == [
         ("", "a.yaml"),
         ("shop", "b/c.toml"),
         ("shop", ".schema.json"),
@@ -120,7 +139,7 @@ APOLLO = {
 def test_files_of_apollo() -> None:
     """Apollo key-value lists become equivalent properties, and older plain-text exports are read
     too."""
-    found = contents(Archive(zipped(APOLLO)))
+    found = contents(opened(zipped(APOLLO)))
     properties = found.pop("shop/application.properties").decode()
     assert properties.startswith("# first\n# of all\na = ")
     assert plain_value(properties, "properties") == {"a": "C:\\x", "b c": " two\nlines = 1"}
@@ -130,9 +149,9 @@ def test_files_of_apollo() -> None:
 def test_files_of_an_older_apollo_are_known_by_their_names() -> None:
     """Older Apollo exports without `.metadata` are recognized by their file names."""
     older = {"ann/shop/PRO/shop+default+a.yml": "a: 1\n", "ann/shop/FAT/shop+default+a.yml": ""}
-    assert contents(Archive(zipped(older), environment="PRO")) == {"shop/a.yml": b"a: 1\n"}
+    assert contents(opened(zipped(older), environment="PRO")) == {"shop/a.yml": b"a: 1\n"}
     with pytest.raises(InvalidArgumentError, match="only files of Apollo have environments"):
-        Archive(zipped({"G/a.yml": ""}), environment="PRO")
+        opened(zipped({"G/a.yml": ""}), environment="PRO")
 
 
 def test_files_zipped_by_hand_are_converted() -> None:
@@ -142,8 +161,8 @@ def test_files_zipped_by_hand_are_converted() -> None:
         "G/b.txt": "b\r\n".encode("utf-16"),
         "G/c.png": b"\x89PNG\r\n\x1a\n\0",
     }
-    archive = Archive(zipped(files))
-    assert [archive.content(each) for each in archive.items] == [
+    archive = opened(zipped(files))
+    assert [(each.content, each.form) for each in unpacked(archive)] == [
         ("名: 值\n".encode(), "GBK, CRLF"),
         (b"b\n", "UTF-16 with BOM, CRLF"),
         (files["G/c.png"], ""),
@@ -154,25 +173,33 @@ def test_an_unclear_encoding_must_be_stated() -> None:
     """A file in an encoding that is not recognised is named, and `encoding` reads it."""
     files = {"G/a.yml": "имя: заказы\n".encode("cp1251")}
     with pytest.raises(InvalidArgumentError, match=r"G/a\.yml: byte 1 is not UTF-8.*--encoding"):
-        contents(Archive(zipped(files)))
-    stated = Archive(zipped(files), encoding="windows-1251")
+        contents(opened(zipped(files)))
+    stated = opened(zipped(files), encoding="windows-1251")
     assert contents(stated) == {"G/a.yml": "имя: заказы\n".encode()}
 
 
 def test_one_of_apollos_environments_is_chosen() -> None:
     files = zipped({**APOLLO, "ann/shop/DEV/shop+default+a.yml": "[]"})
     with pytest.raises(InvalidArgumentError, match="environments DEV, PRO: choose one with --env"):
-        Archive(files)
-    assert len(Archive(files, environment="DEV").items) == 1
+        opened(files)
+    assert left_out(opened(files, environment="dev")) == {"PRO": "environment"}
     with pytest.raises(InvalidArgumentError, match="no environment X: there are DEV, PRO"):
-        Archive(files, environment="X")
+        opened(files, environment="X")
 
 
 @pytest.mark.parametrize("encoding", ["gb18030", "utf-8"])
-def test_file_names_in_a_legacy_encoding(encoding: str) -> None:
+@pytest.mark.parametrize("name", ["shop/订单.yaml", "shop/系统.yaml"])
+def test_file_names_in_a_legacy_encoding(name: str, encoding: str) -> None:
     """File names in an undeclared legacy encoding, as written by Windows, can be read."""
-    file = io.BytesIO(_unmarked("shop/订单.yaml".encode(encoding), b"a: 1"))
-    assert contents(Archive(file)) == {"shop/订单.yaml": b"a: 1"}
+    file = io.BytesIO(_unmarked(name.encode(encoding), b"a: 1"))
+    assert contents(opened(file)) == {name: b"a: 1"}
+
+
+def test_file_names_in_an_unclear_encoding_are_not_guessed() -> None:
+    file = io.BytesIO(_unmarked("shop/größe.yaml".encode("cp850"), b"a: 1"))
+    with pytest.raises(InvalidArgumentError, match="unknown encoding: pass --encoding"):
+        opened(file)
+    assert contents(opened(file, encoding="cp850")) == {"shop/größe.yaml": b"a: 1"}
 
 
 def _unmarked(name: bytes, content: bytes) -> bytes:
@@ -198,15 +225,15 @@ def _unmarked(name: bytes, content: bytes) -> bytes:
 
 
 @pytest.mark.parametrize(
-    "name", ["../a.yaml", "a/../../b", "/etc/passwd", "a//b", "..\\a.yaml", "./a"]
+    "name", ["../a.yaml", "a/../../b", "/etc/passwd", "a//b", "..\\a.yaml", "a/./b"]
 )
 def test_path_traversal_names_are_rejected(name: str) -> None:
     with pytest.raises(InvalidArgumentError, match="is not a safe relative path"):
-        Archive(zipped({name: ""}))
+        opened(zipped({name: ""}))
 
 
 def test_backslashes_separate_folders() -> None:
-    [found] = Archive(zipped({"shop\\a.yaml": ""})).items
+    [found] = opened(zipped({"shop\\a.yaml": ""})).listing.items
     assert (found.group, found.name) == ("shop", "a.yaml")
 
 
@@ -216,22 +243,22 @@ def test_a_duplicate_name_is_rejected() -> None:
     with zipfile.ZipFile(file, "a") as archive:
         archive.writestr("a/b", "2")
     with pytest.raises(InvalidArgumentError, match="'a/b' is in the zip file twice"):
-        Archive(file)
+        opened(file)
 
 
 def test_unpacked_size_is_limited(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """File size, total size and file count are limited, whatever the archive declares."""
-    archive = Archive(zipped({"a/bomb": b"\0" * (64 << 20)}))
+    archive = opened(zipped({"a/bomb": b"\0" * (64 << 20)}))
     with pytest.raises(LimitExceededError, match="exceeds the size limit of an item"):
         contents(archive)
     monkeypatch.setattr(limits, "CONFIG_ZIP_BYTES_MAX", 2_500)
-    with pytest.raises(LimitExceededError, match="or of the archive"):
-        contents(Archive(zipped({f"a/{number}": "x" * 1_000 for number in range(3)})))
+    with pytest.raises(LimitExceededError, match="when unpacked"):
+        contents(opened(zipped({f"a/{number}": "x" * 1_000 for number in range(3)})))
     monkeypatch.setattr(limits, "CONFIG_ZIP_FILES_MAX", 2)
     with pytest.raises(LimitExceededError, match="more than 2 files"):
-        Archive(zipped({f"a/{number}": "" for number in range(3)}))
+        opened(zipped({f"a/{number}": "" for number in range(3)}))
 
 
 def test_unreadable_files_are_reported() -> None:
@@ -241,7 +268,104 @@ def test_unreadable_files_are_reported() -> None:
         (b"name: x\n" * 100, "this is not a zip file"),
         (whole[:-30], "this is not a zip file"),
         (whole.replace(b"PK\x01\x02", b"PK\x01\x03"), "not a readable zip file"),
-        (whole[:40] + b"\xff\xff" + whole[42:], "'a/b' is damaged"),
+        (whole[:40] + b"\xff\xff" + whole[42:], "a/b: it is damaged"),
     ):
         with pytest.raises(InvalidArgumentError, match=wrong):
-            contents(Archive(io.BytesIO(raw)))
+            contents(opened(io.BytesIO(raw)))
+
+
+EXPORT = {
+    "SHOP/1.10": "size: 1\n",
+    ".metadata.yml": "metadata:\n- {dataId: 1.10, group: SHOP, type: yaml, desc: !!binary YQli}\n",
+}
+
+
+@pytest.mark.parametrize("top", ["export/", "./", "a/b c/", "export\\", ".export/"])
+def test_an_export_that_was_zipped_again(top: str) -> None:
+    """The folder with the metadata is the top, and the files around it are noted."""
+    files = {top + path: content for path, content in EXPORT.items()}
+    noise = (f"__MACOSX/{top}SHOP/._1.10", f"{top}SHOP/.DS_Store", f"{top}SHOP/Thumbs.db")
+    archive = opened(zipped(files | dict.fromkeys((x.replace("/./", "/") for x in noise), "x")))
+    assert unpacked(archive) == [Unpacked("SHOP", "1.10", "yaml", "a b", None, b"size: 1\n")]
+    assert left_out(archive) == dict.fromkeys(("__MACOSX", ".DS_Store", "Thumbs.db"), "system")
+
+
+def test_a_folder_without_metadata_is_recognized_or_asked_for() -> None:
+    """A folder around the groups is never silently taken for a group."""
+    for top, group in (("nacos_config_export_2024", "SHOP"), ("mine", "DEFAULT_GROUP")):
+        archive = opened(zipped({f"{top}/{group}/a": "1", f"{top}/read.me": "2"}))
+        assert list(contents(archive)) == [f"{group}/a", "/read.me"]
+        assert archive.listing.remarks == [(f"{top}/", "folder")]
+    unclear = zipped({"mine/SHOP/a": "1", "mine/.DS_Store": "x"})
+    with pytest.raises(
+        InvalidArgumentError, match=r"--folder mine if it is a folder, or --folder \."
+    ):
+        opened(unclear)
+    assert list(contents(opened(unclear, folder="mine"))) == ["SHOP/a"]
+    assert list(contents(opened(unclear, folder="."))) == ["mine/SHOP/a"]
+
+
+def test_one_of_several_exports_is_chosen() -> None:
+    files = zipped(
+        {f"{top}/{path}": text for top in ("dev", "prod") for path, text in EXPORT.items()}
+    )
+    with pytest.raises(InvalidArgumentError, match="several exports, in dev/, prod/"):
+        opened(files)
+    archive = opened(files, folder="prod/")
+    assert list(contents(archive)) == ["SHOP/1.10"]
+    assert left_out(archive)["dev/SHOP/1.10"] == "outside"
+    with pytest.raises(InvalidArgumentError, match=r"unpack it, and import inner\.zip"):
+        opened(zipped({"inner.zip": files.getvalue()}))
+
+
+def test_every_skipped_file_is_noted() -> None:
+    files = {
+        ".metadata.yml": EXPORT[".metadata.yml"],
+        "G/empty.json": "",
+        "G/blank.yaml": "\ufeff \r\n",
+        "G/cipher-db.yaml": "a: 1",
+        "G/a.yaml~": "a: 1",
+        ".git/HEAD": "x",
+        ".git/config": "x",
+    }
+    file = zipped(files)
+    with zipfile.ZipFile(file, "a") as adding:
+        link = zipfile.ZipInfo("G/link.yaml")
+        link.external_attr = 0o120777 << 16
+        adding.writestr(link, "a.yaml")
+    archive = opened(file)
+    assert not contents(archive)
+    assert left_out(archive) == {
+        "SHOP/1.10": "no_file",
+        "G/empty.json": "empty",
+        "G/blank.yaml": "empty",
+        "G/cipher-db.yaml": "cipher",
+        "G/a.yaml~": "hidden",
+        ".git": "hidden",
+        "G/link.yaml": "link",
+    }
+
+
+def test_damaged_metadata_is_not_ignored() -> None:
+    for text in ("", "metadata: 3", "metadata:\n- {dataId: a}"):
+        with pytest.raises(InvalidArgumentError, match="has no list `metadata`"):
+            opened(zipped({"G/a": "1", ".metadata.yml": text}))
+
+
+def test_an_export_of_apollo_that_was_zipped_again() -> None:
+    """Empty namespaces and macOS files are noted, and a JSON list stays the content that it is."""
+    files = {
+        "x/infra+db.appnamespace.metadata": "{}",
+        "x/ann/shop/PRO/shop+default+db.properties": '[{"key": "a", "value": "1"}]',
+        "x/ann/shop/PRO/shop+default+routes.json": '[{"path": "/"}]',
+        "x/ann/shop/PRO/shop+north+application.properties": "[]",
+        "__MACOSX/x/ann/shop/PRO/._shop+default+routes.json": "x",
+    }
+    archive = opened(zipped(files))
+    assert contents(archive) == {
+        "shop/db.properties": b"a = 1\n",
+        "shop/routes.json": b'[{"path": "/"}]',
+    }
+    assert sorted(left_out(archive).values()) == ["empty", "system"]
+    assert archive.listing.remarks == [("shop/db.properties", "linked")]
+    assert contents(opened(zipped({"PRO/shop+default+a.yml": "a: 1"}))) == {"shop/a.yml": b"a: 1"}

@@ -3,43 +3,110 @@
 from __future__ import annotations
 
 import hashlib
-import os
-import tempfile
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
 import click
 
-from ssgovern.capabilities.configuration.commands.sync import DesiredItem, ItemSync
-from ssgovern.capabilities.configuration.commands.text import encoding_option, show_form
-from ssgovern.capabilities.configuration.content.zips import Archive, Packed, write_archive
+from ssgovern.capabilities.configuration.commands.files import replacing, unwritable
+from ssgovern.capabilities.configuration.commands.sync import (
+    DesiredItem,
+    ItemSync,
+    check_patterns,
+    is_named,
+    secret_option,
+)
+from ssgovern.capabilities.configuration.commands.text import check_file, encoding_option, show_form
+from ssgovern.capabilities.configuration.content.layouts import Packed
+from ssgovern.capabilities.configuration.content.left_out import TransferNote
+from ssgovern.capabilities.configuration.content.zips import (
+    Archive,
+    ArchiveOptions,
+    ExportChoice,
+    write_archive,
+)
 from ssgovern.capabilities.configuration.sdk.configuration import Configuration
-from ssgovern.capabilities.configuration.sdk.syntax import check_syntax
+from ssgovern.capabilities.configuration.sdk.content import type_of
 from ssgovern.capabilities.configuration.sdk.values import ConfigItem
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.options import Target, client_command
-from ssgovern.cli.output import counted, print_json
-from ssgovern.errors import InvalidArgumentError, NotFoundError, SsGovernError
+from ssgovern.cli.output import counted, print_json, visible
+from ssgovern.errors import (
+    InvalidArgumentError,
+    LimitExceededError,
+    NotFoundError,
+    PermissionDeniedError,
+    SsGovernError,
+)
 from ssgovern.model import check_name
 
 _FAULTS_SHOWN = 20
+_GROUPS_SHOWN = 5
 
 dry_run_option = click.option(
     "--dry-run", is_flag=True, help="Show what would change, and change nothing."
 )
 comment_option = click.option("-c", "--comment", default="", help="Comment for the history.")
+all_groups_option = click.option(
+    "--all-groups", is_flag=True, help="All groups of the namespace instead of one."
+)
+
+Wanted = dict[str, dict[str, DesiredItem]]
+"""Desired items by group and name."""
+
+
+async def _groups(target: Target, configuration: Configuration, *, all_groups: bool) -> list[str]:
+    return await configuration.groups() if all_groups else [target.group_name]
+
+
+def _show_left_out(notes: Iterable[TransferNote]) -> None:
+    for each in notes:
+        click.echo(f"left out {visible(each.name)}: {each.reason}", err=True)
+
+
+async def _other_groups_hint(target: Target, configuration: Configuration) -> str:
+    """Return a sentence about the groups that a command without `--all-groups` has not read."""
+    others = [each for each in await configuration.groups() if each != target.group_name]
+    if not others:
+        return ""
+    names = ", ".join(map(visible, others[:_GROUPS_SHOWN])) + ", …" * (len(others) > _GROUPS_SHOWN)
+    return f"left out {counted(len(others), 'other group')} ({names}): --all-groups includes them"
+
+
+async def _make(sync: ItemSync, wanted: Wanted, left_out: Sequence[TransferNote]) -> int:
+    """Bring all groups to the desired state, and report how far that got."""
+    try:
+        for group, items in sorted(wanted.items()):
+            await sync.make(group, items)
+    except SsGovernError:
+        if sync.done:
+            click.echo(
+                f"stopped after the {counted(len(sync.done), 'change')} before this error: correct"
+                " it and run the command again for the rest",
+                err=True,
+            )
+        raise
+    finally:
+        _show_left_out(left_out)
+    return sync.report([(each.name, each.reason) for each in left_out])
+
+
+# --- copying ------------------------------------------------------------------------------
 
 _COPY_HELP = """\b
 Examples:
   ss-govern config copy orders.yaml -n staging --to-namespace prod --dry-run
-  ss-govern config copy --all -n staging --to-namespace prod
+  ss-govern config copy --all -n staging -g shop --to-namespace prod
+  ss-govern config copy --all-groups -n staging --to-namespace prod
 """
 
 
 @click.command(epilog=_COPY_HELP)
 @click.argument("names", nargs=-1, metavar="NAME...")
 @click.option("--all", "every", is_flag=True, help="All items of the group.")
+@all_groups_option
 @click.option("--to-namespace", metavar="NAMESPACE", help="[default: the same]")
 @click.option("--to-group", metavar="GROUP", help="[default: the same]")
 @dry_run_option
@@ -49,14 +116,19 @@ async def copy(
     target: Target,
     names: tuple[str, ...],
     every: bool,
+    all_groups: bool,
     to_namespace: str | None,
     to_group: str | None,
     dry_run: bool,
     comment: str,
 ) -> int:
     """Copy items to another namespace or group; the difference is shown first."""
-    if bool(names) == every:
-        raise InvalidArgumentError("name the items, or pass --all", field="NAME")
+    if bool(names) == (every or all_groups):
+        raise InvalidArgumentError("name the items, or pass --all or --all-groups", field="NAME")
+    if all_groups and to_group:
+        raise InvalidArgumentError(
+            "--all-groups keeps each item's group: pass --to-namespace only", field="to-group"
+        )
     destination = replace(
         target, namespace=to_namespace or target.namespace, group=to_group or target.group_name
     )
@@ -67,21 +139,38 @@ async def copy(
         )
     async with connected(target) as registry, connected(destination) as other:
         source = registry.configuration
-        items = {each.name: each for each in await source.items(group=target.group_name)}
-        for name in names:
-            if name not in items:
-                raise NotFoundError(f"there is no {name}", name=name)
-        wanted = {name: _copied(source, target.group_name, items[name]) for name in names or items}
-        comment = comment or f"copied from {target.namespace}/{target.group_name}"
-        source_name = f"of {target.namespace}"
+        wanted: Wanted = {}
+        left_out: list[TransferNote] = []
+        for group in await _groups(target, source, all_groups=all_groups):
+            items = {each.name: each for each in await source.items(group=group)}
+            for name in names or items:
+                if name not in items:
+                    raise NotFoundError(f"there is no {name}", name=name)
+                try:
+                    copied = await _copied(source, group, items[name])
+                except PermissionDeniedError:
+                    if names:
+                        raise
+                    left_out.append(TransferNote(f"{group}/{name}", "no_right"))
+                    continue
+                wanted.setdefault(to_group or group, {})[name] = copied
+                if items[name].trial:
+                    left_out.append(TransferNote(f"{group}/{name}", "trial"))
+        if every and not all_groups and (hint := await _other_groups_hint(target, source)):
+            click.echo(hint, err=True)
+        place = target.namespace if all_groups else f"{target.namespace}/{target.group_name}"
         sync = ItemSync(
-            destination, other.configuration, source_name, dry_run=dry_run, comment=comment
+            destination,
+            other.configuration,
+            f"of {target.namespace}",
+            dry_run=dry_run,
+            comment=comment or f"copied from {place}",
         )
-        await sync.make(destination.group_name, wanted)
-        return sync.report()
+        return await _make(sync, wanted, left_out)
 
 
-def _copied(source: Configuration, group: str, item: ConfigItem) -> DesiredItem:
+async def _copied(source: Configuration, group: str, item: ConfigItem) -> DesiredItem:
+    """Return an item's copy. Raises PermissionDeniedError for a secret that may not be read."""
     version = item.version
 
     async def read() -> bytes:
@@ -90,52 +179,74 @@ def _copied(source: Configuration, group: str, item: ConfigItem) -> DesiredItem:
         return found.content
 
     return DesiredItem(
-        version.checksum,
+        hashlib.sha256(await read()).hexdigest() if version.secret else version.checksum,
         read,
         version.type,
-        version.description,
-        version.labels,
-        # Pass None instead of False, so that an item that is secret at the destination stays
-        # secret.
-        True if version.secret else None,
+        # With None, the destination keeps its description, its labels and its secrecy.
+        version.description or None,
+        version.labels or None,
+        version.secret or None,
     )
 
 
 # --- zip files ----------------------------------------------------------------------------
 
 
-@click.command("export")
+_EXPORT_HELP = """\b
+Examples:
+  ss-govern config export shop.zip -n prod -g shop
+  ss-govern config export prod.zip -n prod --all-groups
+"""
+
+
+@click.command("export", epilog=_EXPORT_HELP)
 @click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
 @click.argument("prefix", default="")
+@all_groups_option
 @client_command
-async def export_items(target: Target, file: Path, prefix: str) -> int:
+async def export_items(target: Target, file: Path, prefix: str, all_groups: bool) -> int:
     """Write the items of a group to the zip FILE, or those whose names start with PREFIX.
 
     Uses the Nacos layout: GROUP/ITEM, with types and descriptions in .metadata.yml. Secret items
-    are left out.
+    are left out, and named.
     """
     if not file.parent.is_dir():
         raise InvalidArgumentError(f"there is no folder {file.parent}", field="FILE")
+    choice = ExportChoice()
     async with connected(target) as registry:
-        configuration, group = registry.configuration, target.group_name
-        items = await configuration.items(prefix, group=group)
-        shown = [each for each in items if not each.version.secret]
-        handle, aside = tempfile.mkstemp(dir=file.parent, prefix=f".{file.name}.")
+        configuration = registry.configuration
+        chosen = [
+            (group, each)
+            for group in await _groups(target, configuration, all_groups=all_groups)
+            for each in await configuration.items(prefix, group=group)
+            if choice.accept(group, each.name, secret=each.version.secret, trial=each.trial)
+        ]
+        hint = "" if all_groups else await _other_groups_hint(target, configuration)
         try:
-            with os.fdopen(handle, "w+b") as out, write_archive(out, group) as add:
-                for each in shown:
-                    add(each.name, await configuration.get(each.name, group=group))
-            Path(aside).replace(file)
-        except BaseException:
-            Path(aside).unlink(missing_ok=True)
-            raise
-    left_out = len(items) - len(shown)
+            with replacing(file, 0o600) as out, write_archive(out) as add:
+                for group, each in chosen:
+                    # Read the listed version, because a newer one may be secret.
+                    number = each.version.version
+                    add(group, each.name, await configuration.get(each.name, number, group=group))
+        except OSError as error:
+            raise click.ClickException(unwritable(file, error)) from error
+    groups = sorted({group for group, _ in chosen})
     if target.json:
-        print_json({"file": str(file), "items": len(shown), "secrets_left_out": left_out})
+        print_json(
+            {
+                "file": str(file),
+                "items": len(chosen),
+                "groups": groups,
+                "secrets_left_out": sum(each.kind == "secret" for each in choice.left_out),
+                "left_out": [{"name": x.name, "reason": x.reason} for x in choice.left_out],
+            }
+        )
     else:
-        click.echo(f"wrote {counted(len(shown), 'item')} to {file}")
-        if left_out:
-            click.echo(f"{counted(left_out, 'secret item')} left out", err=True)
+        of = f" of {counted(len(groups), 'group')}" if all_groups else ""
+        click.echo(f"wrote {counted(len(chosen), 'item')}{of} to {file}")
+        _show_left_out(choice.left_out)
+    if hint:
+        click.echo(hint, err=True)
     return EXIT_OK
 
 
@@ -143,8 +254,10 @@ _IMPORT_HELP = """\b
 Examples:
   ss-govern config import nacos_config_export.zip -n prod --dry-run
   ss-govern config import apollo_config_export.zip --from apollo --env PRO -n prod
+  ss-govern config import shop.zip -n prod --secret 'db-*.yaml' --secret 'cipher-*'
 Nacos groups are kept. Each Apollo application becomes a group, and each non-default cluster a
-group APPLICATION+CLUSTER. With -g all items go to that group.
+group APPLICATION+CLUSTER. With -g all items go to that group. An existing item keeps the type,
+description and labels that the archive does not state. Skipped files are named.
 """
 
 
@@ -157,6 +270,13 @@ group APPLICATION+CLUSTER. With -g all items go to that group.
     help="Layout of the archive.  [default: detected]",
 )
 @click.option("--env", "environment", default="", help="The Apollo environment to import.")
+@click.option(
+    "--folder",
+    default="",
+    metavar="PATH",
+    help="The folder of the archive that holds the groups; . for its top.  [default: detected]",
+)
+@secret_option
 @click.option("--invalid-as-text", is_flag=True, help="Import items with invalid syntax as text.")
 @encoding_option
 @dry_run_option
@@ -167,6 +287,8 @@ async def import_items(
     file: Path,
     layout: str | None,
     environment: str,
+    folder: str,
+    secrets: tuple[str, ...],
     invalid_as_text: bool,
     encoding: str,
     dry_run: bool,
@@ -174,52 +296,92 @@ async def import_items(
 ) -> int:
     """Import the items in the zip FILE, showing each diff first. Other items stay."""
     with file.open("rb") as opened:
-        archive = Archive(opened, layout or "", environment, encoding)
-        groups: dict[str, dict[str, DesiredItem]] = {}
-        faults: list[str] = []
-        for item in archive.items:
-            group = target.group or item.group or target.group_name
-            try:
-                wanted = _packed(archive, item, invalid_as_text=invalid_as_text)
-                check_name("group", group)
-                check_name("item", item.name)
-            except SsGovernError as error:
-                faults.append(f"{group}/{item.name}: {error.message}")
-                continue
-            if item.name in groups.setdefault(group, {}):
-                faults.append(f"{group}/{item.name} appears twice")
-            groups[group][item.name] = wanted
-        if faults:
-            more = f"\n… and {len(faults) - _FAULTS_SHOWN} more" * (len(faults) > _FAULTS_SHOWN)
-            raise InvalidArgumentError(
-                "\n".join(["nothing was imported:", *faults[:_FAULTS_SHOWN]]) + more, field="FILE"
-            )
-        if not groups:
-            raise InvalidArgumentError(f"there are no items in {file}", field="FILE")
+        archive = Archive(opened, ArchiveOptions(layout or "", environment, encoding, folder))
+        listing = archive.listing
+        check_patterns([each.name for each in listing.items], secrets)
         async with connected(target) as registry:
+            configuration = registry.configuration
+            plan = _ImportPlan(configuration, archive, secrets, invalid_as_text=invalid_as_text)
+            for item in listing.items:
+                await plan.add(target.group or item.group or target.group_name, item)
+            for each in listing.remarks:
+                click.echo(f"{visible(each.name)}: {each.reason}", err=True)
+            if faults := plan.faults:
+                more = f"\n… and {len(faults) - _FAULTS_SHOWN} more" * (len(faults) > _FAULTS_SHOWN)
+                lines = ["nothing was imported:", *faults[:_FAULTS_SHOWN]]
+                raise InvalidArgumentError("\n".join(lines) + more, field="FILE")
+            if not plan.wanted:
+                _show_left_out(listing.left_out)
+                raise InvalidArgumentError(f"there are no items in {file}", field="FILE")
             comment = comment or f"imported from {file.name}"
-            sync = ItemSync(
-                target, registry.configuration, "file", dry_run=dry_run, comment=comment
-            )
-            for group, wanted_there in sorted(groups.items()):
-                await sync.make(group, wanted_there)
-            return sync.report()
+            sync = ItemSync(target, configuration, "file", dry_run=dry_run, comment=comment)
+            return await _make(sync, plan.wanted, list(listing.left_out))
 
 
-def _packed(archive: Archive, item: Packed, *, invalid_as_text: bool) -> DesiredItem:
-    """Return an archive item's desired state; its content is read again on demand."""
-    content, form = archive.content(item)
-    show_form(item.entry.filename, form)
-    type_ = item.type
-    try:
-        check_syntax(content, type_)
-    except InvalidArgumentError:
-        if not invalid_as_text:
-            raise
-        type_ = "text"
+class _ImportPlan:
+    """Checks the items of an archive, and collects their desired states or their faults."""
 
-    async def read() -> bytes:
-        return archive.content(item).content
+    def __init__(
+        self,
+        configuration: Configuration,
+        archive: Archive,
+        secrets: Sequence[str],
+        *,
+        invalid_as_text: bool,
+    ) -> None:
+        self.wanted: Wanted = {}
+        self.faults: list[str] = []
+        self._configuration = configuration
+        self._archive = archive
+        self._secrets = secrets
+        self._invalid_as_text = invalid_as_text
+        self._types: dict[str, Mapping[str, str]] = {}
+        """The types of the existing items, by group and name."""
 
-    checksum = hashlib.sha256(content).hexdigest()
-    return DesiredItem(checksum, read, type_, item.description, item.labels)
+    async def add(self, group: str, item: Packed) -> None:
+        """Plan an item for a group. Its content is read again when it is published."""
+        secret = is_named(item.name, self._secrets)
+        try:
+            unpacked = self._archive.unpack(item, secret=bool(secret))
+        except (InvalidArgumentError, LimitExceededError) as error:
+            self.faults.append(error.message)
+            return
+        if unpacked is None:
+            return
+        show_form(item.path, unpacked.form)
+        try:
+            type_ = await self._checked_type(group, item, unpacked.content, secret=secret)
+        except (InvalidArgumentError, LimitExceededError) as error:
+            self.faults.append(f"{group}/{item.name}: {error.message}")
+            return
+        if item.name in self.wanted.setdefault(group, {}):
+            self.faults.append(f"{group}/{item.name} appears twice")
+
+        async def read() -> bytes:
+            again = self._archive.unpack(item, secret=bool(secret))
+            assert again is not None, "the same item was not left out before"
+            return again.content
+
+        checksum = hashlib.sha256(unpacked.content).hexdigest()
+        self.wanted[group][item.name] = DesiredItem(
+            checksum, read, type_, item.description, item.labels, secret
+        )
+
+    async def _checked_type(
+        self, group: str, item: Packed, content: bytes, *, secret: bool | None
+    ) -> str:
+        """Return the type that an item will have. Raises if its name or its syntax is invalid."""
+        check_name("group", group)
+        check_name("item", item.name)
+        if group not in self._types:
+            present = await self._configuration.items(group=group)
+            self._types[group] = {each.name: each.version.type for each in present}
+        type_ = item.type or self._types[group].get(item.name) or type_of(item.name)
+        try:
+            await check_file(self._configuration, group, item.name, content, type_, secret=secret)
+        except InvalidArgumentError:
+            if not self._invalid_as_text:
+                raise
+            self._archive.listing.remarks.append(TransferNote(item.path, "as_text"))
+            return "text"
+        return type_

@@ -18,6 +18,7 @@ from ssgovern.api.http.console.site import Site, action_response, html
 from ssgovern.api.http.problems import RefusedError
 from ssgovern.capabilities.configuration.console.queries import of_versions
 from ssgovern.capabilities.configuration.content.difference import Diff, shown_difference
+from ssgovern.capabilities.configuration.content.left_out import TransferNote
 from ssgovern.capabilities.configuration.content.zips import Unpacked
 from ssgovern.capabilities.configuration.http.bodies import ConfigItem
 from ssgovern.capabilities.configuration.http.items import (
@@ -27,7 +28,8 @@ from ssgovern.capabilities.configuration.http.items import (
     page_of_items,
     read_version,
 )
-from ssgovern.errors import InvalidArgumentError
+from ssgovern.capabilities.configuration.sdk.drafts import new_version
+from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey, valid_key
 from ssgovern.model.topics import SCHEMA
 from ssgovern.wire.pb import configuration_pb2 as pb
@@ -45,8 +47,8 @@ class Batch(NamedTuple):
 
     items: Sequence[Unpacked]
     comment: str
-    notice: str = ""
-    """A remark for the preview."""
+    left_out: Sequence[TransferNote] = ()
+    remarks: Sequence[TransferNote] = ()
 
 
 class PreviewedChange(NamedTuple):
@@ -98,7 +100,7 @@ class Batches:
             shown.append(each._replace(compared=compared, fault=fault))
         is_wrong = any(each.fault for each in shown)
         seen = "" if is_wrong else _fingerprint(changes)
-        return html(call.renderer.piece("config_batch", self._name, shown, batch.notice, seen))
+        return html(call.renderer.piece("config_batch", self._name, shown, batch, seen))
 
     async def act(self, call: ConsoleCall) -> Response:
         """Publish the previewed changes."""
@@ -109,7 +111,7 @@ class Batches:
             raise InvalidArgumentError(call.renderer.say("review_again"), field="file")
         schemas = {_schema_of(each.key) for each in changes}
         proposed = 0
-        for each in changes:
+        for done, each in enumerate(changes):
             version = _version(each.item, batch.comment)
             condition = Condition(each.present)
             # A new schema is normally checked against the present version of the item that it
@@ -119,14 +121,21 @@ class Batches:
                 answer = await change(
                     self._backend, call.scope, each.key, version, condition, force=force
                 )
-            except RefusedError as refused:
-                raise refused.error from None
+            except (RefusedError, SsGovernError) as caught:
+                error = caught.error if isinstance(caught, RefusedError) else caught
+                if not done:
+                    raise error from None
+                reason = f"{each.key.service}: {call.renderer.fault(error)}"
+                told = call.renderer.say("batch_stopped", n=done, reason=reason)
+                return action_response(told, failed=True)
             call.queries.forget(of_versions(each.key))
             proposed += not answer.version.version
         text_key = "did_config_batch_proposed" if proposed else "did_config_batch"
-        return action_response(
-            call.renderer.say(text_key, n=len(changes) - proposed, waiting=proposed)
-        )
+        say = call.renderer.say
+        told = say(text_key, n=len(changes) - proposed, waiting=proposed)
+        if batch.left_out:
+            told = say("did_leave_out", told=told, n=len(batch.left_out))
+        return action_response(told)
 
     async def _changes(
         self, call: ConsoleCall, form: Form, items: Sequence[Unpacked]
@@ -141,16 +150,22 @@ class Batches:
         )
         found: dict[ServiceKey, PreviewedChange] = {}
         present: dict[str, dict[str, ConfigItem]] = {}
+        keys: set[ServiceKey] = set()
         for each in sorted(items, key=lambda item: not item.name.endswith(SCHEMA)):
             key = valid_key(namespace, into or each.group or DEFAULT_GROUP, each.name)
+            if key in keys:
+                twice = call.renderer.say("batch_twice", name=each.name, group=key.group)
+                raise InvalidArgumentError(twice, field="group")
+            keys.add(key)
             if self._access is not None:
                 for action in ("config-read", "config-publish"):
                     self._access.check(call.who, action, *key)
             if key.group not in present:
                 present[key.group] = await readable_items(self._site, call, namespace, key.group)
             existing = present[key.group].get(each.name)
-            if existing is None or not _equals(each, existing):
-                found[key] = _shown(call, key, each, existing)
+            item = each if existing is None else _completed(each, existing)
+            if existing is None or not _equals(item, existing):
+                found[key] = _shown(call, key, item, existing)
         return list(found.values())
 
     async def _compare(self, change_: PreviewedChange) -> Diff:
@@ -166,7 +181,11 @@ async def readable_items(
     site: Site, call: ConsoleCall, namespace: str, group: str
 ) -> dict[str, ConfigItem]:
     """Return the items of a group that the caller may read."""
-    reach = None if site.access is None else site.access.reach(call.who, "config-read")
+    reach = (
+        None
+        if site.access is None
+        else site.access.reach(call.who, "config-read", namespace=namespace)
+    )
     request = pb.ListConfigRequest(namespace=namespace, group=group, page_size=limits.LIST_PAGE_MAX)
     found: dict[str, ConfigItem] = {}
     while True:
@@ -178,7 +197,7 @@ async def readable_items(
 
 
 async def _form(call: ConsoleCall) -> Form:
-    form = await form_of(call, 8, limits.HTTP_CONFIG_BODY_BYTES_MAX)
+    form = await form_of(call, 10, limits.HTTP_CONFIG_BODY_BYTES_MAX)
     return {name: values[0] for name, values in form.items()}
 
 
@@ -199,20 +218,30 @@ def _shown(
     return PreviewedChange(key, item, existing.version, fault=fault, is_secret=existing.secret)
 
 
+def _completed(item: Unpacked, present: ConfigItem) -> Unpacked:
+    """Fill in the type, description and labels that the source does not state."""
+    return item._replace(
+        type=item.type or present.type,
+        description=item.description or present.description,
+        labels=item.labels or dict(sorted(present.labels.items())),
+    )
+
+
 def _equals(item: Unpacked, present: ConfigItem) -> bool:
     return hashlib.sha256(item.content).hexdigest() == present.checksum and (
         item.type,
         item.description,
-        dict(item.labels),
+        item.labels,
     ) == (present.type, present.description, present.labels)
 
 
 def _version(item: Unpacked, comment: str = "") -> pb.ConfigVersion:
-    return pb.ConfigVersion(
-        type=item.type,
-        content=item.content,
+    return new_version(
+        item.name,
+        item.content,
+        type_=item.type,
         description=item.description,
-        labels=dict(item.labels),
+        labels=item.labels,
         comment=comment,
     )
 

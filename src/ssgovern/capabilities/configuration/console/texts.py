@@ -2,7 +2,29 @@
 
 from __future__ import annotations
 
+from ssgovern.capabilities.configuration.content.left_out import REASONS
+
+_REASONS_IN_CHINESE = {
+    "empty": "文件为空",
+    "system": "由操作系统添加",
+    "hidden": "隐藏文件或备份文件",
+    "link": "符号链接",
+    "outside": "不在所导入的目录中",
+    "no_file": "元数据中列出了它，但压缩包中没有该文件",
+    "not_apollo": "名称不是 APPLICATION+CLUSTER+NAMESPACE",
+    "environment": "其他环境",
+    "cipher": "Nacos 导出时已将其解密；请用 ss-govern config import --secret 'cipher-*' 导入",
+    "secret": "密文；可用 ss-govern config copy 复制",
+    "no_right": "密文；读取它需要 config-read-secret 权限",
+    "trial": "其灰度版本；当前版本已包含",
+    "name": "其名称不能用作 zip 文件中的路径",
+    "folder": "此目录被视为压缩包的顶层",
+    "linked": "只含覆盖其他应用公共 namespace 的键",
+    "as_text": "语法有误，已作为文本导入",
+}
+
 TEXTS: dict[str, tuple[str, str]] = {
+    **{f"transfer_{kind}": (text, _REASONS_IN_CHINESE[kind]) for kind, text in REASONS.items()},
     "role_is_config_reader": ("reads configuration", "读取配置"),
     "role_is_config_publisher": ("also publishes configuration", "还可发布配置"),
     "config": ("Configuration", "配置"),
@@ -22,6 +44,30 @@ TEXTS: dict[str, tuple[str, str]] = {
     ),
     "follower_rejected": ("rejected", "已拒绝"),
     "config_export": ("Export as zip", "导出为 zip"),
+    "config_all_groups": ("All groups of {ns}", "{ns} 的全部分组"),
+    "export_text": (
+        "The current versions of the items that you may read, without history.",
+        "你有权读取的配置项的当前版本，不含历史。",
+    ),
+    "export_count": ("Items: {n}; groups: {groups}", "配置项：{n}；分组：{groups}"),
+    "export_download": ("Download", "下载"),
+    "export_one_group": ("Only the group {group}", "仅分组 {group}"),
+    "left_out_count": ("Left out: {n}", "已跳过：{n}"),
+    "did_leave_out": ("{told}; left out: {n}", "{told}；已跳过：{n}"),
+    "batch_stopped": (
+        "Stopped; items published so far: {n}. {reason}",
+        "已中止；此前已发布的配置项：{n}。{reason}",
+    ),
+    "batch_twice": (
+        "{name} would go into the group {group} twice: keep the groups of the file",
+        "{name} 将两次写入分组 {group}：请保留文件中的分组",
+    ),
+    "done_purge_config": ("Purge old versions of {name}", "清除 {name} 的旧版本"),
+    "done_config_purge": ("Purge old versions of {service}", "清除 {service} 的旧版本"),
+    "config_not_searched": (
+        "Not searched, because secret or not UTF-8: {names}",
+        "未搜索（密文或非 UTF-8）：{names}",
+    ),
     "config_import": ("Import a zip", "导入 zip"),
     "config_imported": ("imported in the console", "在控制台导入"),
     "did_config_batch": ("Items published: {n}", "已发布的配置项：{n}"),
@@ -42,13 +88,14 @@ TEXTS: dict[str, tuple[str, str]] = {
     "copy_group": ("To group", "目标分组"),
     "copy_elsewhere": ("choose another namespace or group", "请选择其他命名空间或分组"),
     "copy_nothing": ("there is nothing to copy in {place}", "{place} 中没有可复制的配置项"),
-    "copy_secrets": (
-        "Secret items left out: {n}. ss-govern config copy copies them.",
-        "已跳过密文配置：{n} 个。可用 ss-govern config copy 复制。",
+    "copy_group_hint": ("the same", "保持不变"),
+    "copy_keeps_groups": (
+        "a copy of all groups keeps their names: leave the group empty",
+        "复制全部分组时保留各分组的名称：请将目标分组留空",
     ),
     "copy_too_long": (
-        "the group is too large for the console: use ss-govern config copy",
-        "该分组对控制台来说过大：请用 ss-govern config copy 复制",
+        "this is too much for the console: use ss-govern config copy",
+        "内容对控制台来说过多：请用 ss-govern config copy 复制",
     ),
     "done_config_import": ("Import configuration", "导入配置"),
     "zip_text": (
@@ -65,10 +112,14 @@ TEXTS: dict[str, tuple[str, str]] = {
     "zip_group": ("Into this group", "导入到此分组"),
     "zip_group_hint": ("as in the file", "以文件为准"),
     "zip_env": ("Apollo environment", "Apollo 的环境"),
+    "zip_folder": ("Folder in the file (--folder)", "压缩包中的目录（--folder）"),
+    "zip_folder_hint": ("detected", "自动识别"),
+    "zip_nothing": ("There are no items to publish.", "没有可发布的配置项。"),
+    "zip_unchanged": ("Already up to date: {n}", "已是最新：{n}"),
     "zip_missing": ("choose a zip file first", "请先选择 zip 文件"),
     "zip_too_long": (
-        "the group is too large for the console: use ss-govern config export",
-        "该分组对控制台来说过大：请用 ss-govern config export 导出",
+        "this is too much for the console: use ss-govern config export",
+        "内容对控制台来说过多：请用 ss-govern config export 导出",
     ),
     "zip_same": ("All items are already up to date.", "所有配置项均已如此。"),
     "converted_from": ("converted from {form}", "已从 {form} 转换"),

@@ -9,25 +9,39 @@ from __future__ import annotations
 
 import io
 from base64 import b64decode
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 from starlette.responses import Response
 
 from ssgovern import limits
 from ssgovern.api.http.console.calls import ConsoleCall
 from ssgovern.api.http.console.site import Site
+from ssgovern.api.http.endpoints.listing import Primaries
 from ssgovern.capabilities.configuration.console.batches import Batch, Batches, Form, readable_items
-from ssgovern.capabilities.configuration.content.zips import Unpacked, unpack, write_archive
-from ssgovern.capabilities.configuration.http.bodies import ConfigItem
-from ssgovern.capabilities.configuration.http.items import (
-    version_of,
+from ssgovern.capabilities.configuration.content.left_out import TransferNote
+from ssgovern.capabilities.configuration.content.zips import (
+    ArchiveOptions,
+    ExportChoice,
+    Unpacked,
+    unpack_all,
+    write_archive,
 )
+from ssgovern.capabilities.configuration.http.bodies import ConfigItem
+from ssgovern.capabilities.configuration.http.items import version_of
+from ssgovern.capabilities.configuration.item import CONFIG
 from ssgovern.capabilities.configuration.sdk.documents import version_from_wire
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, NotFoundError
-from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey
+from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, Reach, ServiceKey
+from ssgovern.model.topics import topic_of
+from ssgovern.wire.capability import request_to
+from ssgovern.wire.codec import reach_to_wire
+from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 _ASKER = "console"
+
+_Listed = tuple[str, ConfigItem]
+"""A group, and one of its items."""
 
 
 class Transfers:
@@ -36,22 +50,38 @@ class Transfers:
     def __init__(self, site: Site) -> None:
         self._site = site
         site.on("GET", "/config/export", self.export)
+        site.on("GET", "/config/exporting", self.export_page)
         site.on("GET", "/config/import", self.import_form)
         site.on("GET", "/config/copy", self.copy_form)
         Batches(site, "import", self._imported)
         Batches(site, "copy", self._copied)
 
+    async def export_page(self, call: ConsoleCall) -> Response:
+        """Return a page that shows what an export includes and leaves out."""
+        namespace, group = _place(call.query)
+        chosen, left_out = await self._exported(call, namespace, group)
+        values: dict[str, object] = {
+            "ns": namespace,
+            "group": call.query.get("group") or DEFAULT_GROUP,
+            "all_groups": group is None,
+            "items": len(chosen),
+            "groups": len({each for each, _ in chosen}),
+            "left_out": left_out,
+            "too_long": _is_too_long(chosen),
+        }
+        return self._site.whole(call, "config_export", "config", values)
+
     async def export(self, call: ConsoleCall) -> Response:
-        """Return a zip file of a group's non-secret items that the caller may read."""
-        namespace = call.query.get("ns") or DEFAULT_NAMESPACE
-        group = call.query.get("group") or DEFAULT_GROUP
-        items = await readable_items(self._site, call, namespace, group)
-        plain = [each for each in items.values() if not each.secret]
-        _check_size(plain, call.renderer.say("zip_too_long"))
+        """Return a zip file of the non-secret items that the caller may read."""
+        namespace, group = _place(call.query)
+        chosen, _ = await self._exported(call, namespace, group)
+        if _is_too_long(chosen):
+            limit = limits.CONFIG_CONSOLE_ZIP_BYTES_MAX
+            raise LimitExceededError(call.renderer.say("zip_too_long"), limit=limit)
         file = io.BytesIO()
-        with write_archive(file, group) as add:
-            for each in plain:
-                add(each.name, version_from_wire(await self._read(namespace, group, each)))
+        with write_archive(file) as add:
+            for of, each in chosen:
+                add(of, each.name, version_from_wire(await self._read(namespace, of, each)))
         headers = {"content-disposition": 'attachment; filename="ss-govern-config.zip"'}
         return Response(file.getvalue(), media_type="application/zip", headers=headers)
 
@@ -81,10 +111,13 @@ class Transfers:
         if not raw:
             raise InvalidArgumentError(call.renderer.say("zip_missing"), field="file")
         most = limits.CONFIG_CONSOLE_ZIP_BYTES_MAX
-        items = await self._site.worker_queue.do(
-            _ASKER, unpack, raw, form.get("env", "").strip(), most
+        options = ArchiveOptions(
+            environment=form.get("env", "").strip(), folder=form.get("folder", "").strip()
         )
-        return Batch(items, call.renderer.say("config_imported"))
+        items, left_out, remarks = await self._site.worker_queue.do(
+            _ASKER, unpack_all, raw, options, most
+        )
+        return Batch(items, call.renderer.say("config_imported"), left_out, remarks)
 
     async def _copied(self, call: ConsoleCall, form: Form) -> Batch:
         say = call.renderer.say
@@ -92,33 +125,76 @@ class Transfers:
             form.get(field, "").strip()
             for field in ("from_ns", "from_group", "item", "ns", "group")
         )
-        if not to_namespace or (to_namespace, to_group or group) == (namespace, group):
+        all_groups = bool(form.get("all_groups"))
+        if not to_namespace or (to_namespace == namespace and to_group in ("", group)):
             raise InvalidArgumentError(say("copy_elsewhere"), field="ns")
-        items = await readable_items(self._site, call, namespace, group)
-        chosen = [each for each in items.values() if name in ("", each.name)]
+        if all_groups and to_group:
+            raise InvalidArgumentError(say("copy_keeps_groups"), field="group")
+        place = namespace if all_groups else f"{namespace}/{group}"
+        items = await self._listed(call, namespace, None if all_groups else group)
+        chosen = [(of, each) for of, each in items if name in ("", each.name)]
         if not chosen:
-            raise NotFoundError(say("copy_nothing", place=f"{namespace}/{group}/{name}"))
-        plain = [each for each in chosen if not each.secret]
-        if len(plain) > limits.CONFIG_CONSOLE_ZIP_FILES_MAX:
-            limit = limits.CONFIG_CONSOLE_ZIP_FILES_MAX
+            raise NotFoundError(say("copy_nothing", place=f"{place}/{name}"))
+        plain = [(of, each) for of, each in chosen if not each.secret]
+        limit = limits.CONFIG_CONSOLE_ZIP_FILES_MAX
+        if len(plain) > limit or _is_too_long(plain):
             raise LimitExceededError(say("copy_too_long"), limit=limit)
-        _check_size(plain, say("copy_too_long"))
         copies = []
-        for each in plain:
-            found = await self._read(namespace, group, each)
-            labels = tuple(sorted(found.labels.items()))
+        for of, each in plain:
+            found = await self._read(namespace, of, each)
+            labels = dict(sorted(found.labels.items()))
             copies.append(
-                Unpacked(group, each.name, found.type, found.description, labels, found.content)
+                Unpacked(of, each.name, found.type, found.description, labels, found.content)
             )
-        secrets = len(chosen) - len(plain)
-        notice = say("copy_secrets", n=secrets) if secrets else ""
-        return Batch(copies, say("config_copied", place=f"{namespace}/{group}"), notice)
+        left_out = [
+            TransferNote(f"{of}/{each.name}", "secret" if each.secret else "trial")
+            for of, each in chosen
+            if each.secret or each.trial
+        ]
+        return Batch(copies, say("config_copied", place=place), left_out)
+
+    async def _exported(
+        self, call: ConsoleCall, namespace: str, group: str | None
+    ) -> tuple[list[_Listed], list[TransferNote]]:
+        choice = ExportChoice()
+        chosen = [
+            (of, each)
+            for of, each in await self._listed(call, namespace, group)
+            if choice.accept(of, each.name, secret=each.secret, trial=each.trial or 0)
+        ]
+        return chosen, choice.left_out
+
+    async def _listed(self, call: ConsoleCall, namespace: str, group: str | None) -> list[_Listed]:
+        """Return the items that the caller may read in a group, or in all groups for None."""
+        return [
+            (of, each)
+            for of in (await self._groups(call, namespace) if group is None else [group])
+            for each in (await readable_items(self._site, call, namespace, of)).values()
+        ]
+
+    async def _groups(self, call: ConsoleCall, namespace: str) -> list[str]:
+        access = self._site.access
+        reach = (
+            None if access is None else access.reach(call.who, "config-read", namespace=namespace)
+        )
+        if reach is not None:
+            reach = Reach(topic_of(CONFIG, pattern) for pattern in reach.patterns)
+        request = pb.ListConfigGroupsRequest(namespace=namespace, reach=reach_to_wire(reach))
+        gateway = self._site.backend.gateway
+        asking = Primaries(gateway, MessageType.CAPABILITY, pb.ListConfigGroupsResponse)
+        pages = await asking.pages(lambda _shards: request_to(CONFIG, "groups", request))
+        return sorted({group for page in pages for group in page.groups})
 
     async def _read(self, namespace: str, group: str, item: ConfigItem) -> pb.ConfigVersion:
         key = ServiceKey(namespace, group, item.name)
         return await version_of(self._site.backend.gateway, key, item.version)
 
 
-def _check_size(items: Iterable[ConfigItem], refusal: str) -> None:
-    if sum(each.size_bytes for each in items) > limits.CONFIG_CONSOLE_ZIP_BYTES_MAX:
-        raise LimitExceededError(refusal, limit=limits.CONFIG_CONSOLE_ZIP_BYTES_MAX)
+def _place(query: Mapping[str, str]) -> tuple[str, str | None]:
+    """Return the namespace and the group to export; None stands for all groups."""
+    group = None if query.get("all_groups") else query.get("group") or DEFAULT_GROUP
+    return query.get("ns") or DEFAULT_NAMESPACE, group
+
+
+def _is_too_long(items: Iterable[_Listed]) -> bool:
+    return sum(each.size_bytes for _, each in items) > limits.CONFIG_CONSOLE_ZIP_BYTES_MAX

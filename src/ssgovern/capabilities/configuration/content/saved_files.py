@@ -92,9 +92,9 @@ def _unmarked_encoding(raw: bytes, stated: str) -> str:
         stated = stated or declared[2].decode()
     if stated:
         return codec_of(stated)
-    is_chinese = _is_chinese(raw)
-    if is_chinese != _is_western(raw):
-        return "gb18030" if is_chinese else "cp1252"
+    is_gbk = is_chinese(raw)
+    if is_gbk != _is_western(raw):
+        return "gb18030" if is_gbk else "cp1252"
     cause = f"this looks like {looks_like(raw)}" if b"\0" in raw else "and the encoding is unclear"
     raise InvalidArgumentError(
         f"byte {position} is not UTF-8, {cause}: save it as UTF-8, or pass --encoding on the"
@@ -115,7 +115,8 @@ def _utf16_without_mark(raw: bytes) -> str:
     return ""
 
 
-def _is_chinese(raw: bytes) -> bool:
+def is_chinese(raw: bytes) -> bool:
+    """Whether the bytes look like Chinese text in GBK."""
     if not _is_text(raw, "gb18030"):
         return False
     characters = [each.encode("gb18030") for each in set(raw.decode("gb18030")) if each > "\x7f"]

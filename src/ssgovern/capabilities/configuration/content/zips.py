@@ -1,224 +1,233 @@
-"""Reads and writes zip archives of items, in the export layouts of ss-govern, Nacos and Apollo.
+"""Reads and writes zip archives of items. `layouts` and `apollo` know what the paths mean.
 
 Reads one entry at a time and extracts nothing to disk. Invariants: declared sizes are not trusted;
 `limits` are enforced before memory is allocated; path traversal and duplicate names are rejected.
-
-Nacos and ss-govern use `GROUP/ITEM`, with types and descriptions in `.metadata.yml`. Apollo uses
-`OWNER/APP/ENVIRONMENT/APP+CLUSTER+NAMESPACE`, each a list of key-value pairs.
 """
 
 from __future__ import annotations
 
 import io
 import json
-import re
+import stat
 import zipfile
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import IO, Any, NamedTuple
+from typing import IO, NamedTuple
 from zlib import error as DeflateError  # noqa: N812
 
 from ssgovern import limits
-from ssgovern.capabilities.configuration.content.saved_files import SavedFile, codec_of, read_saved
-from ssgovern.capabilities.configuration.sdk.content import type_of
-from ssgovern.capabilities.configuration.sdk.syntax import TYPES, plain_value
+from ssgovern.capabilities.configuration.content.apollo import (
+    apollo_content,
+    is_apollo,
+    list_apollo,
+)
+from ssgovern.capabilities.configuration.content.layouts import (
+    METADATA,
+    ArchiveListing,
+    Packed,
+    is_blank,
+    is_metadata,
+    list_nacos,
+    metadata_of,
+    noise_in,
+    top_folder,
+)
+from ssgovern.capabilities.configuration.content.left_out import TransferNote
+from ssgovern.capabilities.configuration.content.saved_files import (
+    SavedFile,
+    codec_of,
+    is_chinese,
+    read_saved,
+)
+from ssgovern.capabilities.configuration.sdk.content import check_size, type_of
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
-from ssgovern.model.topics import SCHEMA
-from ssgovern.text import decode_text
 
-METADATA = ".metadata.yml"
-"""The item metadata file of Nacos 2 and later."""
-_METADATA_V1 = ".meta.yml"
 _IN_UTF8 = 1 << 11
 _ENCRYPTED = 1
+_MADE_ON_WINDOWS = 0
 _END = b"PK\x05\x06"
 _END_BYTES = 22
 _END_WITH_COMMENT_BYTES = _END_BYTES + 0xFFFF
-_JAVA_CLASS = re.compile(r"!![\w.$]+")
 
 
-class Packed(NamedTuple):
-    """An item in a zip file."""
+class ArchiveOptions(NamedTuple):
+    """How to read an archive. Empty fields are detected or do not apply."""
+
+    layout: str = ""
+    """Either "nacos" or "apollo"."""
+    environment: str = ""
+    """The Apollo environment to read."""
+    encoding: str = ""
+    """The fallback for contents, as in `read_saved`, and for file names."""
+    folder: str = ""
+    """The folder to read; "." for the whole archive."""
+
+
+class Unpacked(NamedTuple):
+    """An item with its content. Where a field is None, an existing item keeps its value."""
 
     group: str
-    """The item's group, or an empty string if the archive does not specify one."""
     name: str
-    type: str
-    description: str
-    labels: Mapping[str, str]
-    entry: zipfile.ZipInfo
-    is_exported: bool = True
-    """False for a file that the archive's metadata does not list."""
-
-
-class PackedContent(NamedTuple):
-    """The content of an item in a zip file."""
-
+    type: str | None
+    description: str | None
+    labels: Mapping[str, str] | None
     content: bytes
     form: str = ""
     """The file's original form if the content had to be converted, else empty. See `SavedFile`."""
 
 
 class Archive:
-    """An open zip file of items. The caller must `close` it."""
+    """An open zip file of items."""
 
-    def __init__(
-        self, file: IO[bytes], layout: str = "", environment: str = "", encoding: str = ""
-    ) -> None:
-        """Open an archive.
-
-        `layout` is "nacos" or "apollo"; if empty, it is detected. `environment` applies only to
-        Apollo archives. `encoding` has the same meaning as in `read_saved`.
-        """
+    def __init__(self, file: IO[bytes], options: ArchiveOptions) -> None:
         _check_directory(file)
         try:
             self._zip = zipfile.ZipFile(file)
         except (zipfile.BadZipFile, NotImplementedError, ValueError) as error:
             raise InvalidArgumentError(f"this is not a readable zip file: {error}") from error
-        self._read_bytes = 0
-        self._encoding = encoding and codec_of(encoding)
-        entries = dict(self._entries())
-        if not layout and any(map(_is_apollo_path, entries)):
-            layout = "apollo"
-        self._is_apollo = layout == "apollo"
-        if environment and not self._is_apollo:
-            raise InvalidArgumentError(
-                "only files of Apollo have environments: this one has Nacos's layout",
-                field="env",
-            )
-        self.items = list(
-            self._of_apollo(entries, environment) if self._is_apollo else self._of_nacos(entries)
-        )
-
-    def close(self) -> None:
-        """Close the archive."""
-        self._zip.close()
+        self._counted: set[str] = set()
+        self._total_bytes = 0
+        self._encoding = options.encoding and codec_of(options.encoding)
+        self.listing = ArchiveListing()
+        self._entries = dict(self._files())
+        self._list(options)
 
     # --- names -----------------------------------------------------------------------------
 
-    def _entries(self) -> Iterator[tuple[str, zipfile.ZipInfo]]:
+    def _files(self) -> Iterator[tuple[str, zipfile.ZipInfo]]:
         known: set[str] = set()
-        for entry in self._zip.infolist():
-            # Archives made on Windows may use backslashes.
-            name = _name_of(entry).replace("\\", "/")
+        entries = self._zip.infolist()
+        for entry, name in zip(entries, _names_of(entries, self._encoding), strict=True):
+            # Windows may write backslashes, and its `tar` starts names with `./`.
+            name = name.replace("\\", "/")
             if name.endswith("/"):
                 continue
-            if any(part in ("", ".", "..") for part in name.split("/")):
+            name = name.removeprefix("./")
+            if not _is_safe(name):
                 raise InvalidArgumentError(f"{name!r} is not a safe relative path")
             if name in known:
                 raise InvalidArgumentError(f"{name!r} is in the zip file twice")
             known.add(name)
-            yield name, entry
+            if stat.S_ISLNK(entry.external_attr >> 16):
+                self.listing.leave_out(name, "link")
+            else:
+                yield name, entry
 
-    def _of_nacos(self, entries: Mapping[str, zipfile.ZipInfo]) -> Iterator[Packed]:
-        metadata: dict[str, dict[str, Any]] = {}
-        if METADATA in entries:
-            # Nacos may write Java class tags, which the safe YAML loader rejects.
-            text = _JAVA_CLASS.sub("", self._text(entries[METADATA]))
-            found = plain_value(text, "yaml")
-            lines = found.get("metadata") if isinstance(found, dict) else None
-            for each in filter(lambda line: isinstance(line, dict), lines or ()):
-                metadata[f"{each.get('group')}/{each.get('dataId')}"] = each
-        for path, entry in entries.items():
-            about = metadata.get(path, {})
-            is_hidden = any(part.startswith((".", "__MACOSX")) for part in path.split("/"))
-            if path in (METADATA, _METADATA_V1) or (
-                is_hidden and not about and path.rpartition("/")[2] != SCHEMA
-            ):
-                continue
-            group, slash, name = path.partition("/")
-            if about:
-                group, name = str(about["group"]), str(about["dataId"])
-            elif not slash:
-                group, name = "", path
-            type_ = str(about.get("type") or "").lower()
-            yield Packed(
-                group,
-                name,
-                type_ if type_ in TYPES else type_of(name),
-                str(about.get("desc") or ""),
-                _labels_of(str(about.get("configTags") or "")),
-                entry,
-                is_exported=bool(about),
-            )
-
-    def _of_apollo(
-        self, entries: Mapping[str, zipfile.ZipInfo], environment: str
-    ) -> Iterator[Packed]:
-        found = [
-            (path.split("/")[-2:], entry)
-            for path, entry in entries.items()
-            if not path.endswith(".metadata") and path.rpartition("/")[2].count("+") >= 2
-        ]
-        environments = sorted({"" if len(path) < 2 else path[0] for path, _ in found})
-        if environment and environment not in environments:
+    def _list(self, options: ArchiveOptions) -> None:
+        found, every = self.listing, self._entries.keys()
+        files = [path for path in every if noise_in(path) is None or is_metadata(path)]
+        if files and all(path.lower().endswith(".zip") for path in files) and not options.folder:
             raise InvalidArgumentError(
-                f"there is no environment {environment}: there are {', '.join(environments)}"
+                f"the archive only wraps another one: unpack it, and import {files[0]}"
             )
-        if len(environments) > 1 and not environment:
+        folder = options.folder.replace("\\", "/").removeprefix("./").strip("/")
+        top = "" if folder in ("", ".") else f"{folder}/"
+        paths = dict.fromkeys(path for path in every if path.startswith(top))
+        if top and not paths:
+            raise InvalidArgumentError(f"the archive has no folder {folder}", field="folder")
+        self._is_apollo = options.layout == "apollo" if options.layout else is_apollo(paths)
+        if self._is_apollo:
+            list_apollo(paths, options.environment, found)
+        elif options.environment:
             raise InvalidArgumentError(
-                f"the file has the environments {', '.join(environments)}: choose one with --env"
+                "only files of Apollo have environments: this one has Nacos's layout", field="env"
             )
-        for path, entry in found:
-            if environment in ("", path[0]):
-                app, cluster, name = path[-1].split("+", 2)
-                group = app if cluster == "default" else f"{app}+{cluster}"
-                yield Packed(group, name, type_of(name), "", {}, entry)
+        else:
+            if not options.folder and (top := top_folder(paths)):
+                found.remarks.append(TransferNote(top, "folder"))
+                paths = dict.fromkeys(path for path in every if path.startswith(top))
+            list_nacos(paths, top, self._text, found)
+        for path in every:
+            if path not in paths:
+                found.leave_out(*(noise_in(path) or (path, "outside")))
 
     # --- contents --------------------------------------------------------------------------
 
-    def content(self, item: Packed) -> PackedContent:
-        """Return an item's content.
+    def unpack(self, item: Packed, *, secret: bool = False) -> Unpacked | None:
+        """Read an item, or note it as left out and return None. Errors name the file."""
+        if item.name.startswith("cipher-") and not (secret or self._is_apollo):
+            self.listing.leave_out(item.path, "cipher")
+            return None
+        with _naming(item.path):
+            content, form = self._content(item)
+            check_size(content)
+        if is_blank(content) and not item.may_be_empty:
+            self.listing.leave_out(item.path, "empty")
+            return None
+        return Unpacked(
+            item.group, item.name, item.type, item.description, item.labels, content, form
+        )
 
-        In an Apollo archive, the list of keys and values is converted to content.
+    def _content(self, item: Packed) -> tuple[bytes, str]:
+        """Return an item's content, and the form that it was converted from.
 
-        In other archives, an item that the metadata lists is returned unchanged if it is UTF-8 or
-        has the type `text`. Any other file is converted with `read_saved`. If that fails for an
-        item of type `text`, the item may be binary, and is returned unchanged.
+        An item that the metadata lists keeps its bytes if it is UTF-8 or has the type `text`. Any
+        other file is converted with `read_saved`. If that fails for an item of type `text`, the
+        item may be binary, and keeps its bytes.
         """
-        raw = self._read(item.entry)
+        type_ = item.type or type_of(item.name)
         if self._is_apollo:
-            return PackedContent(_from_apollo(raw, item.type))
-        if item.is_exported and (item.type == "text" or _is_utf8(raw)):
-            return PackedContent(raw)
+            # Apollo's list is many times larger than the content that it holds.
+            text, form = self._saved(item.path)
+            return apollo_content(text, type_), form
+        # UTF-16 with CRLF needs up to four bytes for one of ours.
+        raw = self._read(item.path, 4 * limits.CONFIG_CONTENT_BYTES_MAX)
+        if item.is_exported and (type_ == "text" or _is_utf8(raw)):
+            return raw, ""
         try:
-            text, form = self._decoded(item.entry.filename, raw)
+            text, form = read_saved(raw, self._encoding)
         except InvalidArgumentError:
-            if item.type != "text":
+            if type_ != "text":
                 raise
-            return PackedContent(raw)
-        return PackedContent(text.encode(), form)
+            return raw, ""
+        return text.encode(), form
 
-    def _text(self, entry: zipfile.ZipInfo) -> str:
-        raw = self._read(entry, limits.CONFIG_ZIP_DIRECTORY_BYTES_MAX)
-        return self._decoded(entry.filename, raw).text
+    def _text(self, path: str) -> str:
+        with _naming(path):
+            return self._saved(path).text
 
-    def _decoded(self, name: str, raw: bytes) -> SavedFile:
-        try:
-            return read_saved(raw, self._encoding)
-        except InvalidArgumentError as error:
-            raise InvalidArgumentError(f"{name}: {error.message}", field="content") from error
+    def _saved(self, path: str) -> SavedFile:
+        return read_saved(self._read(path, limits.CONFIG_ZIP_DIRECTORY_BYTES_MAX), self._encoding)
 
-    def _read(
-        self, entry: zipfile.ZipInfo, limit: int = 2 * limits.CONFIG_CONTENT_BYTES_MAX
-    ) -> bytes:
-        name = entry.filename
+    def _read(self, path: str, limit: int) -> bytes:
+        entry = self._entries[path]
         if entry.flag_bits & _ENCRYPTED:
-            raise InvalidArgumentError(f"{name!r} is encrypted: make a zip file without a password")
+            raise InvalidArgumentError("it is encrypted: make a zip file without a password")
         if entry.compress_type not in (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED):
-            raise InvalidArgumentError(f"{name!r} uses an unsupported compression method")
-        try:
-            with self._zip.open(entry) as file:
-                content = file.read(limit + 1)
-        except (zipfile.BadZipFile, DeflateError, EOFError) as error:
-            raise InvalidArgumentError(f"{name!r} is damaged: {error}") from error
-        self._read_bytes += len(content)
-        if len(content) > limit or self._read_bytes > limits.CONFIG_ZIP_BYTES_MAX:
+            raise InvalidArgumentError("unsupported compression method: zip it with Deflate")
+        content = b""
+        if self._total_bytes <= limits.CONFIG_ZIP_BYTES_MAX:
+            try:
+                with self._zip.open(entry) as file:
+                    content = file.read(limit + 1)
+            except (zipfile.BadZipFile, DeflateError, EOFError) as error:
+                raise InvalidArgumentError(f"it is damaged: {error}") from error
+        if path not in self._counted:
+            self._counted.add(path)
+            self._total_bytes += len(content)
+        if len(content) > limit:
+            most = limits.CONFIG_CONTENT_BYTES_MAX
             raise LimitExceededError(
-                f"{name!r} exceeds the size limit of an item or of the archive", limit=limit
+                f"it exceeds the size limit of an item, {most >> 10} KiB ({most} bytes)", limit=most
+            )
+        if self._total_bytes > (most := limits.CONFIG_ZIP_BYTES_MAX):
+            raise LimitExceededError(
+                f"the archive exceeds {most >> 20} MiB when unpacked: split it", limit=most
             )
         return content
+
+
+@contextmanager
+def _naming(path: str) -> Iterator[None]:
+    try:
+        yield
+    except (InvalidArgumentError, LimitExceededError) as error:
+        raise type(error)(f"{path}: {error.message}", **error.fields) from error
+
+
+def _is_safe(path: str) -> bool:
+    return not any(part in ("", ".", "..") for part in path.split("/"))
 
 
 def _is_utf8(raw: bytes) -> bool:
@@ -229,43 +238,23 @@ def _is_utf8(raw: bytes) -> bool:
     return True
 
 
-def _is_apollo_path(path: str) -> bool:
-    """Whether a path is specific to Apollo: `*.metadata` or `APP+CLUSTER+NAMESPACE`."""
-    folders, _, name = path.rpartition("/")
-    return name.endswith(".metadata") or (folders.count("/") >= 1 and name.count("+") == 2)
-
-
-class Unpacked(NamedTuple):
-    """An item of a zip file with its content."""
-
-    group: str
-    name: str
-    type: str
-    description: str
-    labels: tuple[tuple[str, str], ...]
-    content: bytes
-    form: str = ""
-
-
-def unpack(raw: bytes, environment: str, bytes_max: int) -> list[Unpacked]:
-    """Read all items of a small archive into memory."""
-    archive = Archive(io.BytesIO(raw), environment=environment)
+def unpack_all(
+    raw: bytes, options: ArchiveOptions, bytes_max: int
+) -> tuple[list[Unpacked], list[TransferNote], list[TransferNote]]:
+    """Read a small archive into memory. Return its items, what is left out, and remarks."""
+    archive = Archive(io.BytesIO(raw), options)
     found: list[Unpacked] = []
     size = 0
-    for item in archive.items:
-        content, form = archive.content(item)
-        size += len(content)
+    for item in filter(None, map(archive.unpack, archive.listing.items)):
+        size += len(item.content)
         if size > bytes_max or len(found) == limits.CONFIG_CONSOLE_ZIP_FILES_MAX:
             raise LimitExceededError(
                 f"more than {limits.CONFIG_CONSOLE_ZIP_FILES_MAX} items or {bytes_max >> 20} MiB:"
                 " use ss-govern config import",
                 limit=bytes_max,
             )
-        labels = tuple(sorted(item.labels.items()))
-        found.append(
-            Unpacked(item.group, item.name, item.type, item.description, labels, content, form)
-        )
-    return found
+        found.append(item)
+    return found, list(archive.listing.left_out), archive.listing.remarks
 
 
 def _check_directory(file: IO[bytes]) -> None:
@@ -292,100 +281,69 @@ def _check_directory(file: IO[bytes]) -> None:
         )
 
 
-def _name_of(entry: zipfile.ZipInfo) -> str:
-    """Decode an entry's name.
+def _names_of(entries: Sequence[zipfile.ZipInfo], stated: str) -> list[str]:
+    """Decode the names of all entries.
 
-    Unless the entry is flagged as UTF-8, its name is in the local encoding of the computer that
-    created the archive.
+    Unless an entry is flagged as UTF-8, its name is in the local encoding of the computer that
+    created the archive. One name may be too short to show that encoding, so all are judged at once.
     """
-    name = entry.filename
-    if entry.flag_bits & _IN_UTF8 or name.isascii():
-        return name
-    raw = name.encode("cp437")
-    for encoding in ("utf-8", "gb18030"):
-        try:
-            return raw.decode(encoding)
-        except UnicodeDecodeError:
-            continue
-    raise InvalidArgumentError(
-        f"the name {name!r} is in an unknown encoding: create the zip file with names in UTF-8"
-    )
-
-
-def _labels_of(tags: str) -> dict[str, str]:
-    """Convert Nacos's comma-separated tags to labels."""
-    found = {}
-    for tag in filter(None, map(str.strip, tags.split(","))):
-        name, _, value = tag.partition("=")
-        found[name] = value
-    return found
-
-
-# --- Apollo -------------------------------------------------------------------------------
-
-
-def _from_apollo(raw: bytes, type_: str) -> bytes:
-    """Convert Apollo's exported list of keys and values into an item's content.
-
-    A file from an older Apollo export already holds the content instead of such a list.
-    """
-    text = decode_text(raw)
+    local = {
+        each: each.filename.encode("cp437")
+        for each in entries
+        # Python 3.12 and later replace `filename` if the entry has a second name in Unicode.
+        if not each.flag_bits & _IN_UTF8
+        and each.filename == each.orig_filename
+        and not each.filename.isascii()
+    }
+    joined = b"/".join(local.values())
+    codec = stated or ("gb18030" if is_chinese(joined) else "")
+    if _is_utf8(joined):
+        # Some names in GBK, such as that for "system", are also valid two-byte UTF-8.
+        may_be_gbk = all(each.create_system == _MADE_ON_WINDOWS for each in local) and codec
+        if not may_be_gbk or max(joined.decode(), default="") >= "\u0800":
+            codec = "utf-8"
     try:
-        lines = json.loads(text)
-    except ValueError:
-        return text.encode()
-    if not isinstance(lines, list) or not all(isinstance(each, dict) for each in lines):
-        return text.encode()
-    if type_ != "properties":
-        return "".join(str(each.get("value") or "") for each in lines).encode()
-    lines.sort(key=lambda each: int(each.get("lineNum") or 0))
-    return "".join(map(_property, lines)).encode()
-
-
-def _property(entry: Mapping[str, Any]) -> str:
-    """Format an Apollo entry as a properties line, preceded by its comment."""
-    comment = "".join(
-        f"{line if line.lstrip()[:1] in ('#', '!') else f'# {line}'}\n"
-        for line in str(entry.get("comment") or "").splitlines()
-    )
-    key = str(entry.get("key") or "")
-    if not key:
-        return comment or "\n"
-    name = re.sub(r"([\\\s=:#!])", _escaped, key)
-    value = re.sub(r"([\\\n\r\t\f]|^ )", _escaped, str(entry.get("value") or ""))
-    return f"{comment}{name} = {value}\n"
-
-
-def _escaped(found: re.Match[str]) -> str:
-    return "\\" + {"\n": "n", "\r": "r", "\t": "t", "\f": "f"}.get(found[0], found[0])
+        names = {each: raw.decode(codec or "ascii") for each, raw in local.items()}
+    except UnicodeDecodeError:
+        raise InvalidArgumentError(
+            f"the name {next(iter(local)).filename!r} is in an unknown encoding: pass --encoding,"
+            " such as gbk or cp850, or create the zip file with names in UTF-8"
+        ) from None
+    return [names.get(each, each.filename) for each in entries]
 
 
 # --- writing ------------------------------------------------------------------------------
 
 
+class ExportChoice:
+    """Decides which items an archive can hold, and notes the others."""
+
+    def __init__(self) -> None:
+        self.left_out: list[TransferNote] = []
+        self._paths: set[str] = set()
+
+    def accept(self, group: str, name: str, *, secret: bool, trial: int) -> bool:
+        """Return whether to export an item. `trial` is its version on trial, or 0."""
+        path = f"{group}/{name}"
+        unpacked = path.replace("\\", "/")
+        if secret or not _is_safe(unpacked) or unpacked in self._paths:
+            self.left_out.append(TransferNote(path, "secret" if secret else "name"))
+            return False
+        if trial:
+            self.left_out.append(TransferNote(path, "trial"))
+        self._paths.add(unpacked)
+        return True
+
+
 @contextmanager
-def write_archive(file: IO[bytes], group: str) -> Iterator[Callable[[str, ConfigVersion], None]]:
-    """Yield a function `add(name, version)` that writes one item of the group."""
+def write_archive(file: IO[bytes]) -> Iterator[Callable[[str, str, ConfigVersion], None]]:
+    """Yield a function `add(group, name, version)` for items that `ExportChoice` accepted."""
     metadata: list[dict[str, str]] = []
 
-    def add(name: str, version: ConfigVersion) -> None:
-        path = f"{group}/{name}"
-        if any(part in ("", ".", "..") for part in path.replace("\\", "/").split("/")):
-            raise InvalidArgumentError(
-                f"{name} has a name that would lead out of the zip file: give it another one"
-            )
-        assert version.content is not None, "it was read with its content"
-        archive.writestr(path, version.content)
-        metadata.append(
-            {
-                "appName": "",
-                "configTags": ",".join(f"{each}={value}" for each, value in version.labels.items()),
-                "dataId": name,
-                "desc": version.description,
-                "group": group,
-                "type": version.type,
-            }
-        )
+    def add(group: str, name: str, version: ConfigVersion) -> None:
+        assert version.content is not None, "it is not secret, and was read with its content"
+        archive.writestr(f"{group}/{name}", version.content)
+        metadata.append(metadata_of(group, name, version))
 
     with zipfile.ZipFile(file, "w", zipfile.ZIP_DEFLATED) as archive:
         yield add

@@ -1,0 +1,37 @@
+"""What an import, export or copy leaves out or remarks on, for the commands and the console."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+REASONS = {
+    "empty": "the file is empty",
+    "system": "added by an operating system",
+    "hidden": "a hidden file or a backup",
+    "link": "a symbolic link",
+    "outside": "outside the imported folder",
+    "no_file": "the metadata lists it, but the archive has no such file",
+    "not_apollo": "not named APPLICATION+CLUSTER+NAMESPACE",
+    "environment": "another environment",
+    "cipher": "Nacos exports it decrypted; ss-govern config import --secret 'cipher-*' imports it",
+    "secret": "secret; ss-govern config copy copies secrets",
+    "no_right": "secret; reading it requires the right config-read-secret",
+    "trial": "its version on trial; the present version is included",
+    "name": "its name cannot be a path in a zip file",
+    # Remarks on what is imported.
+    "folder": "this folder is read as the top of the archive",
+    "linked": "holds only the keys that override another application's public namespace",
+    "as_text": "its syntax is invalid, so it is imported as text",
+}
+
+
+class TransferNote(NamedTuple):
+    """A file or item, and a key of `REASONS`."""
+
+    name: str
+    kind: str
+
+    @property
+    def reason(self) -> str:
+        """The reason in English."""
+        return REASONS[self.kind]
