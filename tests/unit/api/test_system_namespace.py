@@ -102,6 +102,7 @@ def test_http_and_the_console_are_closed() -> None:
         (f"{root}/config-changes", "GET", None),
         (f"{root}/config-proposals/default", "GET", None),
         ("/config?ns=ssg-system", "GET", None),
+        ("/config/export?ns=ssg-system", "GET", None),
         (f"/config/ssg-system/default/{name}", "GET", None),
         (item, "PUT", {"content": "mine"}),
         (f"{item}/restore", "POST", {"version": 1}),

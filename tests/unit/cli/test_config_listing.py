@@ -9,6 +9,8 @@ from config_commands import Command, with_commands
 from web import Site
 
 from ssgovern import Audience, Configuration
+from ssgovern.api.http.console.console import Console
+from ssgovern.api.http.port.app import HttpApp
 from ssgovern.model import ServiceKey
 
 
@@ -47,8 +49,10 @@ def test_a_search_names_what_it_left_out(capsys: pytest.CaptureFixture[str]) -> 
 def test_http_and_the_console_name_what_a_search_left_out() -> None:
     """Such an item is reported beside the matches, never among them."""
     site = Site()
+    site.front = HttpApp(site, pages=Console(site, lambda: 1_000))
     site.publish("主机".encode("gbk"), ServiceKey("prod", "default", "old"))
     site.publish("主机", ServiceKey("prod", "default", "web"))
     page = site.ask("/api/v1/namespaces/prod/config/default?search=主机").json()
     assert [each["name"] for each in page["items"]] == ["web"]
     assert page["left_out"] == [{"name": "old", "reason": "binary"}]
+    assert "not UTF-8: old" in site.ask("/config?ns=prod&text=主机").text

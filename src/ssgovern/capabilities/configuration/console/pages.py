@@ -126,7 +126,8 @@ class ConfigPages:
         fault = renderer.fault(found) if isinstance(found, SsGovernError) else ""
         lines = [] if isinstance(found, SsGovernError) else found.items
         following = None if isinstance(found, SsGovernError) else found.next_page_token
-        view.pieces["config-pager"] = renderer.piece("config_pager", filters, following)
+        left_out = [] if isinstance(found, SsGovernError) else found.left_out
+        view.pieces["config-pager"] = renderer.piece("config_pager", filters, following, left_out)
         view.pieces["config-empty"] = renderer.piece("emptiness", "config", not lines, fault)
         rows = (
             (
