@@ -444,7 +444,7 @@ def test_tls_verifies_the_services_name(
     publish_rules(registry, f"kind: breaker\nservice: {service}\nrules: [{breaker}]")
     try:
         assert face.call(f"https://{service}") == (200, b"secure")
-        with pytest.raises(face.connection_error, match="mismatch"):
+        with pytest.raises(face.connection_error, match=r"mismatch|doesn.t match"):
             face.call(f"https://{service}-other")
         callee.mode = 500
         registry.register(service, host="127.0.0.1", port=callee.port, instance_id="twin")

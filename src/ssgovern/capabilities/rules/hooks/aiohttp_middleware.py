@@ -163,7 +163,10 @@ class _AiohttpExchange(AsyncExchange[ClientResponse]):
         request.url = _url_at(url.scheme, upstream.address, url.raw_path, url.raw_query_string)
         request.proxy = None
         if url.scheme != "http":
-            request.server_hostname = self._tls_name()
+            request.server_hostname = name = self._tls_name()
+            # Services at one address must not share a connection: it is verified for one name.
+            # Older versions of aiohttp pool by these unused headers, but not by `server_hostname`.
+            request.proxy_headers = CIMultiDict(host=name or "")
             if request.is_ssl() and self.target.probe_tls is None:
                 self.target.probe_tls = self._probe_tls()
 

@@ -7,11 +7,11 @@ from importlib import import_module
 from types import ModuleType
 
 MINIMUMS = {
-    "aiohttp": ("aiohttp", "3.12.0"),
-    "grpc": ("grpcio", "1.62.0"),
-    "httpx": ("httpx", "0.27.0"),
+    "aiohttp": ("aiohttp", "3.12.2"),
+    "grpc": ("grpcio", "1.59.0"),
+    "httpx": ("httpx", "0.25.2"),
     "httpx2": ("httpx2", "2.0.0"),
-    "requests": ("requests", "2.32.2"),
+    "requests": ("requests", "2.30.0"),
 }
 """For each module, its package and the oldest version with which the hooks work."""
 

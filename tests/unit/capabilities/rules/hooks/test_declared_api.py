@@ -84,7 +84,8 @@ def test_arguments_go_where_they_are_declared() -> None:
     """Scalars go into path and query, marked ones into headers, and models into the body."""
     server = Server(body=b'[{"id": 1}]')
     assert server.orders.search(["a b", "c&d"], paid=True, x_user="7") == [Order(id=1)]
-    assert str(server.last.url) == "http://orders/orders?tag=a+b&tag=c%26d&page-size=10&paid=true"
+    url = str(server.last.url).replace("%20", "+")  # as httpx before 0.28 writes a space
+    assert url == "http://orders/orders?tag=a+b&tag=c%26d&page-size=10&paid=true"
     assert server.last.headers["x-user"] == "7"
     server.body = None
     assert server.orders.place(Order(id=2)) == Order(id=2)
