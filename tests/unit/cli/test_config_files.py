@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import stat
 from pathlib import Path
@@ -9,10 +10,14 @@ from pathlib import Path
 import click
 import jinja2
 import pytest
+from config_commands import Command, with_commands
+from nodes import config_of, run_world, serving
 
-from ssgovern.capabilities.configuration.commands.files import write_file
+import ssgovern
+from ssgovern.capabilities.configuration.commands.files import ConfigFile, ConfigFiles, write_file
 from ssgovern.capabilities.configuration.commands.render import Output
 from ssgovern.capabilities.configuration.commands.templating import describe_failure, load_template
+from ssgovern.sim.world.runtime import SimRuntime
 
 
 def test_a_replaced_file_keeps_its_owner_and_mode(tmp_path: Path) -> None:
@@ -55,6 +60,36 @@ def test_a_pipe_is_written_to(tmp_path: Path) -> None:
         write_file(pipe, b"text")
         assert reader.read() == b"text"
     assert pipe.is_fifo()
+
+
+def test_a_mirrored_file_is_written_when_it_can_be(tmp_path: Path) -> None:
+    """A file that cannot be written prevents the start; later, the write is retried."""
+    folder = tmp_path / "etc"
+    file = ConfigFile("key.der", folder / "key.der")
+
+    async def life(runtime: SimRuntime) -> None:
+        told: asyncio.Queue[str] = asyncio.Queue()
+        async with (
+            serving(config_of(), runtime) as stage,
+            ssgovern.connect(f"127.0.0.1:{stage.ready.port}") as registry,
+        ):
+            files = ConfigFiles(
+                registry, "default", [file], told.put_nowait, lambda: told.put_nowait("signal")
+            )
+            await registry.configuration.publish("key.der", b"\xff1")
+            with pytest.raises(click.ClickException, match="its folder does not exist"):
+                await files.__aenter__()
+            folder.mkdir()
+            async with files:
+                assert (await told.get()).startswith("wrote")
+                folder.rename(tmp_path / "away")
+                await registry.configuration.publish("key.der", b"\xff2")
+                assert (await told.get()).endswith("retrying")
+                folder.mkdir()
+                assert [await told.get(), await told.get()] == [f"wrote {file.path}", "signal"]
+
+    run_world(0, life)
+    assert file.path.read_bytes() == b"\xff2"
 
 
 def test_a_failed_check_brings_the_old_file_back(tmp_path: Path) -> None:
@@ -118,3 +153,22 @@ def test_a_missing_value_is_a_failure(tmp_path: Path, expression: str, reason: s
     told = describe_failure(template, caught.value, secret=False)
     assert told.startswith(f"t.j2 line 2: {reason}")
     assert "hush" not in describe_failure(template, caught.value, secret=True)
+
+
+def test_a_name_that_comes_from_a_secret_is_not_quoted(tmp_path: Path) -> None:
+    """A missing source is named only if the template spells its name out."""
+    words = (tmp_path / "t.j2", "--out", tmp_path / "out", "--once")
+
+    async def body(command: Command, configuration: ssgovern.Configuration) -> None:
+        await configuration.publish("db.yaml", "password: hush", secret=True)
+        for source, told in (
+            ("text(db.password)", "computed name"),
+            ("service(db.password ~ ' *')", "computed name"),
+            ("text('none.txt')", "there is no none.txt"),
+        ):
+            template_of(tmp_path, f"{{% set db = config('db.yaml') %}}{{{{ {source} }}}}")
+            with pytest.raises(ssgovern.SsGovernError, match=told) as caught:
+                await command("render", *words)
+            assert "hush" not in f"{caught.value.message} {caught.value.fields}"
+
+    with_commands(body)

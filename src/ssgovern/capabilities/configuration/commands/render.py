@@ -31,7 +31,7 @@ from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import visible
 from ssgovern.client.following.subscription import Subscription
 from ssgovern.client.registry import Registry
-from ssgovern.errors import InvalidArgumentError, NotFoundError, SsGovernError
+from ssgovern.errors import NotFoundError, SsGovernError
 from ssgovern.model import Instance
 
 if TYPE_CHECKING:
@@ -111,15 +111,28 @@ class Sources:
                 return template.render(config=config, text=self.text, service=self.service).encode()
             except _MissingError as missing:
                 wanted = missing
-            except SsGovernError:
-                raise
+            except NotFoundError as error:
+                raise self._about(error.fields["name"], error, template) from None
             except Exception as error:  # noqa: BLE001 - a template runs operators on any value
                 reason = describe_failure(template, error, secret=self.have_secret)
                 raise click.ClickException(reason) from None
             try:
                 await self._follow(wanted.kind, wanted.name)
-            except InvalidArgumentError as error:
-                raise InvalidArgumentError(f"{wanted.name}: {error.message}") from error
+            except SsGovernError as error:
+                raise self._about(str(wanted.name), error, template) from None
+
+    def _about(self, name: str, error: SsGovernError, template: Template) -> SsGovernError:
+        """Return a source's error with its name, unless that name may come from a secret."""
+        from ssgovern.capabilities.configuration.commands.templating import spells_out
+
+        if self.have_secret and not spells_out(template, name):
+            return type(error)(
+                f"an item or service with a computed name cannot be read: {type(error).__name__}"
+                " (no details, because the template reads a secret)"
+            )
+        if name in error.message:
+            return error
+        return type(error)(f"{name}: {error.message}", **error.fields)
 
     async def _follow(self, kind: str, name: str) -> None:
         if kind == "service":

@@ -71,6 +71,15 @@ def load_template(path: Path) -> jinja2.Template:
         raise click.ClickException(f"{path} is not UTF-8: save it as UTF-8") from error
 
 
+def spells_out(template: jinja2.Template, name: str) -> bool:
+    """Whether a template's own file has a name in quotes, so that the name is not computed."""
+    try:
+        source = Path(template.filename or "").read_text("utf-8", "replace")
+    except OSError:
+        return False
+    return f'"{name}"' in source or f"'{name}'" in source
+
+
 def describe_failure(template: jinja2.Template, error: Exception, *, secret: bool) -> str:
     """Return where and why rendering failed. With `secret`, omit a reason that may quote it."""
     place = template.name

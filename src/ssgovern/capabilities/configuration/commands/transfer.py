@@ -68,7 +68,11 @@ def _show_left_out(notes: Iterable[TransferNote]) -> None:
 
 async def _other_groups_hint(target: Target, configuration: Configuration) -> str:
     """Return a sentence about the groups that a command without `--all-groups` has not read."""
-    others = [each for each in await configuration.groups() if each != target.group_name]
+    try:
+        others = [each for each in await configuration.groups() if each != target.group_name]
+    except PermissionDeniedError:
+        # A right on a service's rules allows exporting them, but not listing groups.
+        return ""
     if not others:
         return ""
     names = ", ".join(map(visible, others[:_GROUPS_SHOWN])) + ", …" * (len(others) > _GROUPS_SHOWN)
