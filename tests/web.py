@@ -183,6 +183,10 @@ class FarNodes:
             case "proposals":
                 waiting = configuration_pb2.ConfigProposalsRequest.FromString(body)
                 return configuration.proposals(waiting, checks.reach(waiting.reach))
+            case "groups":
+                of = configuration_pb2.ListConfigGroupsRequest.FromString(body)
+                groups = configuration.groups(of.namespace, checks.reach(of.reach))
+                return configuration_pb2.ListConfigGroupsResponse(groups=groups)
             case "proposal":
                 one = configuration_pb2.ReadConfigProposalRequest.FromString(body)
                 return configuration.proposal(one)

@@ -226,6 +226,25 @@ def test_items_are_copied_to_another_namespace(site: Guarded) -> None:
     assert send(site, review, form | {"item": "missing"}).status_code == 404
 
 
+def test_all_groups_are_exported_and_copied(site: Guarded) -> None:
+    """The export page counts what the file will hold, and names what it leaves out."""
+    headers = {"accept": "text/html", **bearer("config-publisher")}
+    site.publish("a: 1\n", KEY._replace(group="shop"))
+    site.publish("a: 1\n", KEY._replace(service="folder/"))
+    page = site.ask("/config/exporting?ns=prod&all_groups=yes", headers=headers).text
+    assert "Items: 2; groups: 2" in page
+    assert "<code>default/folder/</code>: its name" in page
+    file = site.ask("/config/export?ns=prod&all_groups=yes", headers=headers).content
+    names = zipfile.ZipFile(io.BytesIO(file)).namelist()
+    assert names == ["default/orders.yaml", "shop/orders.yaml", ".metadata.yml"]
+    merged = {"file": b64encode(file).decode(), "ns": "test", "group": "one"}
+    assert "twice" in send(site, "/review/config/import", merged).text
+    form = {"from_ns": "prod", "from_group": "default", "ns": "test", "all_groups": "yes"}
+    assert "Publish all (3)" in send(site, "/review/config/copy", form).text
+    system = site.ask("/config/export?ns=ssg-system&all_groups=yes", headers=headers)
+    assert system.status_code == 403
+
+
 def test_an_import_keeps_what_the_file_does_not_state(site: Guarded) -> None:
     """A folder that was zipped again updates the content only, and its empty file is noted."""
     item, admin = "/api/v1/namespaces/prod/config/G/orders", bearer("admin")
