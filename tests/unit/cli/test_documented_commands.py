@@ -44,8 +44,8 @@ def test_there_are_commands_to_check() -> None:
 def test_a_command_in_a_document_exists(document: str, arguments: str) -> None:
     """Each documented command exists and has the options shown."""
     command: click.Command = LazyGroup()
-    # What follows two dashes belongs to another program.
-    words = arguments.partition(" -- ")[0].split()
+    # Text in quotes or after two dashes belongs to another program.
+    words = re.sub(r"'[^']*'", "''", arguments).partition(" -- ")[0].split()
     while isinstance(command, click.Group) and words and words[0][0].isalpha():
         found = command.get_command(click.Context(command), words.pop(0))
         assert found is not None, f"{document}: ss-govern {arguments}"
