@@ -11,7 +11,7 @@ import pytest
 
 from ssgovern.api.foreign.callers import Caller
 from ssgovern.api.foreign.catalogue import Catalogue, Followed
-from ssgovern.api.foreign.keeper import Keeper, LeaseName, Lifetime
+from ssgovern.api.foreign.instance_writer import InstanceWriter, LeaseName, Lifetime
 from ssgovern.client.registering.registrar import Registrar
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey
@@ -68,7 +68,7 @@ class Fronts:
             await ready.wait()
             catalogue = Catalogue(node.gateway, runtime.wall_ms)
             registrar = Registrar(node.gateway)
-            keeper = Keeper("test", registrar, catalogue, node.access, node.audit)
+            keeper = InstanceWriter("test", registrar, catalogue, node.access, node.audit)
             for name in NAMES:
                 tasks.create_task(self._beat(number, name, keeper, catalogue))
             while True:
@@ -77,7 +77,9 @@ class Fronts:
                     group.listeners[partial(self._on_change, number)] = None
                     break
 
-    async def _beat(self, node: int, name: LeaseName, keeper: Keeper, catalogue: Catalogue) -> None:
+    async def _beat(
+        self, node: int, name: LeaseName, keeper: InstanceWriter, catalogue: Catalogue
+    ) -> None:
         while True:
             await asyncio.sleep(BEAT_S)
             if self.served_by.get(name) != node:

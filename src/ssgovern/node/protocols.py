@@ -13,7 +13,7 @@ from functools import partial
 from ssgovern.api.foreign.callers import Callers
 from ssgovern.api.foreign.catalogue import Catalogue
 from ssgovern.api.foreign.context import PortTls, ProtocolContext
-from ssgovern.api.foreign.keeper import Keeper
+from ssgovern.api.foreign.instance_writer import InstanceWriter
 from ssgovern.api.foreign.tickets import Tickets
 from ssgovern.api.http.endpoints.leases import registrar_of
 from ssgovern.api.http.port.proxies import ProxySettings
@@ -89,7 +89,7 @@ def _context(
         node.audit,
         Callers(name, node.access, node.access_commands.passwords, tickets, runtime, roles),
         catalogue,
-        Keeper(name, registrar_of(backend), catalogue, node.access, node.audit),
+        InstanceWriter(name, registrar_of(backend), catalogue, node.access, node.audit),
         ProxySettings("", config.http.trusted_proxies),
         connections_max(config, node.descriptors.most),
         node.descriptors,

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from typing import NamedTuple
 
 from ssgovern.api.foreign.callers import Caller, Callers
 from ssgovern.api.foreign.catalogue import Catalogue
 from ssgovern.api.foreign.http import Dialect, ForeignApp
-from ssgovern.api.foreign.keeper import Keeper
+from ssgovern.api.foreign.instance_writer import InstanceWriter
+from ssgovern.api.foreign.tcp import TcpConnection, TcpPort
 from ssgovern.api.http.backend import Backend
 from ssgovern.api.http.port.proxies import ProxySettings
 from ssgovern.api.http.port.server import Bounds, HttpServer
@@ -20,6 +23,7 @@ from ssgovern.model import ServiceKey
 from ssgovern.service.access import Access
 from ssgovern.service.audit import Audit
 from ssgovern.transport.descriptors import Descriptors
+from ssgovern.transport.listening import listen
 from ssgovern.transport.tls import TlsListener
 
 
@@ -43,7 +47,7 @@ class ProtocolContext:
     audit: Audit
     callers: Callers
     catalogue: Catalogue
-    keeper: Keeper
+    instance_writer: InstanceWriter
     outside: ProxySettings
     connections_max: int
     descriptors: Descriptors
@@ -92,3 +96,30 @@ class ProtocolContext:
         finally:
             app.stop()
             await server.stop()
+
+    @asynccontextmanager
+    async def serving_tcp(
+        self,
+        host: str,
+        port: int,
+        connection: Callable[[TcpPort], TcpConnection],
+        own_tls: TlsListener | None = None,
+    ) -> AsyncIterator[TcpPort]:
+        """Accept connections during the block. Raises ConfigError if the address cannot be bound.
+
+        The port has TLS if the node has. `own_tls` replaces the node's listener, for example to
+        offer ALPN.
+        """
+        served = TcpPort(self.name, self.connections_max, self.descriptors, self.count)
+        accept: Callable[[], asyncio.Protocol] = partial(connection, served)
+        if self.tls is not None:
+            accept = (own_tls or self.tls.listener).accepting(accept, b"")
+        with self.binding(host, port):
+            listening = await listen(accept, host, port, backlog=4096)
+        async with served.serving(self.access):
+            try:
+                yield served
+            finally:
+                listening.close()
+                if own_tls is not None:
+                    own_tls.stop()

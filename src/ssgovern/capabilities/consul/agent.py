@@ -15,7 +15,7 @@ from functools import partial
 from ssgovern import limits
 from ssgovern.api.foreign.context import ProtocolContext
 from ssgovern.api.foreign.http import Response, json_bytes, text_response
-from ssgovern.api.foreign.keeper import LeaseName, Lifetime
+from ssgovern.api.foreign.instance_writer import LeaseName, Lifetime
 from ssgovern.capabilities.consul import definitions, names
 from ssgovern.capabilities.consul.calls import (
     TRUE,
@@ -69,7 +69,7 @@ class AgentRoutes:
         reads: ServiceReads,
     ) -> None:
         self._context = context
-        self._keeper = context.keeper
+        self._writer = context.instance_writer
         self._settings = settings
         self._directory = directory
         self._reads = reads
@@ -116,7 +116,7 @@ class AgentRoutes:
             self._context.access.check(call.caller.principal, "register", *old_key)
         if old is not None and keeps_checks:
             wanted.keep_checks(old.instance, old.extras)
-        await self._keeper.register(call.caller, key, wanted.finished(), _DURABLE)
+        await self._writer.register(call.caller, key, wanted.finished(), _DURABLE)
         if old is not None and is_renamed:
             await self._remove(call, old)
 
@@ -127,7 +127,7 @@ class AgentRoutes:
 
     async def _remove(self, call: ConsulCall, entry: ConsulEntry) -> bool:
         name = LeaseName(self._reads.key(entry.service), entry.instance.id)
-        return await self._keeper.deregister(call.caller, name)
+        return await self._writer.deregister(call.caller, name)
 
     async def _own(self, call: ConsulCall, service_id: str, node: str = "") -> ConsulEntry:
         """Return a service of the caller's agent, or of `node` if given. Raises NotFoundError."""
@@ -182,7 +182,7 @@ class AgentRoutes:
             if REASON in entry.instance.metadata and not change.metadata_set:
                 own.metadata_remove.append(REASON)
             key = self._reads.key(entry.service)
-            await self._keeper.update(call.caller, key, entry.instance.id, own)
+            await self._writer.update(call.caller, key, entry.instance.id, own)
 
     # --- checks ----------------------------------------------------------------------------
 
@@ -220,7 +220,7 @@ class AgentRoutes:
             key = self._reads.key(entry.service)
             condition = native_pb2.Condition(revision=entry.instance.revision)
             try:
-                await self._keeper.register(
+                await self._writer.register(
                     call.caller, key, wanted.finished(), _DURABLE, condition=condition
                 )
             except RevisionConflictError:
@@ -258,7 +258,7 @@ class AgentRoutes:
             raise rejected(500, f'CheckID "{check_id}" does not have associated TTL')
         state = definitions.STATES[status]
         try:
-            await self._keeper.report_check(call.caller, key, instance.id, check_id, state, output)
+            await self._writer.report_check(call.caller, key, instance.id, check_id, state, output)
         except NotFoundError:
             raise _unknown_check(check_id) from None
         return Response()

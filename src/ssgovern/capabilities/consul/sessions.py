@@ -17,7 +17,7 @@ from ssgovern.api.foreign.callers import Caller
 from ssgovern.api.foreign.catalogue import Followed
 from ssgovern.api.foreign.context import ProtocolContext
 from ssgovern.api.foreign.http import JSON, Response, json_bytes
-from ssgovern.api.foreign.keeper import LeaseName, Lifetime
+from ssgovern.api.foreign.instance_writer import LeaseName, Lifetime
 from ssgovern.api.http.endpoints.leases import registrar_of
 from ssgovern.capabilities.consul.agent import agent_of
 from ssgovern.capabilities.consul.calls import (
@@ -115,7 +115,9 @@ class ConsulSessions:
         session_id = str(uuid.UUID(bytes=self._context.backend.runtime.random_bytes(16)))
         instance = model_pb2.Instance(id=session_id, host=address, port=1, metadata=metadata)
         lifetime = _lifetime(metadata["ttl"])
-        await self._context.keeper.register(self._self, self._key(session_id), instance, lifetime)
+        await self._context.instance_writer.register(
+            self._self, self._key(session_id), instance, lifetime
+        )
         return session_id
 
     async def renew(self, session_id: str) -> model_pb2.Instance | None:
@@ -128,7 +130,7 @@ class ConsulSessions:
         # before the session does. In that case, give the session a new lease.
         revive_ms = lifetime.unhealthy_after_ms if found.persistent else 0
         name = LeaseName(self._key(session_id), session_id)
-        if await self._context.keeper.renew(self._self, name, revive_ms=revive_ms):
+        if await self._context.instance_writer.renew(self._self, name, revive_ms=revive_ms):
             return found
         return None
 
@@ -136,7 +138,7 @@ class ConsulSessions:
         """End a session, if it exists."""
         if _ID.fullmatch(session_id):
             name = LeaseName(self._key(session_id), session_id)
-            await self._context.keeper.deregister(self._self, name)
+            await self._context.instance_writer.deregister(self._self, name)
 
 
 class SessionRoutes:

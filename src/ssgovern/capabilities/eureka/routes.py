@@ -25,7 +25,7 @@ from ssgovern.api.foreign.http import (
     json_bytes,
     parse_json,
 )
-from ssgovern.api.foreign.keeper import LeaseName, Lifetime
+from ssgovern.api.foreign.instance_writer import LeaseName, Lifetime
 from ssgovern.capabilities.eureka import document
 from ssgovern.capabilities.eureka.applications import (
     Format,
@@ -77,7 +77,7 @@ class EurekaRoutes:
 
     def __init__(self, context: ProtocolContext, views: Views, namespace: str) -> None:
         self._context = context
-        self._keeper = context.keeper
+        self._writer = context.instance_writer
         self._views = views
         self._namespace = namespace
 
@@ -135,22 +135,22 @@ class EurekaRoutes:
         old = (await self._views.quick(call.namespace)).applications.find(app, instance.id)
         # A delayed request must not replace a newer registration.
         is_late = old is not None and old.extras and old.extras.dirty_ms > wanted.dirty_ms > 0
-        if is_late and await self._keeper.renew(call.caller, LeaseName(key, instance.id)):
+        if is_late and await self._writer.renew(call.caller, LeaseName(key, instance.id)):
             return Response(204)
-        await self._keeper.register(call.caller, key, instance, Lifetime(0, wanted.lease_ms))
+        await self._writer.register(call.caller, key, instance, Lifetime(0, wanted.lease_ms))
         if wanted.is_overridden and old is None:
             # The client says that an operator had set it to OUT_OF_SERVICE. That override was lost
             # when the client's earlier registration expired. Restore it, provided that the client
             # has the right `write`.
             change = native_pb2.InstanceChange(out_of_service=True)
             if self._context.access.allows(call.caller.principal, "write", key):
-                await self._keeper.update(call.caller, key, instance.id, change)
+                await self._writer.update(call.caller, key, instance.id, change)
         return Response(204)
 
     async def _renew(self, call: _Call) -> Response:
         listed = await self._named(call, "register")
         name = LeaseName(call.key(listed.service), listed.instance.id)
-        if not await self._keeper.renew(call.caller, name):
+        if not await self._writer.renew(call.caller, name):
             raise NotFoundError("the lease has expired")
         dirty = call.request.query.get("lastDirtyTimestamp", "")
         if listed.extras is None or not (dirty.isascii() and dirty.isdigit() and len(dirty) < 20):
@@ -164,7 +164,7 @@ class EurekaRoutes:
     async def _cancel(self, call: _Call) -> Response:
         listed = await self._named(call, "register")
         name = LeaseName(call.key(listed.service), listed.instance.id)
-        if not await self._keeper.deregister(call.caller, name):
+        if not await self._writer.deregister(call.caller, name):
             raise NotFoundError("no such instance")
         return Response()
 
@@ -202,7 +202,7 @@ class EurekaRoutes:
     async def _change(
         self, call: _Call, listed: ListedInstance, change: native_pb2.InstanceChange
     ) -> Response:
-        await self._keeper.update(call.caller, call.key(listed.service), listed.instance.id, change)
+        await self._writer.update(call.caller, call.key(listed.service), listed.instance.id, change)
         return Response()
 
     def _status_in(self, call: _Call, default: str) -> str:

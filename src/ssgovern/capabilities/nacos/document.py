@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from ssgovern import limits
 from ssgovern.api.foreign.http import json_bytes, parse_json
-from ssgovern.api.foreign.keeper import Lifetime
+from ssgovern.api.foreign.instance_writer import Lifetime
 from ssgovern.capabilities.nacos.fields import Fields
 from ssgovern.capabilities.nacos.names import Spelled
 from ssgovern.errors import InvalidArgumentError

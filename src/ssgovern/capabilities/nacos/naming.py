@@ -16,7 +16,7 @@ from ssgovern.api.foreign.callers import Caller
 from ssgovern.api.foreign.catalogue import ServiceCopy
 from ssgovern.api.foreign.context import ProtocolContext
 from ssgovern.api.foreign.http import json_bytes
-from ssgovern.api.foreign.keeper import LeaseName, Lifetime
+from ssgovern.api.foreign.instance_writer import LeaseName, Lifetime
 from ssgovern.capabilities.nacos import document
 from ssgovern.capabilities.nacos.fields import Fields
 from ssgovern.capabilities.nacos.names import Spelled, our_group
@@ -92,7 +92,7 @@ class Naming:
 
     def __init__(self, context: ProtocolContext) -> None:
         self._context = context
-        self._keeper = context.keeper
+        self._writer = context.instance_writer
 
     # --- reading ---------------------------------------------------------------------------
 
@@ -147,21 +147,21 @@ class Naming:
                 # status DOWN. Undo that: heartbeats decide whether an ephemeral instance is
                 # healthy, but they never change its status, so it would stay DOWN.
                 instance.status = model_pb2.STATUS_UP
-        await self._keeper.register(caller, key, instance, lifetime)
+        await self._writer.register(caller, key, instance, lifetime)
 
     async def beat(
         self, caller: Caller, key: ServiceKey, fields: Fields, beating: document.Beating
     ) -> bool:
         """Renew an instance; return False if it must be registered again."""
         name = LeaseName(key, instance_id(*document.address_in(fields)))
-        return await self._keeper.renew(caller, name, revive_ms=min(beating.lifetime))
+        return await self._writer.renew(caller, name, revive_ms=min(beating.lifetime))
 
     async def deregister(self, caller: Caller, key: ServiceKey, fields: Fields) -> None:
         """Remove the instance at an address, if there is one."""
         address = document.address_in(fields)
-        if not await self._keeper.deregister(caller, LeaseName(key, instance_id(*address))):
+        if not await self._writer.deregister(caller, LeaseName(key, instance_id(*address))):
             for each in await self.instances_at(caller, "register", key, address):
-                await self._keeper.deregister(caller, LeaseName(key, each.id))
+                await self._writer.deregister(caller, LeaseName(key, each.id))
 
     # --- as an operator --------------------------------------------------------------------
 
@@ -181,7 +181,7 @@ class Naming:
         """Change an instance, unless the change is empty."""
         change = change_of(instance)
         if change.ByteSize():
-            await self._keeper.update(caller, key, instance.id, change)
+            await self._writer.update(caller, key, instance.id, change)
 
 
 def no_instance(key: ServiceKey, address: tuple[str, int]) -> NotFoundError:

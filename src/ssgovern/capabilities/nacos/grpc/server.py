@@ -1,4 +1,4 @@
-"""The gRPC port: accepts connections, drives their HTTP/2 state, and closes the dead ones.
+"""The gRPC port: drives the HTTP/2 state of its connections, and closes the dead ones.
 
 Invariant: a session never ends without its TCP connection being closed. Some clients would not
 notice the end of their session while the connection stays open.
@@ -11,11 +11,12 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Coroutine
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from typing import cast
+from functools import partial
 
 from ssgovern import limits
+from ssgovern.api.foreign.tcp import TcpConnection, TcpPort
 from ssgovern.capabilities.nacos.copies import identity_of
 from ssgovern.capabilities.nacos.grpc.holdings import NacosHoldings
 from ssgovern.capabilities.nacos.grpc.http2 import CallStatus, GrpcCall, Http2Server
@@ -25,16 +26,7 @@ from ssgovern.capabilities.nacos.grpc.session import NacosSession
 from ssgovern.capabilities.nacos.grpc.subscriptions import NacosSubscriptions
 from ssgovern.capabilities.nacos.grpc.tls import listener_for
 from ssgovern.capabilities.nacos.shared import NacosParts
-from ssgovern.errors import (
-    InvalidArgumentError,
-    PermissionDeniedError,
-    RemoteProtocolError,
-    UnauthenticatedError,
-)
-from ssgovern.model.hosts import counted_as
-from ssgovern.runtime.tasks import TaskGroup
-from ssgovern.transport.listening import listen
-from ssgovern.transport.shares import Shares
+from ssgovern.errors import InvalidArgumentError, RemoteProtocolError
 
 log = logging.getLogger("ssgovern.nacos")
 
@@ -59,137 +51,76 @@ class GrpcPort:
         self.loop = asyncio.get_running_loop()
         self.buffered_bytes = 0
         """The total bytes buffered for all connections."""
-        self._connections: dict[GrpcConnection, None] = {}
-        self._shares: Shares[str] = Shares(self.context.connections_max)
-        self._calls: TaskGroup | None = None
-        """None while the port is not serving."""
-        self._running: set[asyncio.Task[None]] = set()
+        self.connections: dict[GrpcConnection, None] = {}
 
     @asynccontextmanager
     async def serving(self, host: str, port: int) -> AsyncIterator[None]:
         """Serve during the block. Raises ConfigError if the address cannot be bound."""
         context = self.context
-
-        def accept() -> asyncio.Protocol:
-            return GrpcConnection(self)
-
         tls = None if context.tls is None else listener_for(context.tls)
-        with context.binding(host, port):
-            make = accept if tls is None else tls.accepting(accept, b"")
-            listening = await listen(make, host, port, backlog=4096)
-        context.access.listeners.append(self._check_rights)
-        async with TaskGroup() as self._calls:
-            self.start(self.holdings.renew())
-            self.start(self.holdings.remove_lost())
-            self.start(self.subscriptions.push_changes())
-            self.start(self._sweep())
-            try:
-                yield
-            finally:
-                self._calls = None
-                context.access.listeners.remove(self._check_rights)
-                listening.close()
-                if tls is not None:
-                    tls.stop()
-                for connection in list(self._connections):
-                    connection.close()
-                for task in self._running:
-                    task.cancel()
-
-    def start(self, work: Coroutine[None, None, None]) -> None:
-        """Run a task until it ends or the port closes."""
-        assert self._calls is not None, "the port closes its connections first"
-        task = self._calls.create_task(work)
-        self._running.add(task)
-        task.add_done_callback(self._running.discard)
-
-    def admit(self, connection: GrpcConnection, transport: asyncio.BaseTransport) -> bool:
-        """Count a new connection; return False if there is no room for it."""
-        client = counted_as(connection.address)
-        if self.context.descriptors.are_short(transport):
-            self.context.descriptors.on_turned_away("the Nacos gRPC port")
-            return False
-        if self._calls is None or not self._shares.may_acquire(client):
-            self.context.count("refused")
-            return False
-        self._shares.acquire(client)
-        self._connections[connection] = None
-        return True
-
-    def on_closed(self, connection: GrpcConnection) -> None:
-        """Forget an admitted connection."""
-        del self._connections[connection]
-        self._shares.release(counted_as(connection.address))
-        if connection.session is not None:
-            connection.session.is_open = False
-            self.subscriptions.on_closed(connection.session)
-            self.holdings.on_closed(connection.session)
-
-    def _check_rights(self, _changed: object) -> None:
-        """Close each connection that has lost the right to a subscription or an instance.
-
-        Its client reconnects and repeats its requests, of which only the permitted ones succeed.
-        """
-        for connection in list(self._connections):
-            if connection.session is not None:
-                try:
-                    self.subscriptions.check_rights(connection.session)
-                    self.holdings.check_rights(connection.session)
-                except (UnauthenticatedError, PermissionDeniedError) as error:
-                    connection.close(error.message)
+        async with context.serving_tcp(host, port, partial(GrpcConnection, self), tls) as served:
+            served.start(self.holdings.renew())
+            served.start(self.holdings.remove_lost())
+            served.start(self.subscriptions.push_changes())
+            served.start(self._sweep())
+            yield
 
     async def _sweep(self) -> None:
         while True:
             await asyncio.sleep(limits.NACOS_ACKNOWLEDGE_MS / 5000.0)
             now_s = self.loop.time()
-            for connection in list(self._connections):
+            for connection in list(self.connections):
                 connection.on_time(now_s)
             self.subscriptions.close_unfed()
 
 
-class GrpcConnection(asyncio.Protocol):
+class GrpcConnection(TcpConnection):
     """One client's connection."""
 
-    def __init__(self, port: GrpcPort) -> None:
-        self.address = "?"
+    def __init__(self, grpc: GrpcPort, port: TcpPort) -> None:
+        super().__init__(port)
         self.session: NacosSession | None = None
         self._id = ""
-        self._port = port
+        self._grpc = grpc
         self._http2 = Http2Server()
-        self._transport: asyncio.Transport | None = None
-        """None unless the connection is open."""
         self._stream: GrpcCall | None = None
         self._answering: set[GrpcCall] = set()
         self._answering_bytes = 0
         self._counted_bytes = 0
         self._will_flush = False
-        self._received_s = port.loop.time()
+        self._received_s = grpc.loop.time()
         self._probed_s = 0.0
 
     def __repr__(self) -> str:
         return f"<GrpcConnection {self._id} calls={len(self._answering)}>"
 
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        # uvloop's transports do not derive from asyncio.Transport, hence the cast.
-        opened = cast("asyncio.Transport", transport)
-        self.address, port = (transport.get_extra_info("peername") or ("?", 0))[:2]
-        if not self._port.admit(self, transport):
-            opened.abort()
-            return
-        runtime = self._port.context.backend.runtime
+    def on_opened(self, transport: asyncio.Transport) -> None:
+        """Name the connection, and send the HTTP/2 settings."""
+        port = (transport.get_extra_info("peername") or ("?", 0))[1]
+        runtime = self._grpc.context.backend.runtime
         self._id = f"{runtime.wall_ms()}_{self.address}_{port}_{runtime.random_bytes(4).hex()}"
-        self._transport = opened
+        self._grpc.connections[self] = None
         self._flush()
 
-    def connection_lost(self, exc: Exception | None) -> None:
-        if self._transport is not None:
-            self._transport = None
-            self._port.buffered_bytes -= self._counted_bytes
-            self._port.on_closed(self)
+    def on_closed(self) -> None:
+        """End the session."""
+        grpc = self._grpc
+        del grpc.connections[self]
+        grpc.buffered_bytes -= self._counted_bytes
+        if self.session is not None:
+            self.session.is_open = False
+            grpc.subscriptions.on_closed(self.session)
+            grpc.holdings.on_closed(self.session)
+
+    def check_rights(self) -> None:
+        """Raise if the client has lost the right to a subscription or an instance."""
+        if self.session is not None:
+            self._grpc.subscriptions.check_rights(self.session)
+            self._grpc.holdings.check_rights(self.session)
 
     def close(self, reason: str = "") -> None:
         """Close the connection so that its client reconnects. Log `reason` if there is one."""
-        transport = self._transport
+        transport = self.transport
         if transport is None:
             return
         if reason:
@@ -200,11 +131,7 @@ class GrpcConnection(asyncio.Protocol):
             self._http2.end(self._stream, CallStatus.UNAVAILABLE)
         self._http2.go_away()
         transport.write(self._http2.take_output())
-        self.connection_lost(None)
-        if transport.get_write_buffer_size():
-            transport.abort()
-        else:
-            transport.close()
+        self.disconnect()
 
     def on_time(self, now_s: float) -> None:
         """Repeat overdue pushes, probe a silent client, and close a dead one."""
@@ -218,7 +145,7 @@ class GrpcConnection(asyncio.Protocol):
             self.close("it was not set up")
         elif self._probed_s < self._received_s:
             self._probed_s = now_s
-            self._push(self._port.subscriptions.new_push("ClientDetectionRequest", {}).message)
+            self._push(self._grpc.subscriptions.new_push("ClientDetectionRequest", {}).message)
         elif now_s - self._probed_s >= limits.NACOS_ACKNOWLEDGE_MS / 1000.0:
             self.close("the client is silent")
 
@@ -227,12 +154,12 @@ class GrpcConnection(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         try:
             for call, message in self._http2.receive(data):
-                if self._transport is None:
+                if self.transport is None:
                     return
                 if self.session is not None:
                     # Count only calls as signs of life, because gRPC answers pings even if the
                     # application hangs.
-                    self._received_s = self._port.loop.time()
+                    self._received_s = self._grpc.loop.time()
                 if call.path == _STREAM:
                     self._on_stream(call, message)
                 elif call not in self._answering and call.status is None:
@@ -249,10 +176,10 @@ class GrpcConnection(asyncio.Protocol):
         else:
             self._answering.add(call)
             self._answering_bytes += len(message)
-            self._port.start(self._answer(call, message))
+            self.port.start(self._answer(call, message))
 
     async def _answer(self, call: GrpcCall, message: bytes) -> None:
-        response = await self._port.requests.answer(message, self._id, self.address, self.session)
+        response = await self._grpc.requests.answer(message, self._id, self.address, self.session)
         self._answering.remove(call)
         self._answering_bytes -= len(message)
         self._http2.send(call, response)
@@ -283,12 +210,12 @@ class GrpcConnection(asyncio.Protocol):
         identity = identity_of(self.address, payload.client_ip, labels.get("AppName", ""), labels)
         version = body.text("clientVersion")
         self.session = NacosSession(self._id, version, identity, self._push, self.close)
-        self._received_s = self._port.loop.time()
+        self._received_s = self._grpc.loop.time()
         # Clients that send an ability table wait for this acknowledgement. Other clients cannot
         # parse it.
         if body.has("abilityTable"):
             fields = {"abilityTable": _ABILITIES}
-            self._push(self._port.subscriptions.new_push("SetupAckRequest", fields).message)
+            self._push(self._grpc.subscriptions.new_push("SetupAckRequest", fields).message)
 
     # --- sending ---------------------------------------------------------------------------
 
@@ -300,20 +227,20 @@ class GrpcConnection(asyncio.Protocol):
     def _flush_soon(self) -> None:
         if not self._will_flush:
             self._will_flush = True
-            self._port.loop.call_soon(self._flush)
+            self._grpc.loop.call_soon(self._flush)
 
     def _flush(self) -> None:
         self._will_flush = False
-        transport, port = self._transport, self._port
+        transport, grpc = self.transport, self._grpc
         if transport is None or transport.is_closing():
             return
         if output := self._http2.take_output():
             transport.write(output)
         used = self._http2.buffered_bytes + self._answering_bytes
         used += transport.get_write_buffer_size()
-        port.buffered_bytes += used - self._counted_bytes
+        grpc.buffered_bytes += used - self._counted_bytes
         self._counted_bytes = used
-        is_crowded = port.buffered_bytes > limits.NACOS_BUFFERED_TOTAL_BYTES_MAX
+        is_crowded = grpc.buffered_bytes > limits.NACOS_BUFFERED_TOTAL_BYTES_MAX
         most = limits.NACOS_BUFFERED_BYTES_FREE if is_crowded else limits.NACOS_BUFFERED_BYTES_MAX
         if used > most:
             self.close(f"{used} bytes are buffered for it")

@@ -49,7 +49,7 @@ class LeaseName(NamedTuple):
     """Tells the leases apart if one instance has several owners, such as several connections."""
 
 
-class Keeper:
+class InstanceWriter:
     """Writes instances for the clients of one protocol. Methods raise `SsGovernError`s."""
 
     def __init__(

@@ -1,0 +1,143 @@
+"""A TCP port for a protocol that keeps its connections open (`ProtocolContext.serving_tcp`).
+
+The port admits connections and owns their tasks; the protocol reads and writes the bytes.
+
+Invariants: no client takes more than its share of the connections; a connection that has lost a
+right is closed; no connection or task outlives the port.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from abc import ABC, abstractmethod
+from collections.abc import AsyncIterator, Callable, Coroutine
+from contextlib import asynccontextmanager
+from typing import cast
+
+from ssgovern.errors import PermissionDeniedError, UnauthenticatedError
+from ssgovern.model.hosts import counted_as
+from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.service.access import Access
+from ssgovern.transport.descriptors import Descriptors
+from ssgovern.transport.shares import Shares
+
+
+class TcpConnection(asyncio.Protocol, ABC):
+    """One client's connection. `on_opened` and `on_closed` run only if the port admits it."""
+
+    def __init__(self, port: TcpPort) -> None:
+        self.port = port
+        self.address = "?"
+        self.transport: asyncio.Transport | None = None
+        """None unless the connection is open."""
+
+    @abstractmethod
+    def on_opened(self, transport: asyncio.Transport) -> None:
+        """Start the conversation."""
+
+    @abstractmethod
+    def on_closed(self) -> None:
+        """Release the connection's state. Called once, whichever side closed it."""
+
+    @abstractmethod
+    def check_rights(self) -> None:
+        """Raise if the client has lost the right to something that it holds or follows."""
+
+    @abstractmethod
+    def close(self, reason: str = "") -> None:
+        """Send the protocol's last message and call `disconnect`. `reason` is for the log."""
+
+    def disconnect(self) -> None:
+        """Close the connection, without waiting for a client that does not read."""
+        transport = self.transport
+        if transport is None:
+            return
+        self.connection_lost(None)
+        if transport.get_write_buffer_size():
+            transport.abort()
+        else:
+            transport.close()
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        # uvloop's transports do not derive from asyncio.Transport, hence the cast.
+        opened = cast("asyncio.Transport", transport)
+        self.address = (transport.get_extra_info("peername") or ("?",))[0]
+        if self.port.admit(self, opened):
+            self.transport = opened
+            self.on_opened(opened)
+        else:
+            opened.abort()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        if self.transport is not None:
+            self.transport = None
+            self.port.release(self)
+            self.on_closed()
+
+
+class TcpPort:
+    """The connections and tasks of one port."""
+
+    def __init__(
+        self,
+        name: str,
+        connections_max: int,
+        descriptors: Descriptors,
+        count: Callable[[str], None],
+    ) -> None:
+        self._name = name
+        self._descriptors = descriptors
+        self._count = count
+        self._connections: dict[TcpConnection, None] = {}
+        self._shares: Shares[str] = Shares(connections_max)
+        self._tasks: TaskGroup | None = None
+        """None while the port is not serving."""
+        self._running: dict[asyncio.Task[None], None] = {}
+
+    @asynccontextmanager
+    async def serving(self, access: Access) -> AsyncIterator[None]:
+        """Admit connections during the block; then close them and cancel all tasks."""
+        access.listeners.append(self._check_rights)
+        async with TaskGroup() as self._tasks:
+            try:
+                yield
+            finally:
+                self._tasks = None
+                access.listeners.remove(self._check_rights)
+                for connection in list(self._connections):
+                    connection.close()
+                for task in self._running:
+                    task.cancel()
+
+    def start(self, work: Coroutine[None, None, None]) -> None:
+        """Run a task until it ends or the port closes. If it raises, the node stops."""
+        assert self._tasks is not None, "the port closes its connections first"
+        task = self._tasks.create_task(work)
+        self._running[task] = None
+        task.add_done_callback(self._running.pop)
+
+    def admit(self, connection: TcpConnection, transport: asyncio.BaseTransport) -> bool:
+        """Count a new connection; return False if there is no room for it."""
+        client = counted_as(connection.address)
+        if self._descriptors.are_short(transport):
+            self._descriptors.on_turned_away(f"the {self._name} port")
+            return False
+        if self._tasks is None or not self._shares.may_acquire(client):
+            self._count("refused")
+            return False
+        self._shares.acquire(client)
+        self._connections[connection] = None
+        return True
+
+    def release(self, connection: TcpConnection) -> None:
+        """Forget an admitted connection."""
+        del self._connections[connection]
+        self._shares.release(counted_as(connection.address))
+
+    def _check_rights(self, _changed: object) -> None:
+        # The client reconnects and repeats its requests, of which only the permitted ones succeed.
+        for connection in list(self._connections):
+            try:
+                connection.check_rights()
+            except (UnauthenticatedError, PermissionDeniedError) as error:
+                connection.close(error.message)
