@@ -9,7 +9,7 @@ DEMO_EXIT ?=
 ARGS ?=
 
 .DEFAULT_GOAL := help
-.PHONY: help run test compat check lint format sim bench docs proto lock audit release clean distclean venv venv-dev
+.PHONY: help run test oldest compat check lint format sim bench docs proto lock audit release clean distclean venv venv-dev venv-oldest
 
 help: ## Show this list
 	@echo "ss-govern: make targets"
@@ -23,12 +23,18 @@ venv:
 venv-dev:
 	@scripts/venv.sh dev
 
+venv-oldest: venv-dev
+	@scripts/venv.sh oldest
+
 run: venv ## Install and run a demo until Ctrl-C: DEMO=shop or registry, NODES=1, DEMO_EXIT=1 to end
 	@echo "==> run: the $(DEMO) demo in .run/$(if $(filter shop,$(DEMO)), (for kill -9 and failover: make run DEMO=registry NODES=3))"
 	@$(BIN)/ss-govern demo $(DEMO) --data-dir .run --nodes $(NODES) $(if $(DEMO_EXIT),--exit) $(ARGS)
 
-test: venv-dev ## Everything that CI runs: lint, every test, simulation
+test: venv-oldest ## Everything that CI runs: lint, every test, simulation
 	@scripts/test.sh all
+
+oldest: venv-oldest ## Test the SDK with the oldest libraries that it allows; part of make test
+	@scripts/test.sh oldest
 
 compat: venv-dev ## Test with real Eureka, Nacos, Consul and DNS clients; needs Node.js
 	@scripts/compat.sh $(ARGS)

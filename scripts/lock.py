@@ -15,7 +15,7 @@ import subprocess
 import sys
 import tempfile
 import tomllib
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -28,6 +28,8 @@ MACHINES = ("x86_64", "aarch64", "arm64")
 
 HEAD = "# Made by `make lock`, which takes the newest versions that pyproject.toml allows. For:\n"
 REQUIREMENT_PREFIX = "#   "
+OLDEST = "oldest"
+"""The one file that is resolved by itself, because it is installed apart from the others."""
 
 
 class File(NamedTuple):
@@ -55,6 +57,7 @@ def declared_requirements() -> dict[str, list[str]]:
         "build": project["build-system"]["requires"],
         "server": [each for each in server if not each.startswith("ss-govern[")],
         "dev": project["dependency-groups"]["dev"],
+        OLDEST: project["dependency-groups"][OLDEST],
     }
 
 
@@ -74,9 +77,9 @@ def faults() -> Iterator[str]:
             yield f"requirements/{name}.txt was made for {each}: pyproject.toml does not ask for it"
 
 
-def locked_versions() -> list[str]:
-    """Return every locked package as `name==version`."""
-    text = "".join(path.read_text("utf-8") for path in sorted(FOLDER.glob("*.txt")))
+def locked_versions(files: Iterable[str]) -> list[str]:
+    """Return the packages in these lock files as `name==version`."""
+    text = "".join((FOLDER / f"{file}.txt").read_text("utf-8") for file in files)
     return re.findall(r"^[\w.-]+==\S+", text, re.MULTILINE)
 
 
@@ -190,34 +193,70 @@ def _link(location: str) -> Any:
     return Link(location)
 
 
-def renew(*, keep: bool) -> None:
-    """Regenerate all lock files."""
+def entries_of(packages: dict[str, dict[str, Any]], markers: dict[str, str]) -> dict[str, str]:
+    """Return each package's lines for a lock file, by name."""
     from pip._vendor.packaging.version import Version
 
-    wanted = declared_requirements()
-    packages = resolve(list(itertools.chain(*wanted.values())), locked_versions() if keep else [])
-    check_portable(packages)
     entries = {}
     for name, files in files_of(sorted(packages)):
         version = str(Version(packages[name]["version"]))
         hashes = sorted({each.sha256 for each in files if each.version == version})
         if not hashes:
             sys.exit(f"The package index has no SHA-256 for {name} {version}.")
-        entries[name] = " \\\n".join(
-            [f"{name}=={version}", *(f"    --hash=sha256:{each}" for each in hashes)]
-        )
+        pin = f"{name}=={version}" + (f" ;{markers[name]}" if markers.get(name) else "")
+        entries[name] = " \\\n".join([pin, *(f"    --hash=sha256:{each}" for each in hashes)])
+    return entries
+
+
+def write(file: str, requirements: list[str], entries: list[str], includes: str = "") -> None:
+    text = HEAD + "".join(f"{REQUIREMENT_PREFIX}{each}\n" for each in requirements) + includes
+    (FOLDER / f"{file}.txt").write_text(text + "".join(f"{each}\n" for each in entries), "utf-8")
+    print(f"    requirements/{file}.txt: {len(entries)} packages")
+
+
+def renew(*, keep: bool) -> None:
+    """Regenerate all lock files."""
+    wanted = declared_requirements()
+    oldest = wanted.pop(OLDEST)
+    kept = locked_versions(wanted) if keep else []
+    packages = resolve(list(itertools.chain(*wanted.values())), kept)
+    check_portable(packages)
+    entries = entries_of(packages, {})
     FOLDER.mkdir(exist_ok=True)
     included: list[str] = []
     for file, requirements in wanted.items():
-        text = HEAD + "".join(f"{REQUIREMENT_PREFIX}{each}\n" for each in requirements)
-        names = closure(requirements, packages)
+        names, includes = closure(requirements, packages), ""
         if file == "dev":
-            text += "-r build.txt\n-r server.txt\n"
-            names -= {*included}
+            names, includes = names - {*included}, "-r build.txt\n-r server.txt\n"
         included += names
-        text += "".join(f"{entries[name]}\n" for name in sorted(names))
-        (FOLDER / f"{file}.txt").write_text(text, "utf-8")
-        print(f"    requirements/{file}.txt: {len(names)} packages")
+        write(file, requirements, [entries[name] for name in sorted(names)], includes)
+    renew_oldest(oldest, packages)
+
+
+def renew_oldest(pins: list[str], newest: dict[str, dict[str, Any]]) -> None:
+    """Lock the pins, and those of their dependencies that the other files cannot supply."""
+    markers = {each.partition("==")[0]: each.partition(";")[2] for each in pins}
+    packages = resolve([each.partition(";")[0] for each in pins], [])
+    differing = {
+        name: metadata
+        for name, metadata in packages.items()
+        if name in markers or name not in newest or not fits(newest[name], packages)
+    }
+    write(OLDEST, pins, list(entries_of(differing, markers).values()))
+
+
+def fits(candidate: dict[str, Any], packages: dict[str, dict[str, Any]]) -> bool:
+    """Return whether all of these packages allow the candidate's version."""
+    from pip._vendor.packaging.requirements import Requirement
+    from pip._vendor.packaging.utils import canonicalize_name
+
+    lines = (line for each in packages.values() for line in each.get("requires_dist", []))
+    return all(
+        candidate["version"] in needed.specifier
+        for needed in map(Requirement, lines)
+        if canonicalize_name(needed.name) == canonicalize_name(candidate["name"])
+        and (needed.marker is None or needed.marker.evaluate({"extra": ""}))
+    )
 
 
 def main() -> None:

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The stages of `make lint`, `make check` and `make test`, cheap ones first. Each prints its
+# The stages of `make lint`, `check`, `oldest` and `test`, cheap ones first. Each prints its
 # duration. After a failure, stages that are already running finish and no further group starts.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -100,6 +100,17 @@ real_processes() {
     stage "tests: power cuts of a node" "$bin/pytest" -q $power_cut
 }
 
+# The SDK and the command again, with the oldest libraries in front of the locked ones.
+oldest() {
+    stage "tests: the SDK with the oldest libraries" env PYTHONPATH="$PWD/.venv/oldest:$PWD/tests" \
+        "$bin/pytest" -q -p oldest -m "not slow" -n "$((workers + 1))" --dist loadfile \
+        tests/integration/calls/test_client_{conformance,options}.py \
+        tests/integration/calls/test_{failing_callees,served_requests}.py \
+        tests/integration/test_{client,governor}.py \
+        tests/unit/{asgi,cli,client,transport,wire} \
+        tests/unit/capabilities/{migrate,rules/hooks,telemetry/sdk}
+}
+
 real_time() {
     real_processes
     pure_python
@@ -118,12 +129,13 @@ began=$SECONDS
 case ${1:-all} in
     lint) lint ;;
     check) lint; TEST_SAMPLE=1 fast ;;
+    oldest) oldest ;;
     all)
         # Without its cache mypy takes most of a minute, on one core.
         concurrently before_tests types
         fast
         concurrently real_time simulations
         ;;
-    *) echo "usage: $0 lint|check|all" >&2; exit 2 ;;
+    *) echo "usage: $0 lint|check|oldest|all" >&2; exit 2 ;;
 esac
 echo "==> all passed, $((SECONDS - began)) s"

@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
 # Create .venv and install into it: `scripts/venv.sh run` for the node and the command,
-# `scripts/venv.sh dev` for the checks and tests as well. Does nothing if up to date. The stamp
+# `scripts/venv.sh dev` for the checks and tests as well; after that, `scripts/venv.sh oldest` puts
+# the oldest libraries that we allow into .venv/oldest. Does nothing if up to date. The stamp
 # records the requirements and the path, because an editable install does not survive a move.
 # Versions and hashes come from requirements/; UNLOCKED=1 accepts any that pyproject.toml allows.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-kind=${1:?run or dev}
+kind=${1:?run, dev or oldest}
 venv=.venv
 oldest_minor=11
 unlocked=${UNLOCKED:-}
@@ -56,6 +57,28 @@ is_current() { [ "$(cat "$venv/.stamp-$1" 2>/dev/null)" = "$stamp" ] && is_suppo
 # Compiles the hot path again if its sources have changed. Without a compiler it prints a notice.
 compile() { "$venv/bin/python" scripts/build_compiled.py --optional; }
 
+install() {
+    if ! "$venv/bin/python" -m pip install --quiet --disable-pip-version-check "$@"; then
+        echo "pip could not install (see above). Is the package index reachable? Run make again." >&2
+        if [ -z "$unlocked" ]; then
+            echo "If your index lacks a locked version, or is known to repack files, add UNLOCKED=1 to" >&2
+            echo "the command: make installs what pyproject.toml allows, and compares no hashes." >&2
+        fi
+        exit 1
+    fi
+}
+
+if [ "$kind" = oldest ]; then
+    is_current oldest && exit 0
+    report "installing the oldest libraries that the SDK allows in $venv/oldest"
+    wanted=(--no-deps --require-hashes -r requirements/oldest.txt)
+    [ -z "$unlocked" ] || wanted=(--group oldest)
+    rm -rf "$venv/oldest"
+    install --target "$venv/oldest" --only-binary :all: --no-warn-conflicts "${wanted[@]}"
+    echo "$stamp" >"$venv/.stamp-oldest"
+    exit 0
+fi
+
 # The development environment includes everything needed to run.
 if is_current dev || { [ "$kind" = run ] && is_current run; }; then
     compile
@@ -73,17 +96,6 @@ if ! is_supported "$venv/bin/python"; then
     rm -rf "$venv"
     "$python" -m venv "$venv"
 fi
-
-install() {
-    if ! "$venv/bin/python" -m pip install --quiet --disable-pip-version-check "$@"; then
-        echo "pip could not install (see above). Is the package index reachable? Run make again." >&2
-        if [ -z "$unlocked" ]; then
-            echo "If your index lacks a locked version, or is known to repack files, add UNLOCKED=1 to" >&2
-            echo "the command: make installs what pyproject.toml allows, and compares no hashes." >&2
-        fi
-        exit 1
-    fi
-}
 
 install_locked() {
     if ! "$venv/bin/python" scripts/lock.py --check; then

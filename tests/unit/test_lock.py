@@ -13,10 +13,13 @@ from pathlib import Path
 import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
+from packaging.version import Version
+
+from ssgovern.capabilities.rules.hooks.libraries import MINIMUMS
 
 ROOT = Path(__file__).parents[2]
 LOCK = ROOT / "requirements"
-ENTRY = re.compile(r"([a-z0-9-]+)==(\S+)((?: +--hash=sha256:[0-9a-f]{64})+)")
+ENTRY = re.compile(r"([a-z0-9-]+)==(\S+)(?: ; [^-]+?)?((?: +--hash=sha256:[0-9a-f]{64})+)")
 
 
 def versions(name: str) -> dict[str, str]:
@@ -51,6 +54,7 @@ def test_the_lock_has_what_pyproject_asks_for() -> None:
         "pip.txt": project["dependency-groups"]["pip"],
         "build.txt": project["build-system"]["requires"],
         "server.txt": [each for each in server if not each.startswith("ss-govern[")],
+        "oldest.txt": project["dependency-groups"]["oldest"],
         "dev.txt": [*server[:1], *project["dependency-groups"]["dev"]],
     }.items():
         locked = versions(file)
@@ -58,6 +62,22 @@ def test_the_lock_has_what_pyproject_asks_for() -> None:
             assert needed.specifier.contains(locked[canonicalize_name(needed.name)]), needed
     done = check(ROOT)
     assert done.returncode == 0, done.stderr
+
+
+def test_the_oldest_run_has_the_minimums() -> None:
+    """Each library of the SDK and of `cli` is pinned to the very version that we require."""
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]
+    extras = project["optional-dependencies"]
+    declared = map(Requirement, [*project["dependencies"], *extras["yaml"], *extras["cli"]])
+    minimums = [
+        (needed.name, bound.version)
+        for needed in declared
+        for bound in needed.specifier
+        if bound.operator == ">="
+    ]
+    pinned = versions("oldest.txt")
+    for name, minimum in [*minimums, *MINIMUMS.values()]:
+        assert Version(pinned[name]) == Version(minimum), name
 
 
 @pytest.mark.parametrize(

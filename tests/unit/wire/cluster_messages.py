@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any, TypeVar
 
+from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 
 from ssgovern.model import ShardId
@@ -151,6 +152,13 @@ def position(epoch: int, revision: int) -> peer_pb2.Position:
     return peer_pb2.Position(epoch=epoch, revision=revision)
 
 
+def is_repeated(field: FieldDescriptor) -> bool:
+    """Protobuf 5 has only `label`, and protobuf 7 only `is_repeated`."""
+    if hasattr(field, "is_repeated"):
+        return field.is_repeated
+    return field.label == field.LABEL_REPEATED
+
+
 def filled(message: M, **given: object) -> M:
     """Fill each scalar field of a message with a fixed value based on its type and number."""
     for field in message.DESCRIPTOR.fields:
@@ -163,7 +171,7 @@ def filled(message: M, **given: object) -> M:
             value = ID
         elif field.type == field.TYPE_BOOL:
             value = True
-        if field.is_repeated:
+        if is_repeated(field):
             getattr(message, field.name).extend([value, 300])
         else:
             setattr(message, field.name, value)

@@ -408,7 +408,7 @@ def _reached(message: Message, found: dict[str, set[str]]) -> None:
         fields.add(field.name)
         if field.message_type is None or field.message_type.GetOptions().map_entry:
             continue
-        for item in value if field.is_repeated else [value]:
+        for item in value if cluster_messages.is_repeated(field) else [value]:
             _reached(item, found)
 
 

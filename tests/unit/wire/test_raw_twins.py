@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 from builders import ORDERS, instance, registered
+from cluster_messages import is_repeated
 from google.protobuf.message import Message
 
 from ssgovern.wire.codec import encode, key_to_wire
@@ -87,7 +88,7 @@ def test_twins_have_the_same_fields(original: Message, twin: Message) -> None:
     for field in twin.DESCRIPTOR.fields:
         of = theirs[field.number]
         as_bytes = of.message_type is not None and field.type == bytes_type
-        assert (field.name, field.is_repeated) == (of.name, of.is_repeated)
+        assert (field.name, is_repeated(field)) == (of.name, is_repeated(of))
         assert as_bytes or field.type == of.type
         assert as_bytes or of.message_type is not model_pb2.Instance.DESCRIPTOR
     # The record twin omits other kinds of entries, and the read-only instance twin omits most
