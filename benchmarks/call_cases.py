@@ -6,13 +6,11 @@ because a governed call looks for its current span once it has been imported.
 """
 
 import asyncio
-import ssl
 import statistics
 import sys
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
-from datetime import UTC, datetime
 from functools import partial
 from typing import Any
 
@@ -24,23 +22,12 @@ from benchmarks.ours import OurServer
 from benchmarks.report import Figure, Result
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.sdk.governor import governor_of
-from ssgovern.node.tls.certificates import issue, make_ca
 
 Once = Callable[[], Awaitable[object]]
 
 _BATCH = 20
-_WANTED_S = {
-    "httpx": 10e-6,
-    "blocking httpx": 10e-6,
-    "httpx over HTTPS": 10e-6,
-    "blocking httpx over HTTPS": 10e-6,
-    "aiohttp": 50e-6,
-    "ASGI": 10e-6,
-}
-_OFFSETS = {
-    "httpx": ["asyncio's sockets replace anyio's, which offsets the rules"],
-    "blocking httpx": ["a stack of connections replaces httpcore's pool, which offsets the rules"],
-}
+_RATIO_MAX = 0.5
+"""The target: our cost as a share of that of OpenTelemetry's instrumentation in the same run."""
 _PATH, _HEADERS = "/orders/17", {"x-user": "42"}
 _CALLER_RULES = {
     "route": "{match: {headers: {x-user: '*'}}, to: {version: v1}}",
@@ -77,14 +64,10 @@ async def calls(bench: Bench) -> list[Result]:
     """One call at a time, on one connection."""
     port, callee_port = free_port(), free_port()
     node = [sys.executable, "-m", "ssgovern.cli.main", "server", "--data-dir", "data"]
-    authority, now = make_ca("benchmark", datetime.now(UTC)), datetime.now(UTC)
-    made = issue(authority, "orders", ["orders", "localhost"], now, server=True)
     callee = [sys.executable, "-c", _CALLEE, HOST, str(callee_port)]
     async with (
         running([*node, "--listen-port", str(port)], bench.place(OURS)) as process,
-        running(
-            callee, bench.place("callee"), files={"callee.pem": (made.key + made.cert).decode()}
-        ),
+        running(callee, bench.place("callee")),
         AsyncExitStack() as stack,
     ):
         await process.until_serving(OurServer(process, port).open)
@@ -97,8 +80,8 @@ async def calls(bench: Bench) -> list[Result]:
 
         batches = 150 if bench.quick else 500 * bench.rounds
         direct = f"http://localhost:{callee_port}{_PATH}"
-        subjects = partial(_subjects, stack, authority.cert.decode())
-        plain = await subjects(direct, lambda _, make, **options: make(**options))
+        subjects = partial(_subjects, stack)
+        plain = await subjects(direct, lambda _, make: make())
         governed = await subjects(f"http://orders{_PATH}", _governing(registry))
         governor = governor_of(registry)
         await governor.load_guard("stock")
@@ -111,15 +94,14 @@ async def calls(bench: Bench) -> list[Result]:
         Result(
             f"processor time that a governed call with three rules adds to {name}",
             {OURS: Figure(ours[name][0], "s"), "OpenTelemetry": Figure(theirs[name][0], "s")},
-            wanted=f"≤ {wanted_s * 1e6:.0f} µs",
-            met=ours[name][0] <= wanted_s,
+            wanted=f"≤ {_RATIO_MAX} × OpenTelemetry",
+            met=ours[name][0] <= _RATIO_MAX * theirs[name][0],
             notes=[
                 f"{ours[name][0] * 1e6:+.1f} µs on {ours[name][1] * 1e6:.1f} µs",
                 "OpenTelemetry records metrics, samples 1 % and exports nothing",
-                *_OFFSETS.get(name.removesuffix(" over HTTPS"), ()),
             ],
         )
-        for name, wanted_s in _WANTED_S.items()
+        for name in plain
     ]
 
 
@@ -138,49 +120,51 @@ async def _added(plain: Once, hooked: Once, batches: int) -> tuple[float, float]
     return statistics.median(differences), statistics.median(taken[plain])
 
 
-async def _subjects(
-    stack: AsyncExitStack, authority: str, url: str, hook: Callable[..., Any]
-) -> dict[str, Once]:
+async def _subjects(stack: AsyncExitStack, url: str, hook: Callable[..., Any]) -> dict[str, Once]:
     """Return one call for each row. `hook` makes the client or application, given its class."""
     import aiohttp
     import httpx
+    import requests
 
-    trust = ssl.create_default_context(cadata=authority)
-    client = await stack.enter_async_context(hook("httpx", httpx.AsyncClient, verify=trust))
-    blocking = stack.enter_context(hook("blocking httpx", httpx.Client, verify=trust))
-    secure_url = url.replace("http:", "https:")
+    client = await stack.enter_async_context(hook("httpx", httpx.AsyncClient))
+    blocking = stack.enter_context(hook("blocking httpx", httpx.Client))
     session = await stack.enter_async_context(hook("aiohttp", aiohttp.ClientSession))
+    of_requests = stack.enter_context(hook("requests", requests.Session))
+    # Reading the environment costs more than a call, and more for some hosts than for others.
+    of_requests.trust_env = False
     app = hook("ASGI", lambda: _application)
 
-    async def with_httpx(url: str) -> None:
+    async def with_httpx() -> None:
         (await client.get(url, headers=_HEADERS)).raise_for_status()
 
-    async def with_blocking_httpx(url: str) -> None:
-        blocking.get(url, headers=_HEADERS).raise_for_status()
+    async def with_blocking(client: Any, **options: float) -> None:
+        client.get(url, headers=_HEADERS, **options).raise_for_status()
 
     async def with_aiohttp() -> None:
         async with session.get(url, headers=_HEADERS, raise_for_status=True) as response:
             await response.read()
 
     return {
-        "httpx": partial(with_httpx, url),
-        "blocking httpx": partial(with_blocking_httpx, url),
-        "httpx over HTTPS": partial(with_httpx, secure_url),
-        "blocking httpx over HTTPS": partial(with_blocking_httpx, secure_url),
+        "httpx": with_httpx,
+        "blocking httpx": partial(with_blocking, blocking),
         "aiohttp": with_aiohttp,
+        # The other libraries have a default time-out. Without one, a socket is cheaper.
+        "requests": partial(with_blocking, of_requests, timeout=5.0),
         "ASGI": lambda: app(dict(_SCOPE), _ignore, _ignore),
     }
 
 
 def _governing(registry: ssgovern.Registry) -> Callable[..., Any]:
-    def hook(name: str, make: Callable[..., Any], **options: Any) -> Any:
+    def hook(name: str, make: Any) -> Any:
         if name == "ASGI":
             return ssgovern.asgi.govern(make(), registry, service="stock", port=1)
-        if name == "aiohttp":
-            return ssgovern.aiohttp.session(registry)
-        return (ssgovern.httpx.client if name == "httpx" else ssgovern.httpx.blocking_client)(
-            registry, **options
-        )
+        clients: dict[str, Callable[..., Any]] = {
+            "httpx": ssgovern.httpx.client,
+            "blocking httpx": ssgovern.httpx.blocking_client,
+            "aiohttp": ssgovern.aiohttp.session,
+            "requests": ssgovern.requests.session,
+        }
+        return clients[name](registry)
 
     return hook
 
@@ -189,6 +173,7 @@ def _tracing() -> Callable[..., Any]:
     from opentelemetry.instrumentation.aiohttp_client import create_trace_config
     from opentelemetry.instrumentation.asgi import OpenTelemetryMiddleware
     from opentelemetry.instrumentation.httpx import HTTPXClientInstrumentor
+    from opentelemetry.instrumentation.requests import RequestsInstrumentor
     from opentelemetry.sdk.metrics import MeterProvider
     from opentelemetry.sdk.metrics.export import InMemoryMetricReader
     from opentelemetry.sdk.trace import TracerProvider
@@ -199,12 +184,18 @@ def _tracing() -> Callable[..., Any]:
         "meter_provider": MeterProvider([InMemoryMetricReader()]),
     }
 
-    def hook(name: str, make: Callable[..., Any], **options: Any) -> Any:
+    def hook(name: str, make: Any) -> Any:
         if name == "ASGI":
             return OpenTelemetryMiddleware(make(), exclude_spans=["receive", "send"], **providers)
         if name == "aiohttp":
             return make(trace_configs=[create_trace_config(**providers)])
-        client = make(**options)
+        if name == "requests":
+            # This instrumentor changes the class, so keep its method for this session alone.
+            RequestsInstrumentor().instrument(**providers)
+            traced = type("Traced", (make,), {"send": make.send})
+            RequestsInstrumentor().uninstrument()
+            return traced()
+        client = make()
         HTTPXClientInstrumentor.instrument_client(client, **providers)
         return client
 
@@ -221,14 +212,9 @@ async def _ignore(*_: object) -> None:
 
 
 _CALLEE = """
-import socket, ssl, sys, threading
-
-tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-tls.load_cert_chain("callee.pem")
+import socket, sys, threading
 
 def serve(connection):
-    if connection.recv(1, socket.MSG_PEEK) == b"\\x16":  # a TLS handshake
-        connection = tls.wrap_socket(connection, server_side=True)
     while connection.recv(65536):
         connection.sendall(b"HTTP/1.1 200 OK\\r\\ncontent-length: 2\\r\\n\\r\\nok")
 

@@ -67,7 +67,7 @@ def _cases() -> dict[str, Callable[[], object]]:
 
         def one() -> None:
             call = target.begin(facts)
-            call.raw_headers()
+            call.headers()
             call.answered(200)
             call.end()
 
