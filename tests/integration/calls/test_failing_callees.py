@@ -13,8 +13,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from aiohttp import ClientSession
 from callees import publish_rules
 from processes import NodeProcess, free_port
+from requests import Session
 from waiting import until
 
 import ssgovern
@@ -103,11 +105,10 @@ class Load:
             await asyncio.sleep(0.01)
 
     async def _call(self, client: Any) -> str:
-        library = type(client).__module__.partition(".")[0]
-        if library == "aiohttp":
+        if isinstance(client, ClientSession):
             async with client.request(self.method, self._url) as response:
                 return await response.text()
-        if library == "requests":
+        if isinstance(client, Session):
             return (await asyncio.to_thread(client.request, self.method, self._url)).text
         return (await client.request(self.method, self._url)).text
 

@@ -212,7 +212,7 @@ class _HttpxExchange(Exchange[Any]):
     def _note(self, response: Any, attempt: _Attempt) -> None:
         """Record what the head of an attempt's response says."""
         self.status = response.status_code
-        self.retry_after = raw_header(response.headers.raw, "retry-after")
+        self.retry_after = response.headers.get("retry-after") if response.is_error else None
         if attempt.lease is None and response.extensions.get("http_version") == b"HTTP/1.1":
             # The application's transport has TLS settings of its own, which probes need too.
             stream = response.extensions.get("network_stream")

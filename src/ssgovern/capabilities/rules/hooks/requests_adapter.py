@@ -34,7 +34,7 @@ from ssgovern.capabilities.rules.hooks.requests_pools import (
     Aim,
     close_manager,
     instance_manager,
-    own_manager,
+    make_aimable,
 )
 from ssgovern.capabilities.rules.language.model import CannedAnswer, ConnectionPolicy
 from ssgovern.capabilities.rules.sdk.balancing import Upstream
@@ -43,6 +43,7 @@ from ssgovern.errors import DeadlineExceededError, SsGovernError
 
 _LEAST_S = 0.001
 """The shortest time-out that is passed to urllib3, which rejects a time-out of zero."""
+_SEND_OPTIONS = ("stream", "timeout", "verify", "cert", "proxies")
 _DEFAULT_PORTS = {"http": ":80", "https": ":443"}
 
 _logger = logging.getLogger("ssgovern.calls")
@@ -96,10 +97,8 @@ class GoverningAdapter(HTTPAdapter):
     def send(
         self, request: requests.PreparedRequest, *listed: Any, **named: Any
     ) -> requests.Response:
-        options = dict(
-            zip(("stream", "timeout", "verify", "cert", "proxies"), listed, strict=False)
-        )
-        exchange = _RequestsExchange(self, request, options | named)
+        options = dict(zip(_SEND_OPTIONS, listed, strict=False), **named)
+        exchange = _RequestsExchange(self, request, options)
         response = self._attempts.run(exchange.host, exchange)
         # Authentication and redirects use these two attributes to resend the request.
         response.request, response.connection = request, self
@@ -124,7 +123,7 @@ class _RequestsExchange(BlockingExchange[requests.Response]):
         self.path = unquote(url.path)
         self.replayable = request.body is None or isinstance(request.body, (bytes, str))
         self._connect_s, self._read_s = _phases(options.get("timeout"))
-        if getattr(getattr(adapter, "max_retries", None), "total", 0) not in (0, False):
+        if getattr(getattr(adapter._inner, "max_retries", None), "total", 0) not in (0, False):
             # The adapter retries within each attempt, and gives each try the caller's time-out.
             # Add only retries of attempts that could not connect, or the two would multiply.
             self.idempotent = False
@@ -144,7 +143,9 @@ class _RequestsExchange(BlockingExchange[requests.Response]):
         if self._url.scheme == "https" and self.target.probe_tls is None:
             verify, cert = self._options.get("verify", True), self._options.get("cert")
             trust = DEFAULT_CA_BUNDLE_PATH if verify is True else bool(verify) and os.fspath(verify)
-            self.target.probe_tls = probe_context(trust, cert)
+            manager = getattr(self._adapter, "poolmanager", None)
+            own = manager and manager.connection_pool_kw.get("ssl_context")
+            self.target.probe_tls = own or probe_context(trust, cert)
         response = self._send_to(
             call.upstream,
             call.connections,
@@ -228,15 +229,15 @@ class _RequestsExchange(BlockingExchange[requests.Response]):
         if upstream.is_outside:
             return _sent(inner, self._request, options, stream=stream)
         outgoing = self._request.copy()
-        outgoing.headers.setdefault("Host", self.host)
-        outgoing.headers.update(headers)
+        for name, value in (("Host", self.header("host") or self.host), *headers):
+            outgoing.headers[name] = value
         # A session adds this header after a redirect, but this request bypasses the proxy.
         outgoing.headers.pop("Proxy-Authorization", None)
         options["proxies"] = {}
         if not hasattr(inner, "poolmanager"):
             _warn_once(type(inner).__qualname__)
             return _sent(inner, outgoing, options, stream=stream)
-        own_manager(inner)
+        make_aimable(inner)
         lease = pools.lease(self.host, self.target, upstream, policy, outgoing)
         token = AIM.set(Aim(self._url.hostname or "", upstream, lease.pool))
         try:

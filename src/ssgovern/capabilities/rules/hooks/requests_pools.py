@@ -59,7 +59,7 @@ class _AimingManager:
         return aim.manager.connection_from_host(upstream.host, upstream.port, scheme, pool_kwargs)
 
 
-def own_manager(adapter: HTTPAdapter) -> urllib3.PoolManager:
+def make_aimable(adapter: HTTPAdapter) -> urllib3.PoolManager:
     """Make an adapter obey `AIM`, and return the pool manager that it had."""
     manager: Any = adapter.poolmanager
     if not isinstance(manager, _AimingManager):
@@ -72,7 +72,7 @@ def instance_manager(
     adapter: HTTPAdapter, _origin: str, _upstream: Upstream, policy: ConnectionPolicy
 ) -> urllib3.PoolManager:
     """Return an empty pool manager with the settings of an adapter's own."""
-    made = copy.copy(own_manager(adapter))
+    made = copy.copy(make_aimable(adapter))
     made.pools = urllib3.PoolManager().pools
     settings = made.connection_pool_kw
     if settings.get("maxsize") == DEFAULT_POOLSIZE and not settings.get("block"):

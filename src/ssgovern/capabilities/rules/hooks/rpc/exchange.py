@@ -190,6 +190,8 @@ class RpcExchange(Exchange[Any]):
     def start_again(self) -> None:
         """Prepare for another call after such a pause. Raises the RPC's error if it has ended."""
         self._is_unreachable = False
+        # A mirror must not get another copy for each pause.
+        self.replayable = False
         self.timeout_s = self.time_remaining()
         if self._channels.is_closed:
             raise self._error(grpc.StatusCode.CANCELLED, "the channel is closed")
