@@ -20,7 +20,7 @@ from ssgovern.errors import ConfigError
 
 ENTRY_POINTS = "ssgovern.capabilities"
 """The entry point group in which packages register capabilities."""
-_BUILT_IN = tuple(
+BUILT_IN = tuple(
     f"ssgovern.capabilities.{folder}"
     for folder in (
         "registry",
@@ -142,7 +142,7 @@ def capabilities() -> Mapping[str, Capability]:
     Raises ConfigError if a package's capability is invalid.
     """
     found: dict[str, Capability] = {}
-    for module in _BUILT_IN:
+    for module in BUILT_IN:
         capability: Capability = import_module(module).CAPABILITY
         found[capability.name] = capability
     for entry in sorted(entry_points(group=ENTRY_POINTS), key=lambda each: each.name):
@@ -159,7 +159,7 @@ def with_entries(*, built_in: bool = False) -> tuple[str, ...]:
     `built_in` excludes third-party capabilities.
     """
     found = capabilities().values()
-    ours = {import_module(module).CAPABILITY.name for module in _BUILT_IN}
+    ours = {import_module(module).CAPABILITY.name for module in BUILT_IN}
     return tuple(each.name for each in found if each.part and (not built_in or each.name in ours))
 
 

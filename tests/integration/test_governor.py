@@ -17,7 +17,7 @@ from ruled import text_of
 from waiting import until, wait_until
 
 import ssgovern
-from ssgovern import limits
+from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.language.request import PlainRequest
 from ssgovern.capabilities.rules.sdk.context import ANONYMOUS

@@ -14,7 +14,7 @@ from processes import NodeProcess
 
 from shared_limits import instance
 from shared_limits.trace import Trace
-from ssgovern import limits
+from ssgovern.capabilities.rules import limits
 from ssgovern.model import ServiceKey
 
 _COMMAND = (sys.executable, "-P", instance.__file__)

@@ -10,7 +10,7 @@ from functools import partial
 import ssgovern
 from shared_limits.instance import ITEM, document, limited_guard, receive_calls
 from shared_limits.trace import Comparison, Trace
-from ssgovern import limits
+from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.quota.service import QuotaService
 from ssgovern.model import shard_of
 from ssgovern.node.config.load import load_config

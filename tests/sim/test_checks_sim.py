@@ -10,7 +10,7 @@ from functools import partial
 import pytest
 
 import ssgovern
-from ssgovern import limits
+from ssgovern.capabilities.checks import limits
 from ssgovern.capabilities.checks.service import CheckService
 from ssgovern.node.config.load import load_config
 from ssgovern.node.node import Node

@@ -6,7 +6,7 @@ import pytest
 from shared_limits.simulated import simulated
 from shared_limits.trace import Comparison
 
-from ssgovern import limits
+from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.quota import shares
 from ssgovern.capabilities.rules.quota.counters import CounterState, CounterTable
 

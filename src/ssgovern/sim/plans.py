@@ -6,8 +6,11 @@ import random
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
+from importlib import import_module
+from importlib.util import find_spec
 
 from ssgovern import limits
+from ssgovern.capability import BUILT_IN
 from ssgovern.sim.world import streams
 from ssgovern.storage.recovery import WalRecovery
 
@@ -46,14 +49,13 @@ def lease_keepers(seed: int, where: str = "a node") -> tuple[ClientPlan, ...]:
 
 @contextmanager
 def with_knobs(knobs: Mapping[str, int]) -> Iterator[None]:
-    """Temporarily override constants of `ssgovern.limits`, sockets and WAL recovery.
+    """Temporarily override limits, also a capability's, and constants of sockets and WAL recovery.
 
     This works because a process runs one world at a time, and limits are read at each use.
     """
-    owners = {
-        name: next(owner for owner in (limits, streams, WalRecovery) if hasattr(owner, name))
-        for name in knobs
-    }
+    of_capabilities = filter(find_spec, (f"{package}.limits" for package in BUILT_IN))
+    modules = (limits, streams, WalRecovery, *map(import_module, of_capabilities))
+    owners = {name: next(each for each in modules if hasattr(each, name)) for name in knobs}
     before = {name: getattr(owner, name) for name, owner in owners.items()}
     for name, value in knobs.items():
         setattr(owners[name], name, value)

@@ -9,7 +9,7 @@ from nodes import Stage, config_of, run_world, serving
 from test_access_native import Raw, command, new_token, set_up
 
 import ssgovern
-from ssgovern import limits
+from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.settings import ConfigurationSettings
 from ssgovern.errors import (
     LimitExceededError,

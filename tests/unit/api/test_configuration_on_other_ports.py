@@ -9,7 +9,7 @@ import pytest
 from foreign import Served, with_protocols
 from nacos_clients import nacos_port
 
-from ssgovern import limits
+from ssgovern.capabilities.configuration import limits
 from ssgovern.wire.pb import native_pb2
 
 SECRET = "hunter2"

@@ -12,7 +12,7 @@ from test_access_native import command, new_token, set_up
 from waiting import until
 
 import ssgovern
-from ssgovern import limits
+from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.secrets import id_of
 from ssgovern.capabilities.configuration.settings import ConfigurationSettings
 from ssgovern.errors import (

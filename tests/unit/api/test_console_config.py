@@ -16,9 +16,9 @@ from guarded import Guarded, bearer
 from streams import serving
 from web import in_loop
 
-from ssgovern import limits
 from ssgovern.api.http.console.console import Console
 from ssgovern.api.http.port.app import HttpApp
+from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.secrets import Keys
 from ssgovern.model import ServiceKey
 from ssgovern.wire.pb import native_pb2

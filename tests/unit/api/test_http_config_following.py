@@ -11,7 +11,7 @@ from streams import serving
 from waiting import until
 from web import Site, in_loop
 
-from ssgovern import limits
+from ssgovern.capabilities.configuration import limits
 from ssgovern.client.values import Change
 from ssgovern.errors import ErrorCode
 from ssgovern.model import ServiceKey, shard_of

@@ -12,6 +12,7 @@ from streams import serving
 from web import Site, in_loop
 
 from ssgovern import limits
+from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.secrets import Keys
 from ssgovern.errors import ErrorCode
 from ssgovern.model import ServiceKey
@@ -167,7 +168,7 @@ def test_items_are_listed_in_pages_from_all_primaries(site: Site) -> None:
 
 def test_items_are_found_by_what_is_in_them(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     """A content search finds items even if the first pages have no match."""
-    monkeypatch.setattr(limits, "CONFIG_SEARCH_BYTES_MAX", 2_000)
+    monkeypatch.setattr(config_limits, "CONFIG_SEARCH_BYTES_MAX", 2_000)
     for number in range(12):
         site.publish(f"a\nnumber {number}", key=ServiceKey("prod", "default", f"app-{number:02}"))
     page = site.ask(f"{GROUP}?search=Number%2011").json()
@@ -348,13 +349,13 @@ def test_only_publishing_accepts_large_bodies() -> None:
         async with serving(site) as port:
             base = f"http://127.0.0.1:{port.port}"
             async with httpx.AsyncClient(base_url=base) as client:
-                longest = "\x01" * limits.CONFIG_CONTENT_BYTES_MAX
+                longest = "\x01" * config_limits.CONFIG_CONTENT_BYTES_MAX
                 taken = await client.put(ITEM, json={"content": longest, "type": "text"})
                 assert taken.status_code == 201, taken.text
                 assert (await client.get(f"{ITEM}?raw=true")).text == longest
                 longer = await client.put(ITEM, json={"content": "é" * len(longest)})
                 assert (longer.status_code, longer.json()["fields"]["field"]) == (400, "content")
-                most = limits.HTTP_CONFIG_BODY_BYTES_MAX
+                most = config_limits.HTTP_CONFIG_BODY_BYTES_MAX
                 for path, size in ((ITEM, most), (f"{ITEM}/restore", limits.HTTP_BODY_BYTES_MAX)):
                     method = "PUT" if path == ITEM else "POST"
                     refused = await client.request(method, path, content=b" " * (size + 1))

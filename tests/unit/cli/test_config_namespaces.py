@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 from config_commands import Command, with_commands
 
-from ssgovern import Configuration, limits
+from ssgovern import Configuration
+from ssgovern.capabilities.configuration import limits
 from ssgovern.errors import InvalidArgumentError
 
 

@@ -9,7 +9,8 @@ import pytest
 from config_commands import Command, with_commands
 from web import Site
 
-from ssgovern import Configuration, limits
+from ssgovern import Configuration
+from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.validating import validation
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
 

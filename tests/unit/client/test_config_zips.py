@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from ssgovern import limits
+from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.content.zips import (
     Archive,
     ArchiveOptions,

@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 
 from ssgovern import limits
+from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.wire.capability import request_to
 from ssgovern.wire.frames import HEARTBEAT_PUSH, Kind, MessageType, encode_frame
 from ssgovern.wire.handmade import varint
@@ -145,9 +146,9 @@ def publish(rng: random.Random) -> bytes:
     version.content = b"%d" % rng.randrange(4) * rng.choice((1, 1, 200))
     match rng.randrange(40):
         case 0:
-            version.content = around(rng, limits.CONFIG_PUSH_BYTES_MAX).encode()
+            version.content = around(rng, config_limits.CONFIG_PUSH_BYTES_MAX).encode()
         case 1:
-            version.content = around(rng, min(limits.CONFIG_CONTENT_BYTES_MAX, 999)).encode()
+            version.content = around(rng, min(config_limits.CONFIG_CONTENT_BYTES_MAX, 999)).encode()
         case 2:
             version.content = rng.choice((b"", b"\xff"))
         case 3:

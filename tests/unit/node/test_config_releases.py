@@ -10,7 +10,7 @@ from nodes import config_of, run_world, serving
 from waiting import until
 
 import ssgovern
-from ssgovern import limits
+from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.sdk.release_publisher import ReleasePublisher, ToRelease
 from ssgovern.errors import NotFoundError, RevisionConflictError
 from ssgovern.model import ServiceKey

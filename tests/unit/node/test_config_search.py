@@ -6,7 +6,7 @@ import pytest
 from nodes import config_of, run_world, serving
 
 import ssgovern
-from ssgovern import limits
+from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.content.searching import SearchMatch, find
 from ssgovern.errors import LimitExceededError
 from ssgovern.sim.world.runtime import SimRuntime

@@ -11,6 +11,7 @@ from waiting import until
 
 import ssgovern
 from ssgovern import limits
+from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity, is_in
 from ssgovern.errors import (
     ErrorCode,
@@ -211,7 +212,7 @@ def test_all_items_of_a_prefix_are_one_mapping() -> None:
             connect(runtime, stage.ready.port) as registry,
         ):
             configuration = registry.configuration
-            long = "a = 1 #" + "x" * limits.CONFIG_PUSH_BYTES_MAX
+            long = "a = 1 #" + "x" * config_limits.CONFIG_PUSH_BYTES_MAX
             for name, text in (("shop/a.toml", "a = 1"), ("shop/b.toml", long), ("x.toml", "")):
                 await configuration.publish(name, text)
             shop = await registry.config_prefix("shop/", dict[str, int])
@@ -270,7 +271,7 @@ def test_subscribers_receive_large_items() -> None:
             serving(config_of(), runtime) as stage,
             connect(runtime, stage.ready.port) as registry,
         ):
-            text = "x" * limits.CONFIG_CONTENT_BYTES_MAX
+            text = "x" * config_limits.CONFIG_CONTENT_BYTES_MAX
             await registry.configuration.publish("long.txt", text)
             config = await registry.config("long.txt", str)
             assert config.value == text

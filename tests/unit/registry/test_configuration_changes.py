@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import time
 
-from ssgovern import limits
+from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.content.audit_diff import changes_between
 from ssgovern.wire.pb import configuration_pb2 as pb
 

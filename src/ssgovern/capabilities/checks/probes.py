@@ -18,7 +18,7 @@ from contextlib import suppress
 from functools import cache
 from importlib import import_module
 
-from ssgovern import limits
+from ssgovern.capabilities.checks import limits
 from ssgovern.capabilities.checks.timetable import CheckResult
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model.health import ProbeTarget, parse_target

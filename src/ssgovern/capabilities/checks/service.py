@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 from ssgovern import limits
 from ssgovern.api.gateway import Gateway
+from ssgovern.capabilities.checks import limits as check_limits
 from ssgovern.capabilities.checks.probes import (
     TIMED_OUT,
     NameLookups,
@@ -116,7 +117,7 @@ class CheckService:
         """Add the checks of newly led shards to the timetable, up to a limit per tick."""
         taken = 0
         for shard in list(self._arriving):
-            if taken < limits.CHECKS_PER_TICK_MAX and self._is_primary(shard):
+            if taken < check_limits.CHECKS_PER_TICK_MAX and self._is_primary(shard):
                 del self._arriving[shard]
                 for place, entry in self._registry.state_at(shard).checked.items():
                     checks = full_checks(entry.encoded, entry.definitions)

@@ -16,7 +16,7 @@ from collections.abc import Callable, Sequence
 from itertools import count
 from typing import NamedTuple
 
-from ssgovern import limits
+from ssgovern.capabilities.checks import limits
 from ssgovern.model import ServiceKey, ShardId, shard_of
 from ssgovern.wire.pb import model_pb2
 

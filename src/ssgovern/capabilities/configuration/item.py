@@ -14,7 +14,7 @@ from functools import lru_cache
 from types import MappingProxyType
 from typing import NamedTuple
 
-from ssgovern import limits
+from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.packing import (
     BLOCK_VERSIONS,
     pack_superseded,

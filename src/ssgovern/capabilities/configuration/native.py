@@ -12,6 +12,7 @@ from typing import Any
 
 from ssgovern import limits
 from ssgovern.api.native.capabilities import NativeOperation, NativeRequest
+from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.content.audit_diff import purge_changes
 from ssgovern.capabilities.configuration.item import CONFIG, without_content
 from ssgovern.capabilities.configuration.service import VersionDraft
@@ -140,7 +141,7 @@ async def _fetch_group_schema(call: NativeRequest[Any], topic: ServiceKey) -> No
             pb.ReadConfigResponse,
             repeatable=True,
             key=topic,
-            timeout_ms=limits.CONFIG_SCHEMA_TIMEOUT_MS,
+            timeout_ms=config_limits.CONFIG_SCHEMA_TIMEOUT_MS,
         )
     except NotFoundError:
         schemas.put(topic, None, call.now_ms)
@@ -195,7 +196,7 @@ def _proposal(call: NativeRequest[pb.ReadConfigProposalRequest]) -> None:
     found = call.service.proposal(request)
     if not call.is_node:
         _reveal_or_mask(call, request.item, found.version, requested=request.secret)
-    call.reply(found, long=len(found.version.content) > limits.CONFIG_PUSH_BYTES_MAX)
+    call.reply(found, long=len(found.version.content) > config_limits.CONFIG_PUSH_BYTES_MAX)
 
 
 def _read(call: NativeRequest[pb.ReadConfigRequest]) -> None:
@@ -205,7 +206,7 @@ def _read(call: NativeRequest[pb.ReadConfigRequest]) -> None:
         for version in response.versions:
             _reveal_or_mask(call, request.item, version, requested=request.secret)
     size = sum(len(each.content) for each in response.versions)
-    call.reply(response, long=size > limits.CONFIG_PUSH_BYTES_MAX)
+    call.reply(response, long=size > config_limits.CONFIG_PUSH_BYTES_MAX)
 
 
 def _reveal_or_mask(

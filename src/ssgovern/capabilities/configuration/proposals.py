@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from ssgovern import limits
+from ssgovern.capabilities.configuration import limits
 from ssgovern.errors import LimitExceededError
 from ssgovern.model import ServiceKey
 from ssgovern.wire.codec import encode

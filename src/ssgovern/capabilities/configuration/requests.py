@@ -6,6 +6,7 @@ import hashlib
 from collections.abc import Mapping
 
 from ssgovern import limits
+from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.sdk.content import check_size
 from ssgovern.capabilities.configuration.sdk.syntax import TYPES
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
@@ -17,18 +18,18 @@ _DATA_KEY_LABEL = "encryptedDataKey"
 
 
 def check_search(text: str) -> None:
-    if len(text) > limits.CONFIG_SEARCH_CHARS_MAX:
+    if len(text) > config_limits.CONFIG_SEARCH_CHARS_MAX:
         raise LimitExceededError(
-            f"a text to search for has at most {limits.CONFIG_SEARCH_CHARS_MAX} characters",
+            f"a text to search for has at most {config_limits.CONFIG_SEARCH_CHARS_MAX} characters",
             field="search",
-            limit=limits.CONFIG_SEARCH_CHARS_MAX,
+            limit=config_limits.CONFIG_SEARCH_CHARS_MAX,
         )
 
 
 def copy_checked(sent: pb.ConfigVersion, version: pb.ConfigVersion) -> None:
     """Copy the fields that a client may set into an empty version; add size and checksum."""
     if comment := sent.comment:
-        check_text("comment", comment.replace("\n", " "), limits.CONFIG_COMMENT_BYTES_MAX)
+        check_text("comment", comment.replace("\n", " "), config_limits.CONFIG_COMMENT_BYTES_MAX)
         version.comment = comment
     if sent.HasField("audience"):
         version.audience.CopyFrom(_checked_audience(sent.audience))
@@ -44,7 +45,9 @@ def copy_checked(sent: pb.ConfigVersion, version: pb.ConfigVersion) -> None:
     if type_ not in TYPES:
         raise InvalidArgumentError(f"type {type_!r}: allowed are {', '.join(TYPES)}", field="type")
     if description := sent.description:
-        check_text("description", description.replace("\n", " "), limits.CONFIG_COMMENT_BYTES_MAX)
+        check_text(
+            "description", description.replace("\n", " "), config_limits.CONFIG_COMMENT_BYTES_MAX
+        )
         version.description = description
     if labels := sent.labels:
         _check_labels(labels)
@@ -71,11 +74,11 @@ def copy_kept(keep: pb.ConfigKeep, newest: pb.ConfigVersion, version: pb.ConfigV
 
 
 def _check_labels(labels: Mapping[str, str]) -> None:
-    if len(labels) > limits.CONFIG_LABELS_MAX:
+    if len(labels) > config_limits.CONFIG_LABELS_MAX:
         raise LimitExceededError(
-            f"{len(labels)} labels: at most {limits.CONFIG_LABELS_MAX} are allowed",
+            f"{len(labels)} labels: at most {config_limits.CONFIG_LABELS_MAX} are allowed",
             field="labels",
-            limit=limits.CONFIG_LABELS_MAX,
+            limit=config_limits.CONFIG_LABELS_MAX,
         )
     for name, value in labels.items():
         check_text("label", name, limits.METADATA_KEY_BYTES_MAX)
@@ -83,7 +86,7 @@ def _check_labels(labels: Mapping[str, str]) -> None:
 
 
 def _checked_audience(audience: pb.ConfigAudience) -> pb.ConfigAudience:
-    most = limits.CONFIG_AUDIENCE_MAX
+    most = config_limits.CONFIG_AUDIENCE_MAX
     if len(audience.names) + len(audience.zones) + len(audience.labels) > most:
         raise LimitExceededError(
             f"an audience has at most {most} names, zones and labels", field="audience", limit=most

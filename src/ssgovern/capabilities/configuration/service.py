@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
 from ssgovern import limits
+from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.content import searching
 from ssgovern.capabilities.configuration.content.audit_diff import changes_between
 from ssgovern.capabilities.configuration.item import (
@@ -407,8 +408,8 @@ class ConfigService:
             if (
                 len(response.items) == size
                 or scanned == limits.LIST_SCAN_MAX
-                or filled_bytes > limits.CONFIG_PAGE_BYTES_MAX
-                or searched_bytes > limits.CONFIG_SEARCH_BYTES_MAX
+                or filled_bytes > config_limits.CONFIG_PAGE_BYTES_MAX
+                or searched_bytes > config_limits.CONFIG_SEARCH_BYTES_MAX
             ):
                 response.next_page_token = key.service
                 break
@@ -429,7 +430,7 @@ class ConfigService:
         response = pb.ConfigProposalsResponse()
         filled_bytes = 0
         for shard in range(begin, SHARDS):
-            if filled_bytes > limits.CONFIG_PAGE_BYTES_MAX:
+            if filled_bytes > config_limits.CONFIG_PAGE_BYTES_MAX:
                 response.next_page_token = str(shard)
                 break
             part = self._part(shard) if shards >> shard & 1 else None
@@ -476,7 +477,9 @@ class ConfigService:
     def decide(self, request: pb.DecideConfigRequest, author: str, waiter: Waiter) -> None:
         """Submit to the log a decision to approve or refuse a pending proposal."""
         key = topic_of(CONFIG, checks.service_key(request.item))
-        check_text("comment", request.comment.replace("\n", " "), limits.CONFIG_COMMENT_BYTES_MAX)
+        check_text(
+            "comment", request.comment.replace("\n", " "), config_limits.CONFIG_COMMENT_BYTES_MAX
+        )
         shard = shard_of(*key)
         self._registry.placement.check_write(shard)
         decided = pb.ConfigDecided(
@@ -543,7 +546,7 @@ class ConfigService:
                 continue
             encoded = item.encoded(number)
             filled_bytes += len(encoded)
-            if resealed.versions and filled_bytes > limits.CONFIG_CONTENT_BYTES_MAX:
+            if resealed.versions and filled_bytes > config_limits.CONFIG_CONTENT_BYTES_MAX:
                 break
             self._reseal(key, pb.ConfigVersion.FromString(encoded), resealed.versions)
         return resealed
@@ -639,12 +642,12 @@ def _repeats(item: Item, version: pb.ConfigVersion) -> bool:
 def _add_history(response: pb.ReadConfigResponse, item: Item, before: int) -> None:
     """Add the metadata of versions older than `before` to a response, newest first."""
     newest = min(before - 1, item.last)
-    oldest = max(item.oldest, newest - limits.CONFIG_VERSIONS_PAGE_MAX + 1)
+    oldest = max(item.oldest, newest - config_limits.CONFIG_VERSIONS_PAGE_MAX + 1)
     filled_bytes = 0
     for number in range(newest, oldest - 1, -1):
         version = item.decoded(number)
         assert version is not None, "versions have no gaps"
         response.versions.append(without_content(version))
         filled_bytes += response.versions[-1].ByteSize()
-        if filled_bytes > limits.CONFIG_PAGE_BYTES_MAX:
+        if filled_bytes > config_limits.CONFIG_PAGE_BYTES_MAX:
             return

@@ -12,11 +12,10 @@ import hashlib
 from collections.abc import Callable, Iterable
 from functools import partial
 
-from ssgovern import limits
 from ssgovern.api.foreign.context import ProtocolContext
 from ssgovern.api.foreign.http import Response, json_bytes, text_response
 from ssgovern.api.foreign.instance_writer import LeaseName, Lifetime
-from ssgovern.capabilities.consul import definitions, names
+from ssgovern.capabilities.consul import definitions, limits, names
 from ssgovern.capabilities.consul.calls import (
     TRUE,
     ConsulCall,

@@ -7,7 +7,6 @@ import zlib
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, NamedTuple, TypeAlias
 
-from ssgovern import limits
 from ssgovern.api.foreign.callers import Caller
 from ssgovern.api.foreign.catalogue import ChangeClock
 from ssgovern.api.foreign.http import (
@@ -20,6 +19,7 @@ from ssgovern.api.foreign.http import (
     text_response,
 )
 from ssgovern.api.http.listening import ListenerLeft
+from ssgovern.capabilities.consul import limits
 from ssgovern.capabilities.consul.fields import parse_duration_ms, parse_unsigned
 from ssgovern.capabilities.consul.filters import Predicate, compile_filter
 from ssgovern.errors import InvalidArgumentError, SsGovernError

@@ -13,8 +13,8 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import TypeVar
 
-from ssgovern import limits
 from ssgovern.api.foreign.catalogue import Catalogue, Followed
+from ssgovern.capabilities.consul import limits
 from ssgovern.capabilities.consul.entries import ConsulEntry
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
 from ssgovern.wire.pb import model_pb2

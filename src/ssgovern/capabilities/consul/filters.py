@@ -12,7 +12,7 @@ import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import NoReturn, TypeAlias
 
-from ssgovern import limits
+from ssgovern.capabilities.consul import limits
 from ssgovern.errors import InvalidArgumentError
 
 Predicate: TypeAlias = Callable[[Mapping[str, object]], bool]

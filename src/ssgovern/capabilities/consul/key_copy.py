@@ -15,6 +15,7 @@ from typing import cast
 from ssgovern import limits
 from ssgovern.api.foreign.catalogue import ChangeClock
 from ssgovern.api.gateway import Gateway
+from ssgovern.capabilities.consul import limits as consul_limits
 from ssgovern.capabilities.consul import names
 from ssgovern.capabilities.consul.locks import SESSION
 from ssgovern.client.following.documents import ReceivedDocument
@@ -110,7 +111,7 @@ class KeyCopy:
         key = self._update(self._watch.views[change.key])
         self._changed_at[key] = self._clock.tick()
         self._changed_at.move_to_end(key)
-        if len(self._changed_at) > limits.CONSUL_KEY_CHANGES_KEPT:
+        if len(self._changed_at) > consul_limits.CONSUL_KEY_CHANGES_KEPT:
             _, self._forgotten_at = self._changed_at.popitem(last=False)
         if self._waiters:
             self._wake((key, False))
@@ -124,11 +125,11 @@ class KeyCopy:
 
     def _wake(self, name: tuple[str, bool]) -> None:
         waiters = list(self._waiters.get(name, ()))
-        if len(waiters) > limits.CONSUL_WOKEN_AT_ONCE_MAX:
+        if len(waiters) > consul_limits.CONSUL_WOKEN_AT_ONCE_MAX:
             # Many queries wait for the same change, so give one of them a head start. By the time
             # the others wake, they can usually reuse its response (see `EqualQueries`) and need not
             # read at all.
-            delay_s = limits.CONSUL_HEAD_START_MS / 1000.0
+            delay_s = consul_limits.CONSUL_HEAD_START_MS / 1000.0
             asyncio.get_running_loop().call_later(delay_s, _resume, waiters[1:])
             del waiters[1:]
         _resume(waiters)

@@ -9,6 +9,7 @@ from functools import partial
 from ssgovern import limits
 from ssgovern.api.foreign.context import ProtocolContext
 from ssgovern.api.foreign.http import Dialect, Request, Response, Router, text_response
+from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.consul.agent import AgentRoutes
 from ssgovern.capabilities.consul.calls import ConsulCall, ConsulHandler, rejected
 from ssgovern.capabilities.consul.catalog import CatalogRoutes
@@ -100,4 +101,4 @@ def _rejection(
 
 def _body_bytes_max(_method: str, path: str) -> int:
     is_value = path.lstrip("/").startswith("v1/kv/")
-    return limits.CONFIG_CONTENT_BYTES_MAX if is_value else limits.HTTP_BODY_BYTES_MAX
+    return config_limits.CONFIG_CONTENT_BYTES_MAX if is_value else limits.HTTP_BODY_BYTES_MAX

@@ -15,6 +15,7 @@ from ssgovern import limits
 from ssgovern.api.foreign.catalogue import Followed
 from ssgovern.api.foreign.context import ProtocolContext
 from ssgovern.api.foreign.http import JSON, Response
+from ssgovern.capabilities.consul import limits as consul_limits
 from ssgovern.capabilities.consul import names
 from ssgovern.capabilities.consul.calls import (
     BlockingQuery,
@@ -46,7 +47,7 @@ class ServiceReads:
         self._equals = EqualQueries()
         self._random = context.backend.runtime.rng.random
 
-        @lru_cache(maxsize=limits.CONSUL_ENTRIES_CACHED)
+        @lru_cache(maxsize=consul_limits.CONSUL_ENTRIES_CACHED)
         def entry_of(service: str, encoded: bytes) -> ConsulEntry:
             instance = model_pb2.Instance.FromString(encoded)
             return ConsulEntry(service, instance, settings.datacenter)
@@ -94,7 +95,7 @@ class ServiceReads:
                 # The client's index is higher than ours. This node's copy may be lagging, so wait
                 # briefly. If the copy does not catch up, we assume that the index came from another
                 # cluster, and answer with our lower index.
-                query.shorten(limits.CONSUL_LAG_MS)
+                query.shorten(consul_limits.CONSUL_LAG_MS)
             await self._equals.wait(kind, query, followed.changed)
             if followed.watch.error is not None:
                 followed = await context.catalogue.follow(key)
@@ -162,7 +163,7 @@ def _next_change(followed: Followed, *, pause: bool) -> Callable[[], Awaitable[N
         if pause:
             # Pause between renderings. In a busy namespace, rendering all services after every
             # change would take up too much of the node's time.
-            await asyncio.sleep(limits.CONSUL_PAUSE_MS / 1000.0)
+            await asyncio.sleep(consul_limits.CONSUL_PAUSE_MS / 1000.0)
         if followed.changed_at == seen:
             await followed.changed()
 

@@ -21,6 +21,7 @@ from ssgovern import limits
 from ssgovern.api.foreign.callers import Caller
 from ssgovern.api.foreign.context import ProtocolContext
 from ssgovern.capabilities.configuration.sdk.content import type_of
+from ssgovern.capabilities.consul import limits as consul_limits
 from ssgovern.capabilities.consul import locks, names
 from ssgovern.capabilities.consul.key_copy import KeyCopy
 from ssgovern.capabilities.consul.locks import KeyChange, KeyState, KeyWrite
@@ -94,7 +95,7 @@ class KeyStore:
 
     async def read(self, key: str) -> StoredKey:
         """Read a key. If it is locked by a session that has ended, release the lock first."""
-        for _ in range(limits.CONSUL_ATTEMPTS_MAX):
+        for _ in range(consul_limits.CONSUL_ATTEMPTS_MAX):
             found = await self._fetch(key)
             session = found.state.session
             # Ask the primary of the session's shard whether the session still exists. Another node
@@ -149,7 +150,7 @@ class KeyStore:
         # Shards are read at different moments, so a single read may miss the key of a semaphore's
         # holder. The semaphore's client would then evict that holder. So repeat the read until two
         # consecutive results are equal.
-        for _ in range(limits.CONSUL_ATTEMPTS_MAX):
+        for _ in range(consul_limits.CONSUL_ATTEMPTS_MAX):
             before, found = found, await self._collect(prefix, values=values)
             if found == before:
                 return found
@@ -214,7 +215,7 @@ class KeyStore:
             await self.copy.load()
         queue = self._writing.setdefault(key, asyncio.Lock())
         async with queue:
-            for _ in range(limits.CONSUL_ATTEMPTS_MAX):
+            for _ in range(consul_limits.CONSUL_ATTEMPTS_MAX):
                 found = await self.read(key)
                 if acquirer:
                     # Read the session only after reading the key. If the session is alive now, it
@@ -286,7 +287,7 @@ class KeyStore:
         ended = self._sessions.ended
         while True:
             with suppress(TimeoutError):
-                async with asyncio.timeout(limits.CONSUL_SWEEP_MS / 1000.0):
+                async with asyncio.timeout(consul_limits.CONSUL_SWEEP_MS / 1000.0):
                     await ended.wait()
             ended.clear()
             for key, session in list(self.copy.held.items()):
@@ -309,11 +310,11 @@ def _stored(key: str, version: pb.ConfigVersion, newest: int) -> StoredKey:
 
 
 def _check_size(prefix: str, size_bytes: int) -> None:
-    if size_bytes > limits.CONSUL_LISTING_BYTES_MAX:
+    if size_bytes > consul_limits.CONSUL_LISTING_BYTES_MAX:
         raise LimitExceededError(
             f"the values under {prefix!r} have {size_bytes} bytes: at most "
-            f"{limits.CONSUL_LISTING_BYTES_MAX} are sent at once; use a longer prefix",
-            limit=limits.CONSUL_LISTING_BYTES_MAX,
+            f"{consul_limits.CONSUL_LISTING_BYTES_MAX} are sent at once; use a longer prefix",
+            limit=consul_limits.CONSUL_LISTING_BYTES_MAX,
         )
 
 

@@ -18,6 +18,7 @@ from ssgovern.api.foreign.context import ProtocolContext
 from ssgovern.api.foreign.http import json_bytes
 from ssgovern.api.foreign.instance_writer import LeaseName, Lifetime
 from ssgovern.capabilities.nacos import document
+from ssgovern.capabilities.nacos import limits as nacos_limits
 from ssgovern.capabilities.nacos.fields import Fields
 from ssgovern.capabilities.nacos.names import Spelled, our_group
 from ssgovern.client.operating.listing import list_services
@@ -57,7 +58,7 @@ class ServiceSelection(NamedTuple):
                     and (not self.healthy_only or document.is_healthy(each))
                 ]
             )
-            if len(copy.rendered) < limits.NACOS_RENDERINGS_MAX:
+            if len(copy.rendered) < nacos_limits.NACOS_RENDERINGS_MAX:
                 copy.rendered[variant] = found
         return found
 

@@ -10,6 +10,7 @@ from contextlib import contextmanager
 import httpx
 
 from ssgovern import limits
+from ssgovern.capabilities.telemetry import limits as telemetry_limits
 from ssgovern.errors import (
     DeadlineExceededError,
     OverloadedError,
@@ -46,7 +47,7 @@ class AnswerBytes:
 
         def reserve(size_bytes: int) -> None:
             nonlocal reserved
-            if self._used + size_bytes > limits.TELEMETRY_ANSWERS_BYTES_MAX:
+            if self._used + size_bytes > telemetry_limits.TELEMETRY_ANSWERS_BYTES_MAX:
                 raise OverloadedError("too many large answers are being read: try again")
             self._used += size_bytes
             reserved += size_bytes
@@ -73,7 +74,7 @@ async def post(
     """
     address = instance_id(collector.host, collector.port)
     context, name = trust or (False, None)
-    connect_s = limits.TELEMETRY_CONNECT_MS / 1000.0
+    connect_s = telemetry_limits.TELEMETRY_CONNECT_MS / 1000.0
     try:
         request = httpx.Request(
             "POST",
@@ -92,7 +93,7 @@ async def post(
             response = await transport.handle_async_request(request)
             size = response.headers.get("content-length", "")
             is_plain = size.isdecimal() and "content-encoding" not in response.headers
-            if not is_plain or int(size) > limits.TELEMETRY_ANSWER_BYTES_MAX:
+            if not is_plain or int(size) > telemetry_limits.TELEMETRY_ANSWER_BYTES_MAX:
                 raise UnavailableError(f"{address} does not answer like a collector")
             reserve(int(size))
             answer = await response.aread()

@@ -6,9 +6,8 @@ from typing import Annotated, Any, ClassVar, Generic, Literal, TypeVar
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from ssgovern import limits
 from ssgovern.api.http.parameters import Name, Query
-from ssgovern.capabilities.telemetry import answers
+from ssgovern.capabilities.telemetry import answers, limits
 from ssgovern.capabilities.telemetry.time_ranges import TIME_FORMS, TIME_MS_MAX, range_ms
 from ssgovern.model import DEFAULT_NAMESPACE, check_name
 

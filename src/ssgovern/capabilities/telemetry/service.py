@@ -14,8 +14,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
-from ssgovern import limits
 from ssgovern.api.gateway import Gateway
+from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.exchange import QUERY_PATH, AnswerBytes, post
 from ssgovern.capabilities.telemetry.sdk.collectors import COLLECTORS
 from ssgovern.errors import (

@@ -11,7 +11,7 @@ from collections import OrderedDict
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from typing import Any
 
-from ssgovern import limits
+from ssgovern.capabilities.telemetry import limits
 from ssgovern.errors import (
     DeadlineExceededError,
     InvalidArgumentError,

@@ -12,7 +12,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable
 from itertools import islice
 
-from ssgovern import limits
+from ssgovern.capabilities.telemetry import limits
 from ssgovern.model import SHARDS, Reach, ServiceKey, ShardId
 from ssgovern.model.topics import split_group
 from ssgovern.registry.subscriptions import SubscriptionTable

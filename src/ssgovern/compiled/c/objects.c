@@ -155,7 +155,11 @@ PyObject *written(PyObject *bytes, Writer to) {
 }
 
 bool read_limit(PyObject *name, uint64_t *limit) {
-    PyObject *value = PyDict_GetItemWithError(shared.limits, name);
+    return read_limit_in(shared.limits, name, limit);
+}
+
+bool read_limit_in(PyObject *limits, PyObject *name, uint64_t *limit) {
+    PyObject *value = PyDict_GetItemWithError(limits, name);
     if (value != NULL && as_number(value, limit)) return true;
     if (!PyErr_Occurred()) PyErr_Format(PyExc_TypeError, "limits.%U is not a count", name);
     return false;

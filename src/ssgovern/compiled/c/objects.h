@@ -142,6 +142,8 @@ PyObject *written(PyObject *bytes, Writer to);
 
 // Reads a limit at each use, as the Python code does, because tests and the simulator change them.
 bool read_limit(PyObject *name, uint64_t *limit);
+// Like `read_limit`, for the dict of a capability's own module of limits.
+bool read_limit_in(PyObject *limits, PyObject *name, uint64_t *limit);
 
 bool add_to_attribute(PyObject *object, PyObject *name, int64_t change);
 bool add_to_slot(PyObject *object, Slot slot, int64_t change);

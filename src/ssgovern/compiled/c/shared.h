@@ -36,7 +36,7 @@
 
 // Constants, classes without slots, and functions. `limits` is the dict of that module.
 #define OBJECTS(X) \
-    X(INCOMING_KEYS) X(OUTGOING_KEYS) \
+    X(INCOMING_KEYS) X(OUTGOING_KEYS) X(telemetry_limits) \
     X(DONE) X(ENTRY) X(NO_WAITER) X(REGISTERED) X(limits) \
     X(LogEntry) X(LogPosition) X(SsGovernError) \
     X(decode_record) X(encode_record) X(key_of) X(place_of) X(run_limits) X(service_field)

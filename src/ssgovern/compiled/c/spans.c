@@ -158,7 +158,10 @@ static void release_slots(Grouping *grouping) {
 
 PyObject *twin_group_spans(PyObject *self, PyObject *const *arguments) {
     __attribute__((cleanup(release_slots))) Grouping grouping = {0};
-    if (!read_limit(names.TELEMETRY_NAME_CHARS_MAX, &grouping.name_chars_max)) return NULL;
+    PyObject *limits = shared.telemetry_limits;
+    if (!read_limit_in(limits, names.TELEMETRY_NAME_CHARS_MAX, &grouping.name_chars_max)) {
+        return NULL;
+    }
     bool is_usual = PyList_CheckExact(arguments[0]) &&
                     as_number(arguments[1], &grouping.earliest_us) &&
                     as_number(arguments[3], &grouping.latest_us) &&

@@ -43,7 +43,7 @@ enum { ENTRY_SHARD, ENTRY_EPOCH, ENTRY_REVISION, ENTRY_BODY, ENTRY_KIND, ENTRY_I
     X(encode_run, "encode_run", 1, "Proposal") \
     X(decode_runs, "decode_runs", 1, "ENTRY LogEntry run_limits") \
     X(apply_entries, "_apply_entries", 2, "LogEntry decode_record") \
-    X(group_spans, "group_spans", 5, "INCOMING_KEYS OUTGOING_KEYS")
+    X(group_spans, "group_spans", 5, "INCOMING_KEYS OUTGOING_KEYS telemetry_limits")
 
 #define X(function, name, argument_count, needs) \
     PyObject *twin_##function(PyObject *self, PyObject *const *arguments);

@@ -11,6 +11,7 @@ from builders import ORDERS, instance
 from nodes import RefusedError, Stage, config_of, for_real, run_world, serving, simulate
 
 from ssgovern import HealthCheck, connect, limits
+from ssgovern.capabilities.checks import limits as check_limits
 from ssgovern.capabilities.checks.timetable import CheckChange, CheckResult
 from ssgovern.client.registering.registrar import LeaseGrant, Registrar
 from ssgovern.errors import InvalidArgumentError, NotFoundError
@@ -79,7 +80,9 @@ def test_repeated_reports_do_not_fill_the_log() -> None:
             return stage.node.registry.position(shard_of(*ORDERS)).revision - before
 
         assert await entries_of(["same"] * 20) == 1
-        assert await entries_of([str(each) for each in range(50)]) == limits.CHECK_OUTPUT_BURST
+        assert (
+            await entries_of([str(each) for each in range(50)]) == check_limits.CHECK_OUTPUT_BURST
+        )
         found = await registrar.report_check(ORDERS, "a", "ttl", CHECK_STATE_CRITICAL, "é" * 9_000)
         assert found.checks[0].output == "é" * (limits.CHECK_OUTPUT_BYTES_MAX // 2)
 
@@ -144,7 +147,7 @@ def test_a_restarted_node_waits_for_clients_to_find_it() -> None:
     async def second(runtime: SimRuntime) -> None:
         async with serving(config_of("/data"), runtime) as stage:
             registrar = Registrar(stage.node.gateway)
-            await asyncio.sleep(limits.CHECK_TAKEOVER_MS / 1000.0)
+            await asyncio.sleep(check_limits.CHECK_TAKEOVER_MS / 1000.0)
             assert not (await stored(registrar)).unhealthy
             await asyncio.sleep(2.0)
             assert (await stored(registrar)).unhealthy

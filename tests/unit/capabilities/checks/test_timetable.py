@@ -7,7 +7,7 @@ from typing import Any
 
 from builders import ORDERS
 
-from ssgovern import limits
+from ssgovern.capabilities.checks import limits
 from ssgovern.capabilities.checks.timetable import CheckResult, StallFreeClock, Timetable
 from ssgovern.wire.pb import model_pb2
 

@@ -22,7 +22,8 @@ from nacos_clients import (
 )
 from nodes import serving
 
-from ssgovern import limits
+from ssgovern.capabilities.configuration import limits as config_limits
+from ssgovern.capabilities.nacos import limits as nacos_limits
 from ssgovern.capabilities.nacos.grpc import holdings
 from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.node.config.load import load_config
@@ -31,8 +32,8 @@ from ssgovern.runtime.real import RealRuntime
 
 @pytest.fixture(autouse=True)
 def _short_times(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "NACOS_MERGE_MS", 5)
-    monkeypatch.setattr(limits, "NACOS_RENEW_MS", 50)
+    monkeypatch.setattr(nacos_limits, "NACOS_MERGE_MS", 5)
+    monkeypatch.setattr(nacos_limits, "NACOS_RENEW_MS", 50)
     monkeypatch.setattr(holdings, "GRACE_S", 0.1)
 
 
@@ -93,7 +94,7 @@ def test_a_push_is_repeated_until_acknowledged(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """An unacknowledged push comes again, and subscribers share one encoding of a change."""
-    monkeypatch.setattr(limits, "NACOS_ACKNOWLEDGE_MS", 100)
+    monkeypatch.setattr(nacos_limits, "NACOS_ACKNOWLEDGE_MS", 100)
 
     async def body(served: Served) -> None:
         port = served.ports["nacos"]
@@ -204,13 +205,13 @@ def test_a_silent_client_is_probed_and_closed(
     async def body(served: Served) -> None:
         async with connected(served.ports["nacos"]) as client:
             await client.register("s", 1001)
-            monkeypatch.setattr(limits, "NACOS_IDLE_MS", 50)
+            monkeypatch.setattr(nacos_limits, "NACOS_IDLE_MS", 50)
             assert (await client.pushed(acknowledge=False))["@type"] == "ClientDetectionRequest"
             with pytest.raises(grpc.aio.AioRpcError, match="UNAVAILABLE"):
                 await client.pushed()
             await until_ports(served.http["nacos"], "s", [])
 
-    monkeypatch.setattr(limits, "NACOS_ACKNOWLEDGE_MS", 100)
+    monkeypatch.setattr(nacos_limits, "NACOS_ACKNOWLEDGE_MS", 100)
     with_nacos(tmp_path, body)
 
 
@@ -243,7 +244,7 @@ def test_configuration_is_the_centres(tmp_path: Path) -> None:
             assert (await client.ask("ConfigQueryRequest", **item))["errorCode"] == 300
 
             long = {"dataId": "long", "group": "dubbo"}
-            content = "é" * (limits.CONFIG_CONTENT_BYTES_MAX // 2)
+            content = "é" * (config_limits.CONFIG_CONTENT_BYTES_MAX // 2)
             await client.ok("ConfigPublishRequest", content=content, casMd5="0", **long)
             assert (await client.ok("ConfigQueryRequest", **long))["content"] == content
 

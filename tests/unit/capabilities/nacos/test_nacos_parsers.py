@@ -19,9 +19,8 @@ from hypothesis import strategies as st
 from marks import sampled
 from nacos_clients import connected, with_nacos
 
-from ssgovern import limits
 from ssgovern.api.foreign.http import json_bytes
-from ssgovern.capabilities.nacos import document
+from ssgovern.capabilities.nacos import document, limits
 from ssgovern.capabilities.nacos.fields import Fields
 from ssgovern.capabilities.nacos.grpc.hpack import HeaderDecoder
 from ssgovern.capabilities.nacos.grpc.http2 import (

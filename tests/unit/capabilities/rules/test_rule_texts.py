@@ -11,7 +11,7 @@ from random import Random
 
 import pytest
 
-from ssgovern import limits
+from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.checking.switching import with_switch
 from ssgovern.capabilities.rules.commands.files import read_documents

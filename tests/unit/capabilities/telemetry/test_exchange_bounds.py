@@ -10,8 +10,7 @@ from contextlib import closing, contextmanager, suppress
 
 import pytest
 
-from ssgovern import limits
-from ssgovern.capabilities.telemetry import exchange
+from ssgovern.capabilities.telemetry import exchange, limits
 from ssgovern.capabilities.telemetry.sdk import posting
 from ssgovern.capabilities.telemetry.store.remote import RemoteSystem
 from ssgovern.errors import LimitExceededError, OverloadedError, UnavailableError

@@ -12,7 +12,7 @@ import pytest
 from telemetry import NOW_MS, Stores, now_ms, report, span, spans_of
 from web import Site, in_loop
 
-from ssgovern import limits
+from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.queries import QUERIES
 from ssgovern.capabilities.telemetry.streaming import Document, search_pages
 from ssgovern.errors import DeadlineExceededError, LimitExceededError

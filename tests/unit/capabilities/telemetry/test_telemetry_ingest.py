@@ -23,6 +23,7 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTrace
 from telemetry import CLIENT, NOW_MS, SERVER, Stores, calls, report, span, spans_of
 
 from ssgovern import limits
+from ssgovern.capabilities.telemetry import limits as telemetry_limits
 from ssgovern.capabilities.telemetry.child import is_wanted
 from ssgovern.capabilities.telemetry.collector import intake as intake_module
 from ssgovern.capabilities.telemetry.collector.grpc_port import OtlpGrpcPort
@@ -171,7 +172,7 @@ def test_a_log_without_time_or_number_is_kept() -> None:
 
 def test_compressed_bodies_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     """A body that inflates beyond the limit, or is cut short, is refused."""
-    monkeypatch.setattr(limits, "TELEMETRY_BODY_BYTES_MAX", 1000)
+    monkeypatch.setattr(telemetry_limits, "TELEMETRY_BODY_BYTES_MAX", 1000)
     with pytest.raises(LimitExceededError):
         decoded("traces", gzip.compress(bytes(600)) * 2, is_compressed=True)
     with pytest.raises(InvalidArgumentError, match="cut short"):
@@ -218,7 +219,9 @@ def test_a_full_queue_refuses_otlp_before_reports(tmp_path: Path) -> None:
 
     async def overload(intake: Intake) -> None:
         with ExitStack() as held:
-            held.enter_context(intake.room("traces"))(limits.TELEMETRY_QUEUE_BYTES_MAX * 3 // 4)
+            held.enter_context(intake.room("traces"))(
+                telemetry_limits.TELEMETRY_QUEUE_BYTES_MAX * 3 // 4
+            )
             with pytest.raises(OverloadedError):
                 held.enter_context(intake.room("traces"))(1)
             held.enter_context(intake.room("report"))(1)
@@ -236,9 +239,9 @@ def test_a_loaded_collector_gathers_a_row_group(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Only after a large commit do requests wait for others; their spans then bypass the log."""
-    monkeypatch.setattr(limits, "TELEMETRY_ROW_GROUP_ROWS", 2048)
-    monkeypatch.setattr(limits, "TELEMETRY_COMMIT_MS", 0)
-    monkeypatch.setattr(limits, "TELEMETRY_GATHER_MS", 60_000)
+    monkeypatch.setattr(telemetry_limits, "TELEMETRY_ROW_GROUP_ROWS", 2048)
+    monkeypatch.setattr(telemetry_limits, "TELEMETRY_COMMIT_MS", 0)
+    monkeypatch.setattr(telemetry_limits, "TELEMETRY_GATHER_MS", 60_000)
     monkeypatch.setattr(intake_module, "_SILENCE_S", 60)
 
     def send(intake: Intake, count: int) -> asyncio.Task[Any]:
@@ -258,7 +261,7 @@ def test_a_loaded_collector_gathers_a_row_group(
         assert logged_bytes() - small_bytes < small_bytes / 4
         # A commit's bytes end the wait too, because a longer queue would only refuse senders.
         with intake.room("traces") as reserve:
-            reserve(limits.TELEMETRY_BODY_BYTES_MAX)
+            reserve(telemetry_limits.TELEMETRY_BODY_BYTES_MAX)
             await send(intake, 1024)
             monkeypatch.setattr(intake_module, "_SILENCE_S", 0.01)
         # A request that no other follows is stored too.
@@ -325,7 +328,7 @@ def test_one_of_several_processes_runs_the_collector(start: str) -> None:
 @pytest.mark.parametrize("signal", ["traces", "logs", "metrics"])
 def test_empty_groups_are_bounded(signal: Signal, monkeypatch: pytest.MonkeyPatch) -> None:
     """Resources and scopes without items cannot keep the only writer busy."""
-    monkeypatch.setattr(limits, "TELEMETRY_ITEMS_MAX", 10)
+    monkeypatch.setattr(telemetry_limits, "TELEMETRY_ITEMS_MAX", 10)
     resources, scopes = b"\x0a\x00" * 30, b"\x0a\x3c" + b"\x12\x00" * 30
     for body in (resources, scopes):
         with pytest.raises(LimitExceededError):
@@ -369,7 +372,7 @@ def bodies_with(count: int) -> list[tuple[Signal, bytes]]:
 
 def test_attributes_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     """A few items with very many attributes cannot keep the only writer busy."""
-    monkeypatch.setattr(limits, "TELEMETRY_ATTRIBUTES_MAX", 10)
+    monkeypatch.setattr(telemetry_limits, "TELEMETRY_ATTRIBUTES_MAX", 10)
     for signal, body in bodies_with(8):
         assert decoded(signal, body)
     for signal, body in bodies_with(11):
@@ -379,9 +382,9 @@ def test_attributes_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_nested_values_count_as_attributes(monkeypatch: pytest.MonkeyPatch) -> None:
     """One attribute with very many members cannot keep the only writer busy either."""
-    monkeypatch.setattr(limits, "TELEMETRY_ATTRIBUTES_MAX", 40)
-    monkeypatch.setattr(limits, "TELEMETRY_VALUE_CHARS_MAX", 10)
-    monkeypatch.setattr(limits, "TELEMETRY_RECORD_BYTES_MAX", 4_200)
+    monkeypatch.setattr(telemetry_limits, "TELEMETRY_ATTRIBUTES_MAX", 40)
+    monkeypatch.setattr(telemetry_limits, "TELEMETRY_VALUE_CHARS_MAX", 10)
+    monkeypatch.setattr(telemetry_limits, "TELEMETRY_RECORD_BYTES_MAX", 4_200)
     inner = {"kvlist_value": {"values": [{"key": "k" * 200}] * 9}}
     value = {"array_value": {"values": [inner] * 5}}
     nested = {"attributes": [{"key": "http.route", "value": value}]}

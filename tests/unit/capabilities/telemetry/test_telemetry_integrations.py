@@ -23,7 +23,7 @@ from telemetry import CLIENT, NOW_MS, Stores, calls, now_ms, report, span, spans
 from waiting import wait_until
 from web import Site
 
-from ssgovern import limits
+from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry import queries as q
 from ssgovern.capabilities.telemetry.collector.federation import encoded_answer
 from ssgovern.capabilities.telemetry.collector.forwarding import OtlpForwarder

@@ -21,6 +21,7 @@ from web import FarNodes, Site
 from ssgovern import limits
 from ssgovern.api.http.console.console import Console
 from ssgovern.api.http.port.app import HttpApp
+from ssgovern.capabilities.telemetry import limits as telemetry_limits
 from ssgovern.capabilities.telemetry.answers import MissingCollector
 from ssgovern.capabilities.telemetry.collector.federation import parse_question
 from ssgovern.capabilities.telemetry.collector.merging import merged
@@ -162,7 +163,7 @@ def stores(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stores]:
 @pytest.fixture(autouse=True)
 def _patient(monkeypatch: pytest.MonkeyPatch) -> None:
     """On a loaded machine a page would otherwise come without its data."""
-    monkeypatch.setattr(limits, "TELEMETRY_PAGE_WAIT_MS", 60_000)
+    monkeypatch.setattr(telemetry_limits, "TELEMETRY_PAGE_WAIT_MS", 60_000)
 
 
 def test_text_from_services_stays_text(stores: Stores) -> None:

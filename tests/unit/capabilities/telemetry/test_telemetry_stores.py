@@ -13,7 +13,7 @@ import pytest
 from telemetry import CLIENT, NOW_MS, SERVER, Stores, calls, edges_in, report, span, spans_of
 from waiting import wait_until
 
-from ssgovern import limits
+from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry import queries as q
 from ssgovern.capabilities.telemetry.ingest.batch import TRACE_ID
 from ssgovern.capabilities.telemetry.store import trace_filter

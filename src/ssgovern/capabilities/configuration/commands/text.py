@@ -12,7 +12,7 @@ from pathlib import Path
 
 import click
 
-from ssgovern import limits
+from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.content.difference import (
     DiffLine,
     difference,

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from ssgovern import limits
 from ssgovern.api.http.console.extensions import ConsoleExtension
+from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.console.texts import TEXTS
 
 CONSOLE = ConsoleExtension(

@@ -16,6 +16,7 @@ from ssgovern import limits
 from ssgovern.api.http.console.calls import ConsoleCall, form_of
 from ssgovern.api.http.console.site import Site, action_response, html
 from ssgovern.api.http.problems import RefusedError
+from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.console.queries import of_versions
 from ssgovern.capabilities.configuration.content.difference import Diff, shown_difference
 from ssgovern.capabilities.configuration.content.left_out import TransferNote
@@ -197,7 +198,7 @@ async def readable_items(
 
 
 async def _form(call: ConsoleCall) -> Form:
-    form = await form_of(call, 10, limits.HTTP_CONFIG_BODY_BYTES_MAX)
+    form = await form_of(call, 10, config_limits.HTTP_CONFIG_BODY_BYTES_MAX)
     return {name: values[0] for name, values in form.items()}
 
 

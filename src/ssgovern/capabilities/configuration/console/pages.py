@@ -19,6 +19,7 @@ from ssgovern.api.http.console.calls import ConsoleCall, form_of, key_of
 from ssgovern.api.http.console.rendering import Renderer, View, add_list, dom_id
 from ssgovern.api.http.console.site import Page, Site, action_response, html
 from ssgovern.api.http.problems import RefusedError
+from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.console import queries
 from ssgovern.capabilities.configuration.console.proposals import (
     of_proposals,
@@ -252,8 +253,8 @@ class ConfigPages:
             "v": present,
             "text": text,
             "types": TYPES,
-            "content_max": limits.CONFIG_CONTENT_BYTES_MAX,
-            "comment_max": limits.CONFIG_COMMENT_BYTES_MAX,
+            "content_max": config_limits.CONFIG_CONTENT_BYTES_MAX,
+            "comment_max": config_limits.CONFIG_COMMENT_BYTES_MAX,
         }
         return self._site.whole(call, "config_edit", "config", values)
 
@@ -405,12 +406,16 @@ def listing_of(call: ConsoleCall) -> Listing:
     }
     ns, group = values["ns"] or DEFAULT_NAMESPACE, values["group"] or DEFAULT_GROUP
     return Listing(
-        ns, group, values["q"], values["text"][: limits.CONFIG_SEARCH_CHARS_MAX], values["after"]
+        ns,
+        group,
+        values["q"],
+        values["text"][: config_limits.CONFIG_SEARCH_CHARS_MAX],
+        values["after"],
     )
 
 
 async def _form(call: ConsoleCall) -> Mapping[str, Sequence[str]]:
-    return await form_of(call, 16, limits.HTTP_CONFIG_BODY_BYTES_MAX)
+    return await form_of(call, 16, config_limits.HTTP_CONFIG_BODY_BYTES_MAX)
 
 
 def _field(form: Mapping[str, Sequence[str]], name: str) -> str:
@@ -472,7 +477,7 @@ def _number(text: str) -> int:
 
 def _content_of(version: pb.ConfigVersion) -> Content:
     """Return a version's content for display, truncated to keep live page updates small."""
-    text, most = text_of(version), limits.CONFIG_PUSH_BYTES_MAX
+    text, most = text_of(version), config_limits.CONFIG_PUSH_BYTES_MAX
     form = ""
     if text is None:
         try:

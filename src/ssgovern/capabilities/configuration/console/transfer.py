@@ -13,10 +13,10 @@ from collections.abc import Iterable, Mapping
 
 from starlette.responses import Response
 
-from ssgovern import limits
 from ssgovern.api.http.console.calls import ConsoleCall
 from ssgovern.api.http.console.site import Site
 from ssgovern.api.http.endpoints.listing import Primaries
+from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.console.batches import Batch, Batches, Form, readable_items
 from ssgovern.capabilities.configuration.content.left_out import TransferNote
 from ssgovern.capabilities.configuration.content.zips import (

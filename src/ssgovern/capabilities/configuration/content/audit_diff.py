@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from difflib import SequenceMatcher
 from itertools import islice, zip_longest
 
-from ssgovern import limits
+from ssgovern.capabilities.configuration import limits
 from ssgovern.service.audit import Changed
 from ssgovern.wire.pb import configuration_pb2 as pb
 

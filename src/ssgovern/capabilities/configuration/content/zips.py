@@ -15,7 +15,7 @@ from contextlib import contextmanager
 from typing import IO, NamedTuple
 from zlib import error as DeflateError  # noqa: N812
 
-from ssgovern import limits
+from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.content.apollo import (
     apollo_content,
     is_apollo,

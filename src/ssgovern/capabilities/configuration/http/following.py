@@ -20,6 +20,7 @@ from ssgovern.api.http.endpoints.watching import BEAT, BEAT_S, CHECK_INTERVAL_S,
 from ssgovern.api.http.request import EVENTS_MEDIA_TYPE, ApiRequest
 from ssgovern.api.http.sse import event_bytes, failure
 from ssgovern.api.remote_changes import RemoteChanges
+from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.http import bodies, items, parameters
 from ssgovern.capabilities.configuration.item import CONFIG, PRESENT
 from ssgovern.errors import (
@@ -69,7 +70,7 @@ def _change_body(topic: ServiceKey, present: pb.ConfigVersion | None) -> bodies.
     name = topic.service
     version = None
     if present is not None:
-        is_here = len(present.content) == present.size_bytes <= limits.CONFIG_PUSH_BYTES_MAX
+        is_here = len(present.content) == present.size_bytes <= config_limits.CONFIG_PUSH_BYTES_MAX
         fields = items.version_body(name, present).model_dump()
         content = items.text_of(present) if is_here else None
         version = bodies.ConfigTold(**fields, content=content)

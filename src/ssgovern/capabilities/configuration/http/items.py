@@ -20,6 +20,7 @@ from ssgovern.api.http.context import ApiContext
 from ssgovern.api.http.endpoints.listing import Primaries
 from ssgovern.api.http.problems import RefusedError
 from ssgovern.api.http.request import WHO, ApiRequest, note_changed, wanted_revision, wants_absent
+from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.content.audit_diff import purge_changes
 from ssgovern.capabilities.configuration.http import bodies, parameters
 from ssgovern.capabilities.configuration.item import CONFIG, without_content
@@ -235,7 +236,7 @@ async def versions_of(
     gateway: Gateway,
     key: ServiceKey,
     before: int = _ANY,
-    size: int = limits.CONFIG_VERSIONS_PAGE_MAX,
+    size: int = config_limits.CONFIG_VERSIONS_PAGE_MAX,
 ) -> History:
     """Return the metadata of the versions older than `before`."""
     request = pb.ReadConfigRequest(item=key_to_wire(key), before=before)

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from ssgovern import limits
 from ssgovern.api.http.operation import CHANGING, FORWARDED, PREFIX, Operation
 from ssgovern.api.http.parameters import ChangesQuery
+from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.http import (
     bodies,
     followers,

@@ -8,6 +8,7 @@ from pydantic import Field
 
 from ssgovern import limits
 from ssgovern.api.http.parameters import Ask, Name, PageQuery, Query
+from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.http.bodies import ConfigAudience, ConfigType
 
 
@@ -17,7 +18,7 @@ class ConfigItemsQuery(PageQuery):
     prefix: Name = Field(default="", description="prefix of the item name")
     search: str = Field(
         default="",
-        max_length=limits.CONFIG_SEARCH_CHARS_MAX,
+        max_length=config_limits.CONFIG_SEARCH_CHARS_MAX,
         description=(
             "only items whose current version contains this text, ignoring case; pages may then "
             "be short"
@@ -54,9 +55,9 @@ class ConfigVersionsQuery(Query):
     """Selects a page of an item's versions."""
 
     page_size: int = Field(
-        default=limits.CONFIG_VERSIONS_PAGE_MAX,
+        default=config_limits.CONFIG_VERSIONS_PAGE_MAX,
         ge=1,
-        le=limits.CONFIG_VERSIONS_PAGE_MAX,
+        le=config_limits.CONFIG_VERSIONS_PAGE_MAX,
         description="maximum number of versions",
     )
     page_token: str = Field(
@@ -65,7 +66,8 @@ class ConfigVersionsQuery(Query):
 
 
 Comment = Annotated[
-    str, Field(max_length=limits.CONFIG_COMMENT_BYTES_MAX, description="comment for the history")
+    str,
+    Field(max_length=config_limits.CONFIG_COMMENT_BYTES_MAX, description="comment for the history"),
 ]
 
 
@@ -99,18 +101,18 @@ class ConfigAsk(Ask):
     in_audit = False
 
     content: str = Field(
-        description=f"at most {limits.CONFIG_CONTENT_BYTES_MAX >> 10} KiB of UTF-8"
+        description=f"at most {config_limits.CONFIG_CONTENT_BYTES_MAX >> 10} KiB of UTF-8"
     )
     type: Type = None
     comment: Comment = ""
     description: str | None = Field(
         default=None,
-        max_length=limits.CONFIG_COMMENT_BYTES_MAX,
+        max_length=config_limits.CONFIG_COMMENT_BYTES_MAX,
         description="what the item is for; default: unchanged",
     )
     labels: dict[str, str] | None = Field(
         default=None,
-        max_length=limits.CONFIG_LABELS_MAX,
+        max_length=config_limits.CONFIG_LABELS_MAX,
         description="replace all labels; default: unchanged",
     )
     audience: Audience = None
@@ -167,7 +169,9 @@ class ConfigReleaseAsk(Ask):
     # The contents may hold secrets.
     in_audit = False
 
-    items: list[ConfigReleaseItem] = Field(default=[], max_length=limits.CONFIG_RELEASE_ITEMS_MAX)
+    items: list[ConfigReleaseItem] = Field(
+        default=[], max_length=config_limits.CONFIG_RELEASE_ITEMS_MAX
+    )
     roll_back: str = Field(
         default="",
         max_length=limits.NAME_CHARS_MAX,

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 
-from ssgovern import limits
+from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.item import CONFIG
 from ssgovern.capabilities.configuration.log import Items
 from ssgovern.capabilities.configuration.releasing.preparing import PreparedItems

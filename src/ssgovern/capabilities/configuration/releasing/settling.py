@@ -11,8 +11,8 @@ import asyncio
 import logging
 from collections.abc import Hashable
 
-from ssgovern import limits
 from ssgovern.api.gateway import Gateway
+from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.item import CONFIG
 from ssgovern.capabilities.configuration.releasing.releases import (
     Attempt,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ssgovern import limits
+from ssgovern.capabilities.configuration import limits
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
 
 _TYPES = {

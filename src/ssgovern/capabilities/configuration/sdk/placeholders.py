@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from ssgovern.capabilities.configuration.limits import CONFIG_WRITTEN_OUT_MAX
 from ssgovern.capabilities.configuration.sdk.tree import (
     EMPTY,
     Private,
@@ -15,7 +16,6 @@ from ssgovern.capabilities.configuration.sdk.tree import (
     walk,
 )
 from ssgovern.errors import InvalidArgumentError
-from ssgovern.limits import CONFIG_WRITTEN_OUT_MAX
 
 _START = re.compile(r"\\?\$\{")
 _BRACE = re.compile(r"[{}:]")

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from importlib import import_module
 from typing import Any
 
+from ssgovern.capabilities.configuration.limits import CONFIG_WRITTEN_OUT_MAX
 from ssgovern.capabilities.configuration.sdk.tree import (
     EMPTY,
     Bare,
@@ -21,7 +22,6 @@ from ssgovern.capabilities.configuration.sdk.tree import (
     plain,
 )
 from ssgovern.errors import InvalidArgumentError
-from ssgovern.limits import CONFIG_WRITTEN_OUT_MAX
 
 _STANDARD = "tag:yaml.org,2002:"
 _SCALAR_TAGS = {

@@ -7,7 +7,7 @@ briefly. If a fetch fails, the expired copy stays in use.
 
 from __future__ import annotations
 
-from ssgovern import limits
+from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.item import Item
 from ssgovern.capabilities.configuration.validating.validation import Text
 from ssgovern.errors import UnavailableError

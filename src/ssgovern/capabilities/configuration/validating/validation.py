@@ -10,7 +10,7 @@ from importlib import import_module
 from types import ModuleType
 from typing import NamedTuple, cast
 
-from ssgovern import limits
+from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.sdk.syntax import check_syntax
 from ssgovern.capabilities.configuration.validating.formats import Compilation
 from ssgovern.errors import InvalidArgumentError

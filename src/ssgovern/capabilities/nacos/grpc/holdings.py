@@ -16,12 +16,11 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
-from ssgovern import limits
 from ssgovern.api.foreign.callers import Caller
 from ssgovern.api.foreign.connection_leases import ConnectionLeases, Write, write_all
 from ssgovern.api.foreign.context import ProtocolContext
 from ssgovern.api.foreign.instance_writer import LeaseName, Lifetime
-from ssgovern.capabilities.nacos import document
+from ssgovern.capabilities.nacos import document, limits
 from ssgovern.capabilities.nacos.fields import Fields
 from ssgovern.capabilities.nacos.grpc.session import NacosSession
 from ssgovern.capabilities.nacos.shared import NacosParts

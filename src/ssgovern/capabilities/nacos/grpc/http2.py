@@ -17,7 +17,7 @@ from collections import deque
 from enum import IntEnum
 from typing import NamedTuple
 
-from ssgovern import limits
+from ssgovern.capabilities.nacos import limits
 from ssgovern.capabilities.nacos.grpc.hpack import HeaderDecoder, literal
 from ssgovern.errors import RemoteProtocolError
 

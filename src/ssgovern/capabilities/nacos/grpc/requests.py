@@ -10,10 +10,10 @@ import logging
 from collections.abc import Awaitable, Callable, Mapping
 from typing import NamedTuple
 
-from ssgovern import limits
 from ssgovern.api.foreign.callers import Caller
 from ssgovern.api.foreign.http import json_bytes
 from ssgovern.api.http.problems import STATUSES
+from ssgovern.capabilities.nacos import limits
 from ssgovern.capabilities.nacos.fields import Fields
 from ssgovern.capabilities.nacos.grpc.holdings import NacosHoldings
 from ssgovern.capabilities.nacos.grpc.payload import Payload, read_payload, write_payload

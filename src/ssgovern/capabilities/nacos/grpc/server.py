@@ -17,6 +17,7 @@ from functools import partial
 
 from ssgovern import limits
 from ssgovern.api.foreign.tcp import TcpConnection, TcpPort
+from ssgovern.capabilities.nacos import limits as nacos_limits
 from ssgovern.capabilities.nacos.copies import identity_of
 from ssgovern.capabilities.nacos.grpc.holdings import NacosHoldings
 from ssgovern.capabilities.nacos.grpc.http2 import CallStatus, GrpcCall, Http2Server
@@ -67,7 +68,7 @@ class GrpcPort:
 
     async def _sweep(self) -> None:
         while True:
-            await asyncio.sleep(limits.NACOS_ACKNOWLEDGE_MS / 5000.0)
+            await asyncio.sleep(nacos_limits.NACOS_ACKNOWLEDGE_MS / 5000.0)
             now_s = self.loop.time()
             for connection in list(self.connections):
                 connection.on_time(now_s)
@@ -139,14 +140,14 @@ class GrpcConnection(TcpConnection):
             self.session.repeat_overdue(now_s)
         if self._counted_bytes:
             self._flush()
-        if now_s - self._received_s < limits.NACOS_IDLE_MS / 1000.0:
+        if now_s - self._received_s < nacos_limits.NACOS_IDLE_MS / 1000.0:
             return
         if self.session is None:
             self.close("it was not set up")
         elif self._probed_s < self._received_s:
             self._probed_s = now_s
             self._push(self._grpc.subscriptions.new_push("ClientDetectionRequest", {}).message)
-        elif now_s - self._probed_s >= limits.NACOS_ACKNOWLEDGE_MS / 1000.0:
+        elif now_s - self._probed_s >= nacos_limits.NACOS_ACKNOWLEDGE_MS / 1000.0:
             self.close("the client is silent")
 
     # --- receiving -------------------------------------------------------------------------
@@ -240,7 +241,11 @@ class GrpcConnection(TcpConnection):
         used += transport.get_write_buffer_size()
         grpc.buffered_bytes += used - self._counted_bytes
         self._counted_bytes = used
-        is_crowded = grpc.buffered_bytes > limits.NACOS_BUFFERED_TOTAL_BYTES_MAX
-        most = limits.NACOS_BUFFERED_BYTES_FREE if is_crowded else limits.NACOS_BUFFERED_BYTES_MAX
+        is_crowded = grpc.buffered_bytes > nacos_limits.NACOS_BUFFERED_TOTAL_BYTES_MAX
+        most = (
+            nacos_limits.NACOS_BUFFERED_BYTES_FREE
+            if is_crowded
+            else nacos_limits.NACOS_BUFFERED_BYTES_MAX
+        )
         if used > most:
             self.close(f"{used} bytes are buffered for it")

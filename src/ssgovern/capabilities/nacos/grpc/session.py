@@ -11,8 +11,8 @@ from collections.abc import Callable, Hashable
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from ssgovern import limits
 from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity
+from ssgovern.capabilities.nacos import limits
 
 
 class NacosPush(NamedTuple):

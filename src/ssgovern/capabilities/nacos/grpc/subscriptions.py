@@ -14,10 +14,10 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import NamedTuple
 
-from ssgovern import limits
 from ssgovern.api.foreign.callers import Caller
 from ssgovern.api.foreign.catalogue import Followed, OnChange
 from ssgovern.api.foreign.http import json_bytes
+from ssgovern.capabilities.nacos import limits
 from ssgovern.capabilities.nacos.copies import ItemCopy
 from ssgovern.capabilities.nacos.grpc.payload import write_payload
 from ssgovern.capabilities.nacos.grpc.session import NacosPush, NacosSession

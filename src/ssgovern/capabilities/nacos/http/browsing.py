@@ -12,6 +12,7 @@ from typing import TypeVar
 from ssgovern import limits
 from ssgovern.api.foreign.http import Response
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
+from ssgovern.capabilities.nacos import limits as nacos_limits
 from ssgovern.capabilities.nacos.http.call import NacosCall
 from ssgovern.capabilities.nacos.items import APP_LABEL, KEY_LABEL, READ, TAGS_LABEL, md5_of
 from ssgovern.capabilities.nacos.names import Spelled, our_group, their_group
@@ -53,7 +54,7 @@ def _described(item: Spelled, version: ConfigVersion) -> dict[str, object]:
 
 
 def _page_of(call: NacosCall, rows: Sequence[T]) -> tuple[dict[str, object], Sequence[T]]:
-    size = min(call.fields.whole("pageSize", 0) or 100, limits.NACOS_PAGE_MAX)
+    size = min(call.fields.whole("pageSize", 0) or 100, nacos_limits.NACOS_PAGE_MAX)
     number = call.fields.whole("pageNo", 0) or 1
     head: dict[str, object] = {
         "totalCount": len(rows),
@@ -91,7 +92,7 @@ async def _listed(call: NacosCall) -> list[tuple[Spelled, ConfigVersion]]:
 async def search(call: NacosCall) -> Response:
     """Return a page of matching items with their contents."""
     head, page = _page_of(call, await _listed(call))
-    most = limits.NACOS_PAGE_BYTES_MAX
+    most = nacos_limits.NACOS_PAGE_BYTES_MAX
     if sum(version.size_bytes for _, version in page) > most:
         raise LimitExceededError(f"the page exceeds {most} bytes: lower pageSize", limit=most)
     rows = []

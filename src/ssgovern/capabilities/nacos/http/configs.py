@@ -9,6 +9,7 @@ from urllib.parse import quote
 
 from ssgovern import limits
 from ssgovern.api.foreign.http import TEXT, Response, text_response
+from ssgovern.capabilities.nacos import limits as nacos_limits
 from ssgovern.capabilities.nacos.copies import ItemCopy, identity_of
 from ssgovern.capabilities.nacos.fields import Fields
 from ssgovern.capabilities.nacos.http import browsing
@@ -100,7 +101,7 @@ def read_listened(names: NacosNames, text: str) -> dict[Spelled, str]:
 
     Returns each item that the client listens to, with the MD5 of the content that it has.
     """
-    most = limits.NACOS_SUBSCRIPTIONS_MAX
+    most = nacos_limits.NACOS_SUBSCRIPTIONS_MAX
     if text.count(_LINE) > most:
         raise LimitExceededError(f"listen to at most {most} items in one request", limit=most)
     known = {}

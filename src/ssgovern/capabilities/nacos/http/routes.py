@@ -20,6 +20,7 @@ from ssgovern.api.foreign.http import (
     parse_pairs,
     text_response,
 )
+from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.nacos.fields import Fields
 from ssgovern.capabilities.nacos.http import browsing, configs, services
 from ssgovern.capabilities.nacos.http.call import (
@@ -103,7 +104,7 @@ def dialect_of(parts: NacosParts) -> Dialect:
 
 def _body_bytes_max(method: str, path: str) -> int:
     is_long = method == "POST" and "/cs/config" in path
-    return limits.HTTP_CONFIG_BODY_BYTES_MAX if is_long else limits.HTTP_BODY_BYTES_MAX
+    return config_limits.HTTP_CONFIG_BODY_BYTES_MAX if is_long else limits.HTTP_BODY_BYTES_MAX
 
 
 def _fields_of(request: Request) -> Fields:

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from functools import partial
 
-from ssgovern import limits
 from ssgovern.api.foreign.http import Response
-from ssgovern.capabilities.nacos import document
+from ssgovern.capabilities.nacos import document, limits
 from ssgovern.capabilities.nacos.fields import Fields
 from ssgovern.capabilities.nacos.http.call import NO_INSTANCE, NacosCall, coded
 from ssgovern.capabilities.nacos.names import PUBLIC

@@ -9,8 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
 
-from ssgovern import limits
+from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.validating.formats import ItemFormat
+from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.checking.expressions import why_unfit
 from ssgovern.capabilities.rules.checking.overlap import hidden_rules, is_impossible
 from ssgovern.capabilities.rules.checking.source import SourceNode, fault_at, read_yaml
@@ -185,7 +186,7 @@ def _is_long(content: bytes, siblings: Sequence[bytes]) -> bool:
     # Even a short text can be slow to check if it has one of these characters. `~` starts a regular
     # expression, a backslash escape can hide a `~`, and `&` allows YAML aliases, which expand.
     is_tricky = any(mark in content for mark in (b"~", b"&", b"\\"))
-    return is_tricky or sum(map(len, texts)) > limits.CONFIG_INLINE_BYTES_MAX
+    return is_tricky or sum(map(len, texts)) > config_limits.CONFIG_INLINE_BYTES_MAX
 
 
 FORMAT = ItemFormat(_compile, _is_long)

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from ssgovern import limits
+from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.checking.documents import CheckedDocument, check_beside, check_text
 from ssgovern.capabilities.rules.checking.source import split_documents
 from ssgovern.capabilities.rules.language.items import DocumentName

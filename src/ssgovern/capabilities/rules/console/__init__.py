@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from ssgovern import limits
 from ssgovern.api.http.console.extensions import ConsoleExtension
+from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.rules.console.texts import TEXTS
 
 CONSOLE = ConsoleExtension(
@@ -12,5 +12,5 @@ CONSOLE = ConsoleExtension(
     texts=TEXTS,
     package=__name__,
     template_globals=f"{__name__}.routes:template_globals",
-    form_bytes_max=limits.HTTP_CONFIG_BODY_BYTES_MAX,
+    form_bytes_max=config_limits.HTTP_CONFIG_BODY_BYTES_MAX,
 )

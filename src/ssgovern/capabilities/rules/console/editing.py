@@ -21,8 +21,10 @@ from ssgovern import limits
 from ssgovern.api.http.console.calls import ConsoleCall, form_of
 from ssgovern.api.http.console.site import Site, action_response, html
 from ssgovern.api.http.request import WANTED, note_changed
+from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.content.difference import Diff, shown_difference
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
+from ssgovern.capabilities.rules import limits as rule_limits
 from ssgovern.capabilities.rules.checking.rewriting import flow, rewritten
 from ssgovern.capabilities.rules.console import forms
 from ssgovern.capabilities.rules.console.queries import RuleQueries, rules_key
@@ -90,7 +92,7 @@ async def editor(site: Site, call: ConsoleCall) -> Response:
         "began": 0 if present is None else present.version.version,
         "text": _first_text(name) if present is None else present.text,
         "position": None,
-        "content_max": limits.RULE_DOCUMENT_BYTES_MAX,
+        "content_max": rule_limits.RULE_DOCUMENT_BYTES_MAX,
         "field_max": forms.FIELD_CHARS_MAX,
     }
     if "rule" in call.query and name.kind in forms.FORMS:
@@ -152,7 +154,7 @@ async def review(site: Site, call: ConsoleCall) -> Response:
             found,
             is_overtaken,
             "dialog" in call.query,
-            limits.CONFIG_COMMENT_BYTES_MAX,
+            config_limits.CONFIG_COMMENT_BYTES_MAX,
         )
     )
 
@@ -297,7 +299,7 @@ async def _wanted(
 
 
 async def _form(call: ConsoleCall) -> dict[str, str]:
-    form = await form_of(call, _FIELDS_MAX, limits.HTTP_CONFIG_BODY_BYTES_MAX)
+    form = await form_of(call, _FIELDS_MAX, config_limits.HTTP_CONFIG_BODY_BYTES_MAX)
     return {name: values[0] for name, values in form.items()}
 
 

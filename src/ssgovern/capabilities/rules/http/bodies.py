@@ -9,6 +9,7 @@ from pydantic import Field
 from ssgovern import limits
 from ssgovern.api.http.bodies import Body
 from ssgovern.api.http.parameters import Ask, Name, Query
+from ssgovern.capabilities.configuration import limits as config_limits
 
 
 class ExplainQuery(Query):
@@ -30,7 +31,7 @@ class RulesAsk(Ask):
     in_audit: ClassVar[bool] = False
 
     content: str = Field(description="one YAML document, which names its kind and service")
-    comment: str = Field(default="", max_length=limits.CONFIG_COMMENT_BYTES_MAX)
+    comment: str = Field(default="", max_length=config_limits.CONFIG_COMMENT_BYTES_MAX)
     if_version: int | None = Field(
         default=None,
         ge=0,
@@ -46,7 +47,7 @@ class SwitchAsk(Ask):
     service: Name = Field(description="the service, or `*`")
     name: Name = Field(description="the switch's name; DOCUMENT#NAME if several parts have it")
     on: bool
-    comment: str = Field(default="", max_length=limits.CONFIG_COMMENT_BYTES_MAX)
+    comment: str = Field(default="", max_length=config_limits.CONFIG_COMMENT_BYTES_MAX)
 
 
 class StoredRules(Body):

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from importlib import import_module
 
-from ssgovern import limits
 from ssgovern.api.http.answers import Answer, Stream
 from ssgovern.api.http.context import ApiContext
 from ssgovern.api.http.operation import CHANGING, FORWARDED, PREFIX, SERVICE, Handle, Operation
 from ssgovern.api.http.request import ApiRequest
+from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.rules.http import bodies
 from ssgovern.errors import ErrorCode
 
@@ -66,7 +66,7 @@ OPERATIONS = (
         method="POST",
         action="config-publish",
         body=bodies.RulesAsk,
-        body_bytes_max=limits.HTTP_CONFIG_BODY_BYTES_MAX,
+        body_bytes_max=config_limits.HTTP_CONFIG_BODY_BYTES_MAX,
         anywhere=True,
     ),
     Operation(

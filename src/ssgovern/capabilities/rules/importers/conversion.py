@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 
 import yaml  # type: ignore[import-untyped]
 
-from ssgovern import limits
+from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.checking.documents import check_data, check_text
 from ssgovern.capabilities.rules.checking.source import read_yaml
 from ssgovern.capabilities.rules.language.matching import is_literal

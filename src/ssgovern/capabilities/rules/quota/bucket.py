@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from typing import NamedTuple
 
-from ssgovern import limits
+from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.language.model import LimitRule
 
 _MEMORY_S, _MEMORY_CALLS = 5.0, 20

@@ -8,7 +8,7 @@ import math
 from collections import Counter
 from typing import Literal
 
-from ssgovern import limits
+from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.quota.bucket import Bucket
 from ssgovern.capabilities.rules.quota.counters import CounterState, CounterTable
 from ssgovern.capabilities.rules.quota.shares import NO_GRANT, ShareTable

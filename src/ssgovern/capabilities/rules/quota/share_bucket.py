@@ -12,7 +12,7 @@ from __future__ import annotations
 import math
 from typing import NamedTuple
 
-from ssgovern import limits
+from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.language.model import LimitRule
 from ssgovern.capabilities.rules.quota.bucket import ADMITTED, CLOSED, Bucket, CallVerdict
 from ssgovern.capabilities.rules.quota.shares import DEMAND_MAX, WHOLE, GrantedShare

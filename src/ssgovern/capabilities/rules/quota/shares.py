@@ -16,7 +16,7 @@ from collections.abc import Hashable
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from ssgovern import limits
+from ssgovern.capabilities.rules import limits
 
 WHOLE = 1_000_000
 DEMAND_MAX = 1_000 * WHOLE

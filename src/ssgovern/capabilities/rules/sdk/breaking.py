@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from math import inf
 
-from ssgovern import limits
+from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.language.matching import compile_match, compile_matched_pattern
 from ssgovern.capabilities.rules.language.model import BreakerRule
 

@@ -20,6 +20,7 @@ from typing import NamedTuple, ParamSpec, TypeVar
 from urllib.parse import quote, unquote
 
 from ssgovern import limits
+from ssgovern.capabilities.rules import limits as rule_limits
 from ssgovern.capabilities.rules.sdk.spans import EndedCall
 from ssgovern.client import arguments
 from ssgovern.errors import InvalidArgumentError
@@ -190,7 +191,7 @@ class CallContext:
             if (sent := explicit_parent(self._carried.get("traceparent", ""))) is not None:
                 trace_id, parent_id, is_random = sent.trace_id, sent.span_id, sent.is_random
                 tracestate = self._carried.get("tracestate", "")
-                tracestate = tracestate and _passable(tracestate, limits.TRACESTATE_CHARS_MAX)
+                tracestate = tracestate and _passable(tracestate, rule_limits.TRACESTATE_CHARS_MAX)
             self._span = TraceParent(
                 trace_id, ids[32:], parent_id, self.is_sampled, tracestate, is_random
             )
@@ -309,7 +310,7 @@ def explicit_parent(traceparent: str) -> TraceParent | None:
 
 def split_baggage(header: str) -> tuple[str, str]:
     """Return the lane that a `baggage` header names, and its other members."""
-    header = _passable(header, limits.BAGGAGE_CHARS_MAX)
+    header = _passable(header, rule_limits.BAGGAGE_CHARS_MAX)
     if _LANE_MEMBER not in header:
         return "", header
     name, others = "", []
@@ -333,15 +334,15 @@ def join_baggage(lane_name: str, inherited: str, own: str | None) -> str:
     if not lane_name:
         return inherited
     joined = f"{_LANE_MEMBER}={lane_name},{inherited}"
-    if len(joined) > limits.BAGGAGE_CHARS_MAX:
+    if len(joined) > rule_limits.BAGGAGE_CHARS_MAX:
         # The callee ignores a header that is too long, so drop the members that do not fit.
-        return joined[: joined.rindex(",", 0, limits.BAGGAGE_CHARS_MAX + 1)]
+        return joined[: joined.rindex(",", 0, rule_limits.BAGGAGE_CHARS_MAX + 1)]
     return joined.removesuffix(",")
 
 
 def read_caller(header: str) -> str:
     """Return the service that an `ssg-caller` header names; "" if it is unusable."""
-    if len(header) > limits.CALLER_HEADER_CHARS_MAX:
+    if len(header) > rule_limits.CALLER_HEADER_CHARS_MAX:
         return ""
     return _decoded_caller(header)
 
@@ -354,7 +355,7 @@ def _decoded_caller(header: str) -> str:
 
 def read_labels(header: str) -> Mapping[str, str]:
     """Return the labels in an `ssg-labels` header."""
-    pairs = _passable(header, limits.CALLER_HEADER_CHARS_MAX).split(",")
+    pairs = _passable(header, rule_limits.CALLER_HEADER_CHARS_MAX).split(",")
     return {unquote(k): unquote(v) for k, _, v in (each.partition("=") for each in pairs) if k}
 
 

@@ -19,8 +19,8 @@ from random import Random
 from types import MappingProxyType
 from typing import Any
 
-from ssgovern import limits
 from ssgovern.blocking import registry as blocking
+from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.sdk.context import NO_LABELS, CallerIdentity, monotonic_s
 from ssgovern.capabilities.rules.sdk.counts import CallCounts
 from ssgovern.capabilities.rules.sdk.follower import ServiceFollower

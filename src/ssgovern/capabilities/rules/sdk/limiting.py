@@ -14,7 +14,7 @@ from collections.abc import Callable
 from math import inf
 from typing import Protocol
 
-from ssgovern import limits
+from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.language.model import AdaptivePolicy, LimitRule
 
 ADAPTIVE_START = 20

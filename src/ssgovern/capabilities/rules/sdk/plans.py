@@ -16,7 +16,7 @@ from itertools import accumulate
 from math import inf
 from typing import NamedTuple
 
-from ssgovern import limits
+from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.language import model
 from ssgovern.capabilities.rules.language.matching import (
     Predicate,

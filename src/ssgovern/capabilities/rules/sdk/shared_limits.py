@@ -22,7 +22,7 @@ from typing import NamedTuple, TypeVar
 
 from google.protobuf.message import Message
 
-from ssgovern import limits
+from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.language.model import LimitRule
 from ssgovern.capabilities.rules.quota.bucket import CallVerdict
 from ssgovern.capabilities.rules.quota.counters import CounterState

@@ -16,7 +16,7 @@ from concurrent.futures import Future, wait
 from difflib import get_close_matches
 from functools import partial
 
-from ssgovern import limits
+from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.sdk.context import monotonic_s
 from ssgovern.capabilities.rules.sdk.link import RegistryLink
 from ssgovern.capabilities.rules.sdk.names import GROUP_SEPARATOR, CalledName, parse_name

@@ -6,8 +6,8 @@ from typing import Literal
 
 from pydantic import Field
 
-from ssgovern import limits
 from ssgovern.api.http.parameters import Ask, Name, Query
+from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.alarms.ledger import (
     EVERY,
     AlarmEvent,

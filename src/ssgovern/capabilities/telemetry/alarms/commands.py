@@ -9,8 +9,8 @@ from typing import Any
 
 import click
 
-from ssgovern import limits
 from ssgovern.capabilities.rules.language.values import RuleSyntaxError, duration
+from ssgovern.capabilities.telemetry import limits
 from ssgovern.cli.connection import connected
 from ssgovern.cli.options import Target, client_command, print_done
 from ssgovern.cli.output import Cell, counted, print_json, print_table, visible

@@ -13,7 +13,8 @@ import logging
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple, Protocol
 
-from ssgovern import limits
+from ssgovern.capabilities.configuration import limits as config_limits
+from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.alarms import holding, outbox, watching
 from ssgovern.capabilities.telemetry.alarms.ledger import (
     AlarmEvent,
@@ -304,7 +305,7 @@ class AlarmEvaluator:
         while True:
             outbox.trim(ledger, events_max)
             content = encode(ledger.stored())
-            if len(content) <= limits.CONFIG_CONTENT_BYTES_MAX or not events_max:
+            if len(content) <= config_limits.CONFIG_CONTENT_BYTES_MAX or not events_max:
                 break
             events_max //= 2
         self._version = await self._cluster.write_ledger(content, self._version)

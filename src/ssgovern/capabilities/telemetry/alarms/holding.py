@@ -10,7 +10,7 @@ and would otherwise stay on for ever.
 
 from __future__ import annotations
 
-from ssgovern import limits
+from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.alarms.ledger import (
     EVERY,
     AlarmLedger,

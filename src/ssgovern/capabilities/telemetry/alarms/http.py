@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from ssgovern import limits
 from ssgovern.api.http.answers import Answer
 from ssgovern.api.http.context import ApiContext
 from ssgovern.api.http.operation import CHANGING, FORWARDED, PREFIX, Operation
 from ssgovern.api.http.request import WHO, ApiRequest
+from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.alarms import bodies
 from ssgovern.capabilities.telemetry.alarms.ledger import AlarmSilence
 from ssgovern.capabilities.telemetry.alarms.serving import SILENCING, AlarmOperations

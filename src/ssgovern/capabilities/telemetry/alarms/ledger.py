@@ -12,7 +12,7 @@ from typing import Literal, TypeVar
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
-from ssgovern import limits
+from ssgovern.capabilities.telemetry import limits
 from ssgovern.errors import InvalidArgumentError
 
 EVERY = "*"

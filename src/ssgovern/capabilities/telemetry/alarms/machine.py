@@ -10,7 +10,7 @@ one `no-data`, `resolved`.
 
 from __future__ import annotations
 
-from ssgovern import limits
+from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.alarms.ledger import AlarmChange, AlarmProgress
 
 STEP_S = 10

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 from urllib.parse import parse_qsl, urlsplit
 
-from ssgovern import limits
+from ssgovern.capabilities.telemetry import limits
 from ssgovern.model.hosts import is_loopback
 from ssgovern.text import decode_text, looks_like
 

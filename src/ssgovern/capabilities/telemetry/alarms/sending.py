@@ -19,7 +19,7 @@ from pathlib import Path
 from urllib.error import URLError
 from urllib.parse import urlsplit
 
-from ssgovern import limits
+from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.alarms import messages
 from ssgovern.capabilities.telemetry.alarms.ledger import AlarmEvent
 from ssgovern.capabilities.telemetry.alarms.outbox import SendResult

@@ -12,8 +12,8 @@ from functools import lru_cache
 
 from pydantic import ValidationError
 
-from ssgovern import limits
 from ssgovern.api.gateway import Gateway
+from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.alarms import LEDGER, SILENCES, bodies
 from ssgovern.capabilities.telemetry.alarms.items import read_item, write_item
 from ssgovern.capabilities.telemetry.alarms.ledger import (

@@ -12,8 +12,8 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from ssgovern import limits
 from ssgovern.capabilities.rules.language.model import AlarmCondition, AlarmRule, SwitchRule
+from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.alarms import machine, readings
 from ssgovern.capabilities.telemetry.alarms.ledger import (
     EVERY,

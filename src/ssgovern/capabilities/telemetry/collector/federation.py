@@ -9,7 +9,7 @@ from typing import Any, TypeVar, TypeVarTuple
 
 from pydantic import ValidationError
 
-from ssgovern import limits
+from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.answers import (
     CollectorState,
     MissingCollector,

@@ -11,6 +11,7 @@ from pathlib import Path
 import grpc
 
 from ssgovern import limits
+from ssgovern.capabilities.telemetry import limits as telemetry_limits
 from ssgovern.capabilities.telemetry.collector.intake import Intake
 from ssgovern.capabilities.telemetry.collector.membership import CollectorMembership
 from ssgovern.capabilities.telemetry.collector.responses import (
@@ -36,7 +37,7 @@ _CODES = {each.value[0]: each for each in grpc.StatusCode}
 _OPTIONS = (
     # Fail if the port is taken. By default, gRPC would share it with another collector.
     ("grpc.so_reuseport", 0),
-    ("grpc.max_receive_message_length", limits.TELEMETRY_BODY_BYTES_MAX),
+    ("grpc.max_receive_message_length", telemetry_limits.TELEMETRY_BODY_BYTES_MAX),
     # Use a fixed flow-control window, which limits how much gRPC buffers for calls that have not
     # been admitted yet.
     ("grpc.http2.bdp_probe", 0),

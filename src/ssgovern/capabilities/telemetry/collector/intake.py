@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import Executor
 from contextlib import contextmanager, suppress
 
-from ssgovern import limits
+from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.collector.writer import Stored, TelemetryWriter
 from ssgovern.capabilities.telemetry.ingest.deliveries import Signal, TelemetryDelivery
 from ssgovern.errors import OverloadedError, SsGovernError

@@ -15,6 +15,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from ssgovern import limits
+from ssgovern.capabilities.telemetry import limits as telemetry_limits
 from ssgovern.capabilities.telemetry.ingest.addresses import RecentTable
 from ssgovern.capabilities.telemetry.sdk.collectors import COLLECTORS, find_collectors
 from ssgovern.client.registry import Registry
@@ -55,7 +56,9 @@ class CollectorMembership:
         self._admission: pb.AdmitCollectorResponse | None = None
         self._registered_proof: str | None = None
         self._peers: list[pb.CollectorAddress] = []
-        self._rights: RecentTable[bytes, _CachedRights] = RecentTable(limits.TELEMETRY_TOKENS_MAX)
+        self._rights: RecentTable[bytes, _CachedRights] = RecentTable(
+            telemetry_limits.TELEMETRY_TOKENS_MAX
+        )
 
     # --- registering -----------------------------------------------------------------------
 
@@ -103,7 +106,7 @@ class CollectorMembership:
         """
         last_failure = ""
         while True:
-            await asyncio.sleep(limits.TELEMETRY_RIGHTS_MS / 1000.0)
+            await asyncio.sleep(telemetry_limits.TELEMETRY_RIGHTS_MS / 1000.0)
             try:
                 if await self.admit(self.own) and self._admitted().proof != self._registered_proof:
                     await self.register(self._metadata, ephemeral=self._is_ephemeral)
@@ -160,8 +163,8 @@ class CollectorMembership:
         token = token[: limits.ACCESS_TOKEN_BYTES_MAX + 1]
         digest, now_s = hashlib.sha256(token.encode()).digest(), asyncio.get_running_loop().time()
         rights = self._rights.get(digest) or _CachedRights(-math.inf, -math.inf, "", Reach(()))
-        is_usable = now_s - rights.confirmed_s < limits.TELEMETRY_STALE_RIGHTS_MS / 1000.0
-        if not is_usable or now_s - rights.asked_s >= limits.TELEMETRY_RIGHTS_MS / 1000.0:
+        is_usable = now_s - rights.confirmed_s < telemetry_limits.TELEMETRY_STALE_RIGHTS_MS / 1000.0
+        if not is_usable or now_s - rights.asked_s >= telemetry_limits.TELEMETRY_RIGHTS_MS / 1000.0:
             if is_usable:
                 # Update `asked_s` before asking a node, so that other requests with this token keep
                 # using the cached rights instead of asking too.

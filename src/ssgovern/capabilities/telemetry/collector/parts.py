@@ -9,8 +9,7 @@ from typing import Any
 
 from pydantic import BaseModel
 
-from ssgovern import limits
-from ssgovern.capabilities.telemetry import queries
+from ssgovern.capabilities.telemetry import limits, queries
 from ssgovern.capabilities.telemetry.answers import (
     CallTotal,
     CollectorState,

@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from ssgovern import limits
 from ssgovern.api.http.port.server import Bounds, HttpServer
+from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.alarms.running import CollectorAlarms
 from ssgovern.capabilities.telemetry.answers import CollectorState
 from ssgovern.capabilities.telemetry.collector.federation import Federation

@@ -13,8 +13,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import accumulate
 
-from ssgovern import limits
 from ssgovern.capabilities.rules.sdk.counts import CELLS_PER_DOUBLING
+from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.answers import CallTotal, TelemetryLoss
 from ssgovern.capabilities.telemetry.ingest.batch import (
     CELL_MAX,

@@ -15,7 +15,7 @@ from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
-from ssgovern import limits
+from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.collector.forwarding import ForwardedRequest, OtlpForwarder
 from ssgovern.capabilities.telemetry.collector.totals import RunningTotals
 from ssgovern.capabilities.telemetry.ingest.addresses import AddressBook

@@ -8,6 +8,7 @@ from ssgovern import limits
 from ssgovern.api.http.console.calls import ConsoleCall, form_of
 from ssgovern.api.http.console.site import Site, action_response
 from ssgovern.api.http.request import give_time, note_changed
+from ssgovern.capabilities.telemetry import limits as telemetry_limits
 from ssgovern.capabilities.telemetry.alarms import bodies
 from ssgovern.capabilities.telemetry.alarms.ledger import EVERY, AlarmFacts
 from ssgovern.capabilities.telemetry.alarms.serving import SILENCING, AlarmOperations
@@ -101,7 +102,7 @@ class _AlarmActions:
         """Send a test message."""
         if self._site.access is not None:
             self._site.access.check_everywhere(call.who, "admin")
-        give_time(call.scope, 4_000 * limits.ALARMS_SEND_S)
+        give_time(call.scope, 4_000 * telemetry_limits.ALARMS_SEND_S)
         result = await _operations(self._site, None).test(call.names["receiver"])
         outcome = call.renderer.say(f"telemetry_alarm_is_{result.status}")
         sentence = ": ".join(filter(None, (call.names["receiver"], outcome, result.error)))

@@ -13,10 +13,10 @@ from typing import Any, NamedTuple, TypeVar
 
 from markupsafe import Markup
 
-from ssgovern import limits
 from ssgovern.api.http.console.calls import ConsoleCall
 from ssgovern.api.http.console.rendering import View
 from ssgovern.api.http.console.site import Page, Site
+from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.answers import TelemetryAnswer
 from ssgovern.capabilities.telemetry.console.addresses import (
     LONG_RANGES,

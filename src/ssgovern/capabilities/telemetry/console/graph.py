@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Mapping
 from itertools import accumulate
 from typing import Literal, NamedTuple
 
-from ssgovern import limits
+from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.answers import CallEdge, CallFigures, CallGraph, ServiceCalls
 from ssgovern.capabilities.telemetry.console.layout import Pair
 

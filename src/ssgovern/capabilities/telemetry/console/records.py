@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from ssgovern import limits
+from ssgovern.capabilities.telemetry import limits as telemetry_limits
 from ssgovern.capabilities.telemetry.answers import LogLine, LogLineList
 from ssgovern.capabilities.telemetry.console.addresses import PageAddress
 from ssgovern.capabilities.telemetry.console.frame import PageVisit
@@ -85,7 +86,7 @@ async def fill_trace(visit: PageVisit) -> None:
         raise InvalidArgumentError("a trace id has 16 or 32 hexadecimal digits", field="trace")
     trace = await visit.ask(TraceQuery(namespace=at.namespace, trace_id=trace_id))
     rows = waterfall(trace.spans)
-    logs = trace.logs[: _fitting(trace.logs, limits.TELEMETRY_PAGE_TEXT_BYTES_MAX // 2)]
+    logs = trace.logs[: _fitting(trace.logs, telemetry_limits.TELEMETRY_PAGE_TEXT_BYTES_MAX // 2)]
     visit.show("logs", "trace_logs", trace, logs)
     if not rows:
         visit.show("spans", "no_spans")
@@ -131,7 +132,7 @@ def _page_scope(visit: PageVisit) -> dict[str, Any]:
 def _page_of_lines(at: PageAddress, found: LogLineList) -> tuple[Sequence[LogLine], str]:
     """Return the lines of this page, and the URL of the next one if there is one."""
     skipped = at.number("skip", _SKIPPED_MAX)
-    end = skipped + _fitting(found.logs[skipped:], limits.TELEMETRY_PAGE_TEXT_BYTES_MAX)
+    end = skipped + _fitting(found.logs[skipped:], telemetry_limits.TELEMETRY_PAGE_TEXT_BYTES_MAX)
     lines = found.logs[skipped:end]
     if not lines or not (found.more or end < len(found.logs)):
         return lines, ""

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from typing import Generic, TypeVar
 
-from ssgovern import limits
+from ssgovern.capabilities.telemetry import limits
 
 K = TypeVar("K")
 V = TypeVar("V")

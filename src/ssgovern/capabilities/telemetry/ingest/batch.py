@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from ssgovern import limits
 from ssgovern.capabilities.rules.sdk.counts import CELLS_PER_DOUBLING
+from ssgovern.capabilities.telemetry import limits as telemetry_limits
 from ssgovern.capabilities.telemetry.ingest.span_table import SpanTable
 from ssgovern.errors import LimitExceededError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, Reach, ServiceKey, check_name
@@ -169,7 +170,7 @@ class TelemetryBatch:
         Raises LimitExceededError if the request has too many.
         """
         self.groups += count
-        if self.groups > (most := 2 * limits.TELEMETRY_ITEMS_MAX):
+        if self.groups > (most := 2 * telemetry_limits.TELEMETRY_ITEMS_MAX):
             raise LimitExceededError(
                 f"more than {most} groups of items: send smaller batches", limit=most
             )
@@ -180,7 +181,7 @@ class TelemetryBatch:
         Call this before reading them. Raises LimitExceededError if the total exceeds the limit.
         """
         self.attributes += count
-        if self.attributes > (most := limits.TELEMETRY_ATTRIBUTES_MAX):
+        if self.attributes > (most := telemetry_limits.TELEMETRY_ATTRIBUTES_MAX):
             raise LimitExceededError(
                 f"more than {most} attributes, events and nested values: send smaller batches",
                 limit=most,
@@ -192,7 +193,7 @@ class TelemetryBatch:
         Raises LimitExceededError if the request has too many items.
         """
         self.items += count
-        if self.items > (most := limits.TELEMETRY_ITEMS_MAX):
+        if self.items > (most := telemetry_limits.TELEMETRY_ITEMS_MAX):
             raise LimitExceededError(f"more than {most} items: send smaller batches", limit=most)
         try:
             check_name("namespace", emitter.namespace)
@@ -247,7 +248,10 @@ class TelemetryBatch:
     def plausible_us(self) -> range:
         """The range of timestamps that are stored unchanged."""
         now_us = self.now_ms * 1000
-        past_us, future_us = limits.TELEMETRY_PAST_S * 10**6, limits.TELEMETRY_FUTURE_S * 10**6
+        past_us, future_us = (
+            telemetry_limits.TELEMETRY_PAST_S * 10**6,
+            telemetry_limits.TELEMETRY_FUTURE_S * 10**6,
+        )
         return range(now_us - past_us, now_us + future_us)
 
     def time_us(self, emitter: Emitter, what: str, claimed_us: int, count: int = 1) -> int:
@@ -273,7 +277,7 @@ def hashed(content: bytes) -> int:
 
 def short(text: str) -> str:
     """Cut a name to its limit."""
-    return text[: limits.TELEMETRY_NAME_CHARS_MAX]
+    return text[: telemetry_limits.TELEMETRY_NAME_CHARS_MAX]
 
 
 def service_name(text: str) -> str:

@@ -19,7 +19,7 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
     ExportTraceServiceResponse,
 )
 
-from ssgovern import limits
+from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.ingest.addresses import AddressBook
 from ssgovern.capabilities.telemetry.ingest.batch import TelemetryBatch
 from ssgovern.capabilities.telemetry.ingest.logs import read_logs

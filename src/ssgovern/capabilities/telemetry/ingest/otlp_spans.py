@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 from opentelemetry.proto.trace.v1.trace_pb2 import ResourceSpans
 
-from ssgovern import limits
+from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.ingest.addresses import AddressBook
 from ssgovern.capabilities.telemetry.ingest.attributes import cut_span, emitter_of
 from ssgovern.capabilities.telemetry.ingest.batch import (

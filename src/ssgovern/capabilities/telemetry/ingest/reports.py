@@ -9,7 +9,7 @@ from __future__ import annotations
 from opentelemetry.proto.resource.v1.resource_pb2 import Resource
 from opentelemetry.proto.trace.v1.trace_pb2 import Span, Status
 
-from ssgovern import limits
+from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.ingest.addresses import AddressBook
 from ssgovern.capabilities.telemetry.ingest.attributes import attributes_of, cut_span
 from ssgovern.capabilities.telemetry.ingest.batch import (

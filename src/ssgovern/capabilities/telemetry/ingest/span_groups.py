@@ -8,8 +8,8 @@ from __future__ import annotations
 import struct
 from math import floor, log2
 
-from ssgovern import limits
 from ssgovern.capabilities.rules.sdk.counts import CELLS_PER_DOUBLING
+from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.ingest.batch import DURATION_US_MAX, INTERVAL_S, CallHistogram
 from ssgovern.capabilities.telemetry.ingest.conventions import (
     CONSUMER,
@@ -50,7 +50,7 @@ _unpack_ids = struct.Struct(">qqqq").unpack_from
 _names_incoming, _names_outgoing = has_key(*INCOMING_KEYS), has_key(*OUTGOING_KEYS)
 
 
-@twin(INCOMING_KEYS=INCOMING_KEYS, OUTGOING_KEYS=OUTGOING_KEYS)
+@twin(INCOMING_KEYS=INCOMING_KEYS, OUTGOING_KEYS=OUTGOING_KEYS, telemetry_limits=vars(limits))
 def group_spans(
     encodings: list[bytes], earliest_us: int, now_us: int, latest_us: int, unjoined: int
 ) -> tuple[dict[CallTraits, SpanGroup], int, int]:

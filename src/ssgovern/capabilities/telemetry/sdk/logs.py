@@ -14,12 +14,12 @@ import traceback
 from collections.abc import Callable
 from random import Random
 
-from ssgovern import limits
 from ssgovern.capabilities.rules.sdk.context import (
     CURRENT,
     opentelemetry_parent,
     request_that_raised,
 )
+from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.sdk.inbox import BoundedInbox
 from ssgovern.capabilities.telemetry.sdk.messages import LoggedLine
 from ssgovern.capabilities.telemetry.sdk.settings import LOGS_OFF

@@ -14,7 +14,6 @@ from collections.abc import Iterable, Mapping
 from functools import partial
 from typing import Protocol
 
-from ssgovern import limits
 from ssgovern.capabilities.rules.sdk.context import CallerIdentity
 from ssgovern.capabilities.rules.sdk.counts import (
     CALLEE_SIDE,
@@ -26,6 +25,7 @@ from ssgovern.capabilities.rules.sdk.counts import (
 )
 from ssgovern.capabilities.rules.sdk.link import RegistryLink
 from ssgovern.capabilities.rules.sdk.state import GovernorState, ServedPlace
+from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.sdk.delivery import Courier
 from ssgovern.capabilities.telemetry.sdk.following import CollectorFinder, SettingsFeed
 from ssgovern.capabilities.telemetry.sdk.inbox import BoundedInbox

@@ -17,7 +17,7 @@ from itertools import chain
 from pathlib import Path
 from typing import NamedTuple
 
-from ssgovern import limits
+from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.ingest.addresses import AddressPlace, RecentTable
 from ssgovern.capabilities.telemetry.ingest.batch import (
     CallHistogram,

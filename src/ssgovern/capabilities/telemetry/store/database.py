@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 
 import duckdb
 
-from ssgovern import limits
+from ssgovern.capabilities.telemetry import limits
 from ssgovern.errors import (
     DeadlineExceededError,
     LimitExceededError,

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 
-from ssgovern import limits
+from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.ingest.batch import (
     OTHER,
     CallKey,

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
-from ssgovern import limits
+from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.sdk.timed_http import posted
 from ssgovern.errors import ConfigError, LimitExceededError, UnavailableError
 from ssgovern.text import decode_text

@@ -17,7 +17,7 @@ from typing import Any, get_args
 
 import duckdb
 
-from ssgovern import limits
+from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.ingest.batch import Emitter, LogRow, TelemetryBatch
 from ssgovern.capabilities.telemetry.ingest.logs import SEVERITIES
 from ssgovern.capabilities.telemetry.ingest.span_table import SpanRow, span_columns

@@ -15,7 +15,7 @@ import struct
 import zlib
 from pathlib import Path
 
-from ssgovern import limits
+from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.store.database import Connection
 
 _BITS_PER_ROW = 4

@@ -18,7 +18,7 @@ from json.encoder import encode_basestring
 from typing import Any, TypeVar
 from urllib.parse import urlencode, urlsplit
 
-from ssgovern import limits
+from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.ingest.addresses import RecentTable
 from ssgovern.capabilities.telemetry.ingest.batch import (
     SPAN_ID,

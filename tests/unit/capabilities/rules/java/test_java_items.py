@@ -13,7 +13,7 @@ from foreign import GUARDED, Served
 from nacos_clients import with_nacos
 
 import ssgovern
-from ssgovern import limits
+from ssgovern.capabilities.configuration import limits
 from ssgovern.client.operating.access import AccessAdministration
 
 CONFIGS = "/nacos/v1/cs/configs"

@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ssgovern import limits
+from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.language.model import LimitRule, Rate
 from ssgovern.capabilities.rules.quota.bucket import Bucket
 from ssgovern.capabilities.rules.quota.counters import CounterState, CounterTable

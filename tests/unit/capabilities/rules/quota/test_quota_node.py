@@ -16,6 +16,7 @@ from waiting import until
 import ssgovern
 from ssgovern import limits
 from ssgovern.api.native import capabilities
+from ssgovern.capabilities.rules import limits as rule_limits
 from ssgovern.capabilities.rules.language.model import LimitRule, Rate
 from ssgovern.capabilities.rules.quota.metrics import families
 from ssgovern.capabilities.rules.quota.service import QuotaService
@@ -113,7 +114,7 @@ def test_older_clients_never_learn_of_other_holders(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """They would ask a counter for the whole limit, on top of the shares of newer clients."""
-    monkeypatch.setattr(limits, "QUOTA_LEASE_MS", 600_000)
+    monkeypatch.setattr(rule_limits, "QUOTA_LEASE_MS", 600_000)
 
     async def body(served: Served) -> None:
         request = pb.SharesRequest(service=SERVICE, reports=[pb.ShareReport(limit=b"l")])
@@ -164,7 +165,7 @@ def test_requests_need_rights_and_valid_numbers(tmp_path: Path) -> None:
         for name, value in [*wrong, ("calls_per_s", 0.0)]:
             with pytest.raises(InvalidArgumentError, match=name):
                 await ask("take-at-callee", pb.TakeRequest(**TAKE | {name: value}), pb.TakeResponse)
-        reports = [pb.ShareReport(limit=b"l")] * (limits.QUOTA_REPORTS_MAX + 1)
+        reports = [pb.ShareReport(limit=b"l")] * (rule_limits.QUOTA_REPORTS_MAX + 1)
         with pytest.raises(LimitExceededError):
             await ask(
                 "share-at-callee",

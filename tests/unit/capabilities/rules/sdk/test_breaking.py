@@ -7,7 +7,7 @@ from random import Random
 import pytest
 from ruled import Ruled, instance, plant
 
-from ssgovern import limits
+from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.sdk.breaking import (
     PROBE_PATIENCE_S,
     BreakerGroup,

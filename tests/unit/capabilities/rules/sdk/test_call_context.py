@@ -13,7 +13,7 @@ from marks import sampled
 from opentelemetry import trace
 from ruled import Ruled
 
-from ssgovern import limits
+from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.sdk.context import (
     CARRIED,
     CURRENT,

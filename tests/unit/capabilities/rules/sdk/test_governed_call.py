@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from ruled import Ruled, instance
 
-from ssgovern import limits
+from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.sdk import counts
 from ssgovern.capabilities.rules.sdk.context import CURRENT
 from ssgovern.capabilities.rules.sdk.counts import CallSpan

@@ -16,7 +16,7 @@ from statistics import median
 import pytest
 from ruled import Ruled, plant
 
-from ssgovern import limits
+from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.sdk.guard import Admission
 from ssgovern.capabilities.rules.sdk.limiting import Bulkhead, RateLimiter
 from ssgovern.capabilities.rules.sdk.passage import Passage

@@ -12,8 +12,8 @@ from typing import Any
 
 import pytest
 
-from ssgovern import limits
 from ssgovern.capabilities.rules.checking.documents import check_text
+from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.alarms import machine, outbox
 from ssgovern.capabilities.telemetry.alarms.evaluator import AlarmEvaluator, Measurements
 from ssgovern.capabilities.telemetry.alarms.ledger import (

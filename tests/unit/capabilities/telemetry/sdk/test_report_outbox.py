@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from processes import free_port
 from ruled import Ruled
 
-from ssgovern import limits
+from ssgovern.capabilities.rules import limits as rule_limits
 from ssgovern.capabilities.rules.sdk.counts import (
     CALLEE_SIDE,
     CALLER_SIDE,
@@ -24,6 +24,7 @@ from ssgovern.capabilities.rules.sdk.counts import (
     CallSeries,
     CallSpan,
 )
+from ssgovern.capabilities.telemetry import limits as telemetry_limits
 from ssgovern.capabilities.telemetry.sdk.delivery import Courier
 from ssgovern.capabilities.telemetry.sdk.following import CollectorFinder
 from ssgovern.capabilities.telemetry.sdk.inbox import BoundedInbox
@@ -73,9 +74,9 @@ def test_without_a_collector_spans_are_dropped_and_calls_merged() -> None:
     [report] = emptied(outbox)
     assert contents(report) == {
         "calls": 3 * intervals,
-        "spans": limits.REPORT_SPANS_MAX + 1,
-        "lost spans": 3 * intervals - limits.REPORT_SPANS_MAX,
-        "lost intervals": intervals - limits.REPORT_INTERVALS_MAX,
+        "spans": telemetry_limits.REPORT_SPANS_MAX + 1,
+        "lost spans": 3 * intervals - telemetry_limits.REPORT_SPANS_MAX,
+        "lost intervals": intervals - telemetry_limits.REPORT_INTERVALS_MAX,
     }
     assert report.spans[0].attributes["ssg.kept"] == "sampled"
     assert max(sum(each.counts) for each in report.calls) <= 3 * 16
@@ -83,19 +84,19 @@ def test_without_a_collector_spans_are_dropped_and_calls_merged() -> None:
 
 def test_the_largest_report_fits_a_collector() -> None:
     """With every bound reached, a report is within the limits of a request."""
-    outbox, long = ReportOutbox(bytes(16)), "\U0001f600" * limits.ROUTE_CHARS_MAX
+    outbox, long = ReportOutbox(bytes(16)), "\U0001f600" * rule_limits.ROUTE_CHARS_MAX
     cells = dict.fromkeys(range(8), 1)
     for step in range(2):
         outbox.add_calls(step, [(kind(f"{long[8:]}{step} {n}"), cells) for n in range(10_000)])
-    for _ in range(limits.REPORT_SPANS_MAX):
+    for _ in range(telemetry_limits.REPORT_SPANS_MAX):
         outbox.add_span(SPAN._replace(route=long))
         outbox.add_span(SPAN._replace(route=long, kept="sampled"))
         outbox.add_line(LINE._replace(body=long * 64))
     [report] = emptied(outbox)
     found = contents(report)
     assert found["calls"] + found["lost calls"] == 160_000
-    assert found["calls"] + found["spans"] + found["logs"] < limits.TELEMETRY_ITEMS_MAX
-    assert report.ByteSize() < limits.TELEMETRY_BODY_BYTES_MAX
+    assert found["calls"] + found["spans"] + found["logs"] < telemetry_limits.TELEMETRY_ITEMS_MAX
+    assert report.ByteSize() < telemetry_limits.TELEMETRY_BODY_BYTES_MAX
 
 
 @given(st.lists(st.tuples(st.sampled_from("abcde"), st.sampled_from(["ok", "ok", "mute", "away"]))))
@@ -116,7 +117,7 @@ def test_every_item_is_stored_once_or_counted(steps: list[tuple[str, str]]) -> N
             assert report in stored
             acknowledged.append(report)
             outbox.acknowledge(collector)
-        assert len(outbox.in_doubt) <= limits.REPORTS_IN_DOUBT_MAX
+        assert len(outbox.in_doubt) <= telemetry_limits.REPORTS_IN_DOUBT_MAX
     outbox.abandon_older(0.0)
     found = contents(*acknowledged, *emptied(outbox))
     for what in ("calls", "spans", "logs", "samples"):

@@ -1,0 +1,50 @@
+"""The limits of the Nacos ports."""
+
+from __future__ import annotations
+
+from ssgovern.capabilities.configuration import limits as config_limits
+
+NACOS_MESSAGE_BYTES_MAX = config_limits.HTTP_CONFIG_BODY_BYTES_MAX
+"""Size of one gRPC message. It is enough for the largest configuration item, escaped as JSON."""
+NACOS_HEADER_BYTES_MAX = 8 << 10
+"""The most bytes of HTTP/2 headers in one gRPC call. Nacos's own headers do not count, because they
+are sent inside the message.
+"""
+NACOS_CALLS_MAX = 256
+"""The most gRPC calls in progress on one connection. A client queues any further calls itself."""
+NACOS_BUFFERED_BYTES_MAX = 64 << 20
+"""How many bytes of incomplete input and unsent output one connection may buffer. A connection that
+exceeds this limit is closed.
+"""
+NACOS_BUFFERED_TOTAL_BYTES_MAX = 256 << 20
+"""How many bytes of incomplete input and unsent output all connections may buffer together.
+
+Beyond it, connections that buffer more than `NACOS_BUFFERED_BYTES_FREE` are closed.
+"""
+NACOS_BUFFERED_BYTES_FREE = 64 << 10
+NACOS_IDLE_MS = 20_000
+"""After this much silence, the node probes a client. If the client has not set up its connection
+yet, the node closes the connection instead.
+"""
+NACOS_ACKNOWLEDGE_MS = 5_000
+"""How long a probe or a push waits for its acknowledgement."""
+NACOS_MERGE_MS = 100
+"""Changes to a service within this time are merged into one push."""
+NACOS_RENEW_MS = 10_000
+"""How often a node renews the leases of its connections' instances."""
+NACOS_BATCH_MAX = 1_000
+"""Instances in one batch."""
+NACOS_HELD_MAX = 10_000
+"""Instances of one connection."""
+NACOS_SUBSCRIPTIONS_MAX = 10_000
+"""The most services that one connection may subscribe to. It may follow the same number of
+configuration items in addition.
+
+The limit also applies to the number of items in one long poll.
+"""
+NACOS_RENDERINGS_MAX = 8
+"""How many different encodings of one service's instance list a node caches."""
+NACOS_PAGE_MAX = 500
+"""Items or versions on one page."""
+NACOS_PAGE_BYTES_MAX = 32 << 20
+"""Total content size of one page of items."""

@@ -1,0 +1,198 @@
+"""The limits of telemetry and alarms."""
+
+from __future__ import annotations
+
+TELEMETRY_BODY_BYTES_MAX = 16 << 20
+"""Size of one request to a collector, both before and after decompression."""
+TELEMETRY_QUEUE_BYTES_MAX = 64 << 20
+"""The total size of the requests that are being received or are waiting to be stored. OTLP requests
+may use only three quarters of it.
+"""
+TELEMETRY_REQUESTS_MAX = 4_096
+TELEMETRY_ITEMS_MAX = 200_000
+"""Spans, log lines, samples or histogram cells in one request."""
+TELEMETRY_ATTRIBUTES_MAX = 1_000_000
+"""The most attributes, events and nested values in one request.
+
+This limit matters only if they are very small. If they average 17 bytes or more, the request
+reaches `TELEMETRY_BODY_BYTES_MAX` first.
+"""
+TELEMETRY_COMMIT_MS = 20
+"""The least time between two commits, so that small requests share one."""
+TELEMETRY_GATHER_MS = 250
+"""The longest time between two commits while a busy collector waits to fill a row group."""
+TELEMETRY_ROW_GROUP_ROWS = 8_192
+"""How many spans or log lines make up one row group, the unit in which DuckDB stores rows.
+
+A commit that fills a row group is compressed straight into the database file. A smaller commit goes
+through DuckDB's log first, and so writes five times as many bytes. The value is not lower because
+smaller row groups make scans slower.
+"""
+TELEMETRY_NAME_CHARS_MAX = 256
+"""Longer span names, routes and labels are cut."""
+TELEMETRY_VALUE_CHARS_MAX = 8 << 10
+"""Longer attribute values and log lines are cut."""
+TELEMETRY_RECORD_BYTES_MAX = 32 << 10
+"""Size of one stored span, resource or attribute set. Excess attributes and events are dropped."""
+TELEMETRY_PAST_S = 86_400
+TELEMETRY_FUTURE_S = 300
+"""How far a timestamp may lie in the past and in the future. A timestamp outside this range is
+replaced by the time of arrival.
+"""
+TELEMETRY_SKEW_MS = 30_000
+"""The times in a report are corrected if the sender's clock is off by more than this."""
+TELEMETRY_SERVICE_NAMES_MAX = 5_000
+"""How many different kinds of calls (combinations of peer, route and so on) are stored per service
+and day.
+
+Beyond this limit, calls to a new route are stored with `(other)` as their route. Beyond twice the
+limit, the name of a new peer is also replaced with `(other)`.
+"""
+TELEMETRY_NAMES_MAX = 200_000
+"""How many different kinds of calls (combinations of service, peer, route and so on) a collector
+stores per day. It also stores at most this many different time series of samples.
+"""
+TELEMETRY_RECEIPTS_MAX = 200_000
+"""How many reporters a collector remembers in order to detect duplicate requests.
+
+It also remembers this many OTLP requests, for the same purpose.
+"""
+TELEMETRY_JOINED_SPANS_MAX = 100_000
+"""How many recent spans a collector remembers. It matches the client span and the server span of a
+call to learn which service answers at the called address.
+"""
+TELEMETRY_QUERY_MS = 10_000
+TELEMETRY_QUERIES_MAX = 32
+"""The most queries that may be running or waiting in one collector, or in one node."""
+TELEMETRY_ROWS_MAX = 100_000
+"""Rows that one query may read from a store."""
+TELEMETRY_RESULTS_MAX = 1_000
+"""Log lines or traces in one answer."""
+TELEMETRY_STREAM_KEYS_MAX = 10_000
+"""How many of its latest results a streamed search remembers, so that it does not send them twice.
+"""
+TELEMETRY_TRACE_SPANS_MAX = 2_000
+TELEMETRY_FILTER_BYTES_MAX = 2 << 20
+"""Each file of stored telemetry has a filter that tells whether the file may contain a given trace
+id. This is the size of one such filter; about 50 files are kept.
+"""
+TELEMETRY_ANSWER_BYTES_MAX = 32 << 20
+TELEMETRY_ANSWERS_BYTES_MAX = 128 << 20
+"""How many bytes of query answers a node or a collector may be receiving from collectors at one
+time.
+
+Further answers fail with `OverloadedError`.
+"""
+TELEMETRY_COLLECTORS_MAX = 64
+TELEMETRY_TOTALS_MAX = 5_000
+"""How many histograms a collector keeps for Prometheus to scrape. It also keeps at most this many
+counters of lost data.
+"""
+TELEMETRY_FORWARD_BYTES_MAX = 32 << 20
+"""Total size of requests waiting to be forwarded. Further ones are dropped and counted."""
+TELEMETRY_SPAN_NAMES_MAX = 5_000
+TELEMETRY_SUBSCRIPTIONS_MAX = 10_000
+"""The topology page draws a dotted edge if one service subscribes to another. To find these pairs,
+a node reads at most this many subscriptions and this many instances.
+"""
+TELEMETRY_PAGE_WAIT_MS = 2_000
+"""How long loading a console page waits for the collectors."""
+TELEMETRY_PAGE_TEXT_BYTES_MAX = 150_000
+"""How many bytes of text from services, such as log lines, one list on a console page may show.
+
+The rest goes to the next page.
+"""
+TELEMETRY_CONNECT_MS = 2_000
+TELEMETRY_RIGHTS_MS = 5_000
+"""How often a collector has a node confirm that it may still act as a collector. It also caches a
+token's rights for this long.
+"""
+TELEMETRY_STALE_RIGHTS_MS = 600_000
+"""How long cached rights stay valid while no node answers."""
+TELEMETRY_TOKENS_MAX = 10_000
+
+# --- alarms ----------------------------------------------------------------------------------
+ALARMS_ROUND_MS = 3_000
+"""How often each collector reads the alarm ledger."""
+ALARMS_LAG_MS = 15_000
+"""An interval is evaluated this long after its end, so that its reports have time to arrive."""
+ALARMS_CATCH_UP_MS = 300_000
+"""How far back an evaluator goes to evaluate the intervals that were missed.
+
+After a longer gap, the time for which a condition must hold (an alarm's `for`) is counted from zero
+again.
+"""
+ALARMS_CHECKPOINT_MS = 30_000
+"""The minimum time between ledger writes, unless there is an urgent change such as an event."""
+ALARMS_NO_DATA_S = 90
+"""An alarm is considered to have no data if its metric has had no reading for this long. The time
+is longer than one minute, because OpenTelemetry sends samples only once a minute.
+"""
+ALARMS_FORGET_S = 3_600
+"""An alarm is ended if the instance, machine or service that it watches has sent no data for this
+long.
+
+This applies only to alarms about one instance or machine, and to alarms whose rule is written for
+all services (`*`).
+"""
+ALARMS_MAX = 20_000
+ALARMS_STORED_MAX = 2_000
+"""The most alarms that the ledger stores; `ok` alarms are never stored.
+
+Further alarms are evaluated, but not listed.
+"""
+ALARMS_OPEN_MAX = 500
+"""The most alarms that may be open, which means fired and not yet resolved. Further alarms stay
+pending instead of firing.
+"""
+ALARMS_RULES_LISTED_MAX = 2_000
+"""The most alarm rules that the ledger lists.
+
+If there are more, the rules with a problem are listed first. Rules that are not listed are still
+evaluated.
+"""
+ALARMS_HOLDS_MAX = 500
+"""The most switches that alarms keep turned on.
+
+At the limit, an alarm turns on another switch only after one is released.
+"""
+ALARMS_EVENTS_MAX = 1_000
+ALARMS_LEDGER_BYTES_MAX = 16 << 20
+"""Size of the alarm ledger after decompression."""
+ALARMS_SILENCES_MAX = 200
+ALARMS_SILENCE_MS_MAX = 30 * 86_400_000
+ALARMS_RECEIVERS_MAX = 64
+ALARMS_RECEIVERS_BYTES_MAX = 256 << 10
+ALARMS_BATCH_MAX = 100
+"""Events in one message."""
+ALARMS_ATTEMPTS_MAX = 8
+ALARMS_SEND_S = 10
+"""How long a receiver may take to accept a connection, and then to answer."""
+
+# --- reports of a service's process ----------------------------------------------------------
+REPORT_INBOX_MAX = 2_048
+"""The most spans, and the most log lines, waiting for the reporter's thread. Further items are
+dropped.
+"""
+REPORT_SPANS_MAX = 2_048
+"""The most spans of one service that wait to be sent. The limit applies separately to spans that
+were sampled and to those that were not.
+
+Beyond it, the oldest are dropped.
+"""
+REPORT_LOG_CHARS_MAX = 1 << 20
+REPORT_SAMPLES_MAX = 4_096
+REPORT_INTERVALS_MAX = 90
+REPORT_KINDS_MAX = 12_000
+REPORT_CELLS_MAX = 100_000
+"""Limits on the call counts that a process has not sent yet: the number of intervals, of
+histograms, and of histogram cells.
+
+If one of these three limits is exceeded, the counts of several intervals are merged into one.
+"""
+REPORTS_IN_DOUBT_MAX = 3
+REPORT_DOUBT_S = 900.0
+"""How long a report is kept for a collector that has not acknowledged it.
+
+After that the report is dropped, but only if some collector is working.
+"""
