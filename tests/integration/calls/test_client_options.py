@@ -138,15 +138,16 @@ def test_the_options_of_a_network_transport_apply(scene: Scene, name: str, tmp_p
 
 @pytest.mark.parametrize("name", HTTPX)
 def test_limits_bound_the_connections_to_all_instances(scene: Scene, name: str) -> None:
-    """While a stream holds the only connection, a call to either instance finds none."""
+    """While a stream holds the only connection, a call finds none, and blames no instance."""
     callees, (library, _) = (scene.callee("a"), scene.callee("b")), library_of(name)
-    scene.rules(call="{balance: {by: round-robin}}")
+    scene.rules(call="{balance: {by: round-robin}}", breaker="{open-when: {in-a-row: 1}}")
     scene.reopen(name, limits=library.Limits(max_connections=1))
     _, close = scene.face.stream(scene.service)
     with pytest.raises(library.PoolTimeout):
         scene.call(timeout=0.05)
     close()
     assert sum(len(each.seen) for each in callees) == 1
+    assert not scene.governor.state().ejected
     assert scene.call()[0] == 200
 
 

@@ -110,6 +110,8 @@ class _Attempt:
 class _HttpxExchange(Exchange[Any]):
     """The code shared by the asynchronous and the blocking exchange."""
 
+    _shares_pool = True
+
     def __init__(self, setup: HttpxSetup, request: Any, host: str) -> None:
         self._setup = setup
         self._request = request
@@ -136,6 +138,9 @@ class _HttpxExchange(Exchange[Any]):
         return str(self._request.url.query, "ascii")
 
     def failure(self, error: Exception) -> AttemptError | None:
+        if self._shares_pool and isinstance(error, self._setup.library.PoolTimeout):
+            # Calls to any other host may have filled the pool.
+            return None
         return self._setup.failure(error)
 
     def canned(self, answer: CannedAnswer) -> Any:
@@ -202,6 +207,7 @@ class _HttpxExchange(Exchange[Any]):
             self.target.probe_tls = transports.probe_tls
         transport = transports.given(request.url)
         if transport is None:
+            self._shares_pool = False
             attempt.lease = transports.pools.lease(
                 self._host, self.target, upstream, policy, attempt
             )
