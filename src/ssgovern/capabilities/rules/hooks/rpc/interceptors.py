@@ -200,4 +200,7 @@ def _status_set(context: Any) -> int | None:
     Return None if the handler has set none, or if this kind of context has no `code` method.
     """
     code = context.code() if hasattr(context, "code") else None
+    if isinstance(code, int) and code:
+        # An asynchronous server of an old grpcio gives the code's number, and 0 if there is none.
+        code = next((each for each in grpc.StatusCode if each.value[0] == code), None)
     return status_of(code) if isinstance(code, grpc.StatusCode) else None
