@@ -508,8 +508,13 @@ class Site:
     ) -> httpx.Response:
         """Send a request without a socket."""
 
+        async def front(scope: Any, receive: Any, send: Any) -> None:
+            # httpx 0.25 leaves the query in `raw_path`, which no server does.
+            scope["raw_path"] = scope["raw_path"].partition(b"?")[0]
+            await self.front(scope, receive, send)
+
         async def asking() -> httpx.Response:
-            transport = httpx.ASGITransport(app=self.front)
+            transport = httpx.ASGITransport(app=front)
             async with httpx.AsyncClient(transport=transport, base_url=base) as client:
                 return await client.request(
                     method, target, headers=headers, json=json, content=content

@@ -243,13 +243,14 @@ def lane_now() -> bytes:
     return ssgovern.current_lane().encode()
 
 
-def blocking_handlers() -> dict[str, Any]:
+def blocking_handlers(returned: list[bytes]) -> dict[str, Any]:
     def chat(messages: Iterator[bytes], context: Any) -> Iterator[bytes]:
         for message in messages:
             yield message + lane_now()
 
     def missing(request: bytes, context: Any) -> None:
         context.abort(grpc.StatusCode.NOT_FOUND, "no")
+        returned.append(request)
 
     return {
         "Get": grpc.unary_unary_rpc_method_handler(lambda request, context: lane_now()),
@@ -285,7 +286,8 @@ def test_grpc_servers_apply_limits_context_and_counts(
     governor = governor_of(registry)
     governor.guard(service)
     wait_until(lambda: bool(governor.state().limits))
-    handlers = asynchronous_handlers() if style == "aio" else blocking_handlers()
+    returned: list[bytes] = []
+    handlers = asynchronous_handlers() if style == "aio" else blocking_handlers(returned)
     generic = [grpc.method_handlers_generic_handler("shop.Orders", handlers)]
 
     async def talk(channel: grpc.aio.Channel) -> None:
@@ -333,8 +335,10 @@ def test_grpc_servers_apply_limits_context_and_counts(
     # The library's thread runs until its last object is collected.
     gc.collect()
     expected = {("Get", 2), ("Get", 6), ("Chat", 2)}
-    # In a thread of an asynchronous server, the library does not reveal the code of an abort.
-    expected.add(("Missing", 5 if style == "aio with threads" else 4))
+    # In a thread of an asynchronous server, the library does not reveal the code of an abort,
+    # and its older versions do not even raise.
+    aborted = 2 if returned else 5
+    expected.add(("Missing", aborted if style == "aio with threads" else 4))
     found = {(route.rpartition("/")[2], status) for route, status in counted(governor)}
     assert expected <= found, found
 
