@@ -474,10 +474,6 @@ class GovernedCall(Passage):
             headers += self._rare_headers()
         return headers
 
-    def raw_headers(self) -> list[tuple[bytes, bytes]]:
-        """Return `headers()` as bytes."""
-        return [(name.encode(), value.encode()) for name, value in self.headers()]
-
     def mirror_headers(self) -> list[tuple[str, str]]:
         """Return the headers for the copy of this request that is sent to `mirror`."""
         return [*self.headers(), ("ssg-mirror", "1")]

@@ -39,7 +39,6 @@ def passed_on(own: dict[str, str] | None = None, **carried: str) -> dict[str, st
         call = ruled.begin(headers=own or {})
         if call.refusal is not None:
             return {}
-        assert call.raw_headers() == [(k.encode(), v.encode()) for k, v in call.headers()]
         return dict(call.headers())
     finally:
         CURRENT.reset(token)

@@ -53,7 +53,7 @@ def test_time_outs_shrink_along_the_chain() -> None:
     assert ruled.begin(timeout_s=0.5).timeout_s == pytest.approx(0.5)
     with serving(ruled, ssg_timeout="600"):
         ruled.now_s += 0.25
-        assert dict(ruled.begin(path="/slow").raw_headers())[b"ssg-timeout"] == b"350"
+        assert dict(ruled.begin(path="/slow").headers())["ssg-timeout"] == "350"
         ruled.now_s += 0.35
         refusal = ruled.begin().refusal
     assert refusal is not None
