@@ -10,9 +10,19 @@ import sys
 
 import grimp
 
+DESCRIPTORS = {"ssgovern.capability", "ssgovern.api.http.console.extensions"}
+"""These modules state the types of components that their importers define. Only their imports at
+run time count.
+"""
+
 
 def main() -> None:
     graph = grimp.build_graph("ssgovern", cache_dir=None)
+    at_run_time = grimp.build_graph("ssgovern", cache_dir=None, exclude_type_checking_imports=True)
+    for module in DESCRIPTORS:
+        real = at_run_time.find_modules_directly_imported_by(module)
+        for imported in graph.find_modules_directly_imported_by(module) - real:
+            graph.remove_import(importer=module, imported=imported)
     # grimp sees only .py files, so a package that imports its extension module seems to import
     # itself.
     importers = {

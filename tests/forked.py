@@ -21,6 +21,7 @@ from multiprocessing.connection import Connection, wait
 from pathlib import Path
 from typing import IO, Any
 
+from ssgovern.capability import as_component
 from ssgovern.cli import main
 from ssgovern.cli.app import _commands
 
@@ -29,7 +30,7 @@ EXIT_S_MAX = 120.0
 _FORKS = multiprocessing.get_context("forkserver")
 _FORKS.set_forkserver_preload(
     [
-        *(place.partition(":")[0] for place, _ in _commands().values()),
+        *(as_component(each)().callback.__module__ for each, _ in _commands().values()),
         "uvloop",
         "ssgovern.cli.app",
         "ssgovern.node.server",

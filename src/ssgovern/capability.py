@@ -2,45 +2,82 @@
 
 A capability is one folder, either in `ssgovern.capabilities` or in a package that registers it as
 an entry point. The node, console and command line are assembled from these descriptors. Components
-are named as `module:attribute` and imported lazily, so clients load no server code and `--help`
-stays fast.
+are imported on first use, so clients load no server code and `--help` stays fast.
+
+This module imports the layers above it for the type checker only.
 """
 
 from __future__ import annotations
 
+import pkgutil
 import re
-from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
-from functools import cache
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import AbstractAsyncContextManager
+from dataclasses import dataclass, field, fields
+from functools import cache, partial
 from importlib import import_module
 from importlib.metadata import EntryPoint, entry_points
-from typing import Any
+from types import ModuleType
+from typing import TYPE_CHECKING, Any, Generic, TypeAlias, TypeVar
 
 from ssgovern.errors import ConfigError
 
+if TYPE_CHECKING:
+    import click
+    from prometheus_client import Metric
+
+    from ssgovern.api.foreign.context import ProtocolContext
+    from ssgovern.api.foreign.derived import DerivedItems
+    from ssgovern.api.http.console.extensions import ConsoleExtension
+    from ssgovern.api.http.operation import Operation
+    from ssgovern.api.native.capabilities import NativeOperation
+    from ssgovern.api.native.connection import Handler
+    from ssgovern.capabilities.configuration.validating.formats import ItemFormat
+    from ssgovern.capabilities.rules.sdk.governor import GovernorObserver
+    from ssgovern.model import ServiceKey
+    from ssgovern.node.config.keys import Section
+    from ssgovern.node.lifecycle import RunContext
+    from ssgovern.registry.parts import Part
+    from ssgovern.service.registry import RegistryService
+    from ssgovern.sim.judges.capability import Judged
+
+Service = TypeVar("Service")
+Settings = TypeVar("Settings", bound="Section | None")
+T = TypeVar("T")
+Component: TypeAlias = Callable[[], T] | None
+"""A function that imports and returns a component; None if the capability has no such component."""
+
 ENTRY_POINTS = "ssgovern.capabilities"
 """The entry point group in which packages register capabilities."""
-BUILT_IN = tuple(
-    f"ssgovern.capabilities.{folder}"
-    for folder in (
-        "registry",
-        "configuration",
-        "checks",
-        "nacos",
-        "eureka",
-        "consul",
-        "dns",
-        "migrate",
-        "telemetry",
-        "rules",
-    )
-)
+_BUILT_IN = "ssgovern.capabilities"
+_LISTED_FIRST = ("registry", "configuration", "telemetry", "rules")
+"""The folders that lead in `--help` and the console's menu. The others follow by name."""
 _NAME = re.compile("[a-z][a-z0-9-]{0,31}")
 
 
+class LazyModule:
+    """Stands in for a package, and imports its modules when their attributes are read."""
+
+    def __init__(self, name: str) -> None:
+        self.__name = name
+
+    def __getattr__(self, attribute: str) -> object:
+        module = import_module(self.__name)
+        if attribute.startswith("__"):
+            return getattr(module, attribute)
+        if not hasattr(module, attribute) and hasattr(module, "__path__"):
+            import_module(f"{self.__name}.{attribute}")
+        found = getattr(module, attribute)
+        return LazyModule(found.__name__) if isinstance(found, ModuleType) else found
+
+
 @dataclass(frozen=True, slots=True)
-class Capability:
-    """Describes one capability. All components are optional."""
+class Capability(Generic[Service, Settings]):
+    """Describes one capability. All components are optional.
+
+    The type parameters are the classes of its service and its settings, or None. Build the object
+    in a function: at the top level of a package, mypy may not know its modules' types yet.
+    """
 
     name: str
     """The name used in the capability's log entries, topics (`config@@default`) and requests. It is
@@ -54,97 +91,101 @@ class Capability:
     """
     roles: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     """Built-in roles and the actions that each grants in all namespaces."""
-    part: str = ""
-    """The class of the capability's per-shard state machine (`registry.parts.Part`)."""
-    service: str = ""
-    """The class of the capability's per-node service, constructed with the node's
-    `service.registry.RegistryService`.
-    """
-    settings: str = ""
-    """The class of the capability's section in a node's configuration (`node.config.keys.Section`).
-    The section has the capability's name.
-    """
-    serve: str = ""
-    """An asynchronous context manager that serves the protocol of another registry.
+    part: Component[Callable[[], Part]] = None
+    """The class of the capability's per-shard state machine."""
+    service: Component[Callable[[RegistryService], Service]] = None
+    """The class of the capability's per-node service."""
+    settings: Component[type[Settings]] = None
+    """The class of the capability's section in a node's configuration.
 
-    It is called with an `api.foreign.context.ProtocolContext` and the capability's settings. Those
-    settings are a `node.config.keys.ProtocolSection`, which names the port to listen on.
+    The section has the capability's name. A `ProtocolSection` gives the capability a port.
     """
-    derived_items: str = ""
-    """The class of the read-only configuration items that the capability shows to Nacos clients
-    (`api.foreign.derived.DerivedItems`).
-    """
-    configure: str = ""
-    """A function that is called before the node starts serving.
-
-    It receives the capability's service object, the `node.config.keys.ServerConfig`, the
-    `runtime.Runtime` and the `service.access.Access`.
-    """
-    duty: str = ""
-    """A coroutine function that every node runs in the background. It receives the service and an
-    `api.gateway.Gateway` to other nodes.
-    """
-    companion: str = ""
-    """An asynchronous context manager that is open while the node serves.
-
-    It receives the `node.node.Node` and its configuration. The simulator never runs it, so it may
-    start processes.
-    """
-    operations: str = ""
-    """The capability's native protocol operations by name
-    (`api.native.capabilities.NativeOperation`).
-    """
-    handlers: str = ""
-    """Handlers for message types that belong to this capability (`api.native.connection.Handler`).
-    Only the registry has its own message types.
-    """
-    http: str = ""
-    """The operations that the capability adds to the HTTP API (`api.http.operation.Operation`)."""
-    commands: Mapping[str, tuple[str, str]] = field(default_factory=dict)
+    run: Component[Callable[[RunContext[Service, Settings]], AbstractAsyncContextManager[None]]] = (
+        None
+    )
+    """The capability's life on a node (see `node.lifecycle`). A port that is off is not run."""
+    derived_items: Component[Callable[[ProtocolContext], DerivedItems]] = None
+    """The class of the read-only configuration items that the capability shows to Nacos clients."""
+    operations: Component[Mapping[str, NativeOperation[Any]]] = None
+    """The capability's native protocol operations by name."""
+    handlers: Component[Mapping[int, Handler]] = None
+    """Handlers by message type. Only the registry has its own message types."""
+    http: Component[Iterable[Operation]] = None
+    """The operations that the capability adds to the HTTP API."""
+    commands: Mapping[str, tuple[Callable[[], click.Command], str]] = field(default_factory=dict)
     """Maps each command name to its click command and a short help text."""
-    console: str = ""
-    """The pages that the capability adds to the web console."""
-    metrics: str = ""
-    """A function that receives the service and yields `prometheus_client` metric families."""
+    console: Component[ConsoleExtension] = None
+    """The pages, texts and audit phrases that the capability adds to the web console."""
+    metrics: Component[Callable[[Service], Iterable[Metric]]] = None
+    """A function that yields the metric families of the service."""
     item_mark: str = ""
     """The text that marks a configuration item as belonging to this capability.
 
     It is searched for in item names of the form `@SERVICE/...`.
     """
-    item_format: str = ""
-    """The format that checks and compiles the items selected by `item_mark`.
-
-    See `configuration.validating.formats.ItemFormat`.
-    """
-    implied_rights: str = ""
+    item_format: Component[ItemFormat] = None
+    """The format that checks and compiles the items selected by `item_mark`."""
+    implied_rights: Component[Callable[[str, ServiceKey], Iterable[tuple[str, ServiceKey]]]] = None
     """A function that yields the extra rights that come with a granted right.
 
     It receives the granted action and service pattern, and yields (action, pattern) pairs. Each
     yielded pattern ends in `*`. An implied right applies only to requests that stay within its
     pattern: a wider request is denied, not filtered.
     """
-    simulated: str = ""
-    """The capability's simulator workload and checker (see `sim.judges.capability`)."""
+    simulated: Component[Judged] = None
+    """The capability's simulator workload and checker."""
+    governor_observer: Component[GovernorObserver] = None
+    """A function that is called in a user's process when governed calls use a client.
+
+    Only built-in capabilities can have one, because the SDK does not look for packages.
+    """
+
+    # Aliases for packages that were written before `run` (see `node.older_hooks`).
+    configure: str = ""
+    duty: str = ""
+    companion: str = ""
+    serve: str = ""
+
+    def __post_init__(self) -> None:
+        # Those packages also name their components as `module:attribute`.
+        for each in fields(self):
+            if each.default is None and isinstance(named := getattr(self, each.name), str):
+                object.__setattr__(self, each.name, as_component(named) if named else None)
+        commands = {name: (as_component(one), text) for name, (one, text) in self.commands.items()}
+        object.__setattr__(self, "commands", commands)
 
     def __repr__(self) -> str:
         return f"<Capability {self.name or 'registry'}>"
 
-    def load(self, piece: str) -> Any:
-        """Import and return a component named as `module:attribute`."""
-        module, _, attribute = piece.partition(":")
-        return getattr(import_module(module), attribute)
+    @property
+    def has_older_hooks(self) -> bool:
+        """Whether the capability has one of the four hooks that `run` replaces."""
+        return any((self.configure, self.duty, self.companion, self.serve))
+
+
+AnyCapability: TypeAlias = Capability[Any, Any]
+
+
+def as_component(given: Callable[[], T] | str) -> Callable[[], T]:
+    """Accept the text `module:attribute` for a component. mypy cannot check that form."""
+    return partial(pkgutil.resolve_name, given) if isinstance(given, str) else given
 
 
 @cache
-def capabilities() -> Mapping[str, Capability]:
+def built_in_by_package() -> Mapping[str, AnyCapability]:
+    """Return the capability of each folder in `ssgovern.capabilities`."""
+    folders = [each.name for each in pkgutil.iter_modules(import_module(_BUILT_IN).__path__)]
+    packages = (f"{_BUILT_IN}.{folder}" for folder in (*_LISTED_FIRST, *sorted(folders)))
+    return {package: import_module(package).CAPABILITY for package in packages}
+
+
+@cache
+def capabilities() -> Mapping[str, AnyCapability]:
     """Return all capabilities by name, the registry first and third-party ones last.
 
     Raises ConfigError if a package's capability is invalid.
     """
-    found: dict[str, Capability] = {}
-    for module in BUILT_IN:
-        capability: Capability = import_module(module).CAPABILITY
-        found[capability.name] = capability
+    found = {each.name: each for each in built_in_by_package().values()}
     for entry in sorted(entry_points(group=ENTRY_POINTS), key=lambda each: each.name):
         capability = _load_entry_point(entry)
         _check(capability, found, entry)
@@ -158,19 +199,20 @@ def with_entries(*, built_in: bool = False) -> tuple[str, ...]:
 
     `built_in` excludes third-party capabilities.
     """
-    found = capabilities().values()
-    ours = {import_module(module).CAPABILITY.name for module in BUILT_IN}
-    return tuple(each.name for each in found if each.part and (not built_in or each.name in ours))
+    found = built_in_by_package() if built_in else capabilities()
+    return tuple(each.name for each in found.values() if each.part)
 
 
-def with_piece(piece: str) -> Iterable[tuple[Capability, Any]]:
-    """Yield each capability that has the component named `piece`, with that component loaded."""
+def with_component(
+    choose: Callable[[AnyCapability], Component[T]],
+) -> Iterator[tuple[AnyCapability, T]]:
+    """Yield each capability that has the chosen component, with that component imported."""
     for capability in capabilities().values():
-        if named := getattr(capability, piece):
-            yield capability, capability.load(named)
+        if (load := choose(capability)) is not None:
+            yield capability, load()
 
 
-def _load_entry_point(entry: EntryPoint) -> Capability:
+def _load_entry_point(entry: EntryPoint) -> AnyCapability:
     try:
         capability = entry.load()
     except Exception as error:
@@ -180,7 +222,9 @@ def _load_entry_point(entry: EntryPoint) -> Capability:
     return capability
 
 
-def _check(capability: Capability, found: Mapping[str, Capability], entry: EntryPoint) -> None:
+def _check(
+    capability: AnyCapability, found: Mapping[str, AnyCapability], entry: EntryPoint
+) -> None:
     name = capability.name
     if not _NAME.fullmatch(name):
         raise ConfigError(f"{_describe(entry)} is called {name!r}: allowed are {_NAME.pattern}")
@@ -195,6 +239,10 @@ def _check(capability: Capability, found: Mapping[str, Capability], entry: Entry
         raise ConfigError(
             f"{_describe(entry)}: rights {', '.join(foreign or unknown)}: its rights are listed in"
             f" `actions` and begin with {name}-"
+        )
+    if capability.run and capability.has_older_hooks:
+        raise ConfigError(
+            f"{_describe(entry)}: move `configure`, `duty`, `companion` and `serve` into its `run`"
         )
     commands = {each for other in found.values() for each in other.commands}
     if taken := sorted(commands & {*capability.commands}):

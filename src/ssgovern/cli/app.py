@@ -8,18 +8,17 @@ only with `--debug` and for bugs.
 from __future__ import annotations
 
 import difflib
-import importlib
 import io
 import os
 import sys
 import traceback
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import cache
 from typing import Any, NoReturn
 
 import click
 
-from ssgovern.capability import capabilities
+from ssgovern.capability import as_component, capabilities
 from ssgovern.cli.exits import (
     EXIT_FAILED,
     EXIT_INTERRUPTED,
@@ -67,8 +66,8 @@ _OPERATOR_COMMANDS = {
 
 
 @cache
-def _commands() -> Mapping[str, tuple[str, str]]:
-    """Map each command name to its `module:attribute` and its short help."""
+def _commands() -> Mapping[str, tuple[Callable[[], click.Command] | str, str]]:
+    """Map each command name to its component or its `module:attribute`, and its short help."""
     provided = [each.commands for each in capabilities().values()]
     return {
         **_FIRST_COMMANDS,
@@ -139,9 +138,8 @@ class LazyGroup(click.Group):
     def get_command(self, _ctx: click.Context, cmd_name: str) -> click.Command | None:
         if cmd_name not in _commands():
             return None
-        module_name, _, attribute = _commands()[cmd_name][0].partition(":")
         try:
-            module = importlib.import_module(module_name)
+            command = as_component(_commands()[cmd_name][0])()
         except ModuleNotFoundError as error:
             if (error.name or "").partition(".")[0] == "ssgovern":
                 raise
@@ -149,7 +147,6 @@ class LazyGroup(click.Group):
                 f"`ss-govern {cmd_name}` needs the package {error.name}:"
                 " pip install 'ss-govern[server]'"
             ) from error
-        command = getattr(module, attribute)
         assert isinstance(command, click.Command), f"{cmd_name} is not a command"
         return command
 

@@ -16,7 +16,7 @@ from ssgovern.api.http.port.app import HttpApp
 from ssgovern.api.http.port.auth import Gate
 from ssgovern.api.http.port.proxies import ProxySettings
 from ssgovern.api.http.port.server import Bounds, HttpServer
-from ssgovern.capability import with_piece
+from ssgovern.capability import with_component
 from ssgovern.errors import ConfigError, ShuttingDownError, UnavailableError
 from ssgovern.model.hosts import folded
 from ssgovern.node.config.keys import ServerConfig
@@ -117,7 +117,7 @@ def connections_max(config: ServerConfig, descriptors: int) -> int:
 
 def _of_capabilities(node: Node) -> Families:
     if node.listening:
-        for capability, families in with_piece("metrics"):
+        for capability, families in with_component(lambda each: each.metrics):
             yield from families(node.server.services[capability.name])
 
 

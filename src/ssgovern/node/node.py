@@ -12,15 +12,16 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, nullcontext, suppress
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
+from contextlib import AbstractAsyncContextManager, nullcontext, suppress
+from functools import partial
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from ssgovern.api.gateway import Gateway
 from ssgovern.api.native import audit as auditing
 from ssgovern.api.native.connection import NativeConnection
 from ssgovern.api.native.offloader import Offloader
 from ssgovern.api.native.server import NativeServer
-from ssgovern.capability import with_piece
+from ssgovern.capability import capabilities
 from ssgovern.client.connecting.credentials import ChallengeResponder
 from ssgovern.client.registry import Registry, connect
 from ssgovern.compiled import HOT_PATH
@@ -39,15 +40,17 @@ from ssgovern.node.access import cluster as access_cluster
 from ssgovern.node.access.audit_log import AuditLog
 from ssgovern.node.access.commands import AccessCommands, Requester
 from ssgovern.node.access.setup import open_access
-from ssgovern.node.config.keys import ServerConfig
+from ssgovern.node.config.keys import ProtocolSection, ServerConfig
 from ssgovern.node.config.topology import Address, is_any
 from ssgovern.node.config.values import parse_keeping
+from ssgovern.node.lifecycle import Lifecycle, Run, RunContext
 from ssgovern.node.membership.cluster import ClusterMembership
 from ssgovern.node.membership.cluster_secrets import ClusterSecrets
 from ssgovern.node.membership.identity import Identity, load_or_create
 from ssgovern.node.membership.metadata import Metadata
 from ssgovern.node.membership.sole import SoleMembership
 from ssgovern.node.metrics.recent import RecentMetrics, replica_lags
+from ssgovern.node.older_hooks import run_older_hooks
 from ssgovern.node.push_driver import PushDriver
 from ssgovern.node.session_driver import SessionDriver
 from ssgovern.node.shards.applier import Applier
@@ -73,6 +76,7 @@ from ssgovern.version import __version__
 from ssgovern.wire.pb import native_pb2
 
 if TYPE_CHECKING:
+    from ssgovern.api.foreign.context import ProtocolContext
     from ssgovern.node.tls.ports import NodeTls
 
 log = logging.getLogger("ssgovern.node")
@@ -154,7 +158,8 @@ class OpenPort(Protocol):
 
 
 OpenHttp = Callable[["Node", ServerConfig, Runtime], Awaitable[OpenPort]]
-ServeProtocols = Callable[["Node", ServerConfig, Runtime], AbstractAsyncContextManager[None]]
+OpenProtocols = AbstractAsyncContextManager[Mapping[str, "ProtocolContext"]]
+ServeProtocols = Callable[["Node", ServerConfig, Runtime], OpenProtocols]
 
 
 class _StoppedEarlyError(Exception):
@@ -176,7 +181,7 @@ class Node:
         descriptors_max: int = 0,
         open_http: OpenHttp | None = None,
         serve_protocols: ServeProtocols | None = None,
-        has_companions: bool = False,
+        may_start_processes: bool = False,
         has_real_sockets: bool = False,
         is_supervised: bool = False,
     ) -> None:
@@ -187,15 +192,15 @@ class Node:
         unknown. Pass `node.http.open_http` as `open_http` if the configuration has an HTTP port,
         and `node.protocols.serving` as `serve_protocols` if it has ports for other protocols.
 
-        With `has_companions`, the node runs each `Capability.companion`, which only a real process
-        may do. With `has_real_sockets`, the native port may use its sockets directly, bypassing the
-        event loop. `is_supervised` means that a supervisor started this node as one of the
-        machine's `processes`.
+        `may_start_processes` lets capabilities start processes. With `has_real_sockets`, the native
+        port may use its sockets directly, bypassing the event loop. `is_supervised` means that a
+        supervisor started this node as one of the machine's `processes`.
         """
         assert open_http or not config.http.port, "an HTTP port needs `open_http`"
+        assert serve_protocols or not config.protocols, "other ports need `serve_protocols`"
         self._open_http = open_http if config.http.port else None
         self._serve_protocols = serve_protocols
-        self._has_companions = has_companions
+        self._may_start_processes = may_start_processes
         self._has_real_sockets = has_real_sockets
         self._is_supervised = is_supervised
         self.protocol_responses: dict[str, Mapping[str, int]] = {}
@@ -484,9 +489,6 @@ class Node:
             descriptors=self.descriptors,
         )
         self.server.observing.events.cluster = self.cluster_events
-        for capability, configure in with_piece("configure"):
-            service = self.server.services[capability.name]
-            configure(service, config, self._runtime, self.access)
 
     def _session_table(self) -> SessionTable:
         config = self._config
@@ -526,6 +528,7 @@ class Node:
 
     async def _serve(self, entries_found: int) -> None:
         async with TaskGroup() as group:
+            lifecycle = await self._begin_capabilities(group)
             group.create_task(self.host.run_log(), name="log")
             tasks = [group.create_task(self.host.run(), name="shards")]
             await self.membership.attach(group, self.host, self.server)
@@ -534,9 +537,6 @@ class Node:
                 group.create_task(self._push_driver.run(self.server), name="push"),
                 group.create_task(self._session_driver.run(self.server), name="sessions"),
                 group.create_task(self.run_access(), name="access"),
-                group.create_task(
-                    _run_capability_tasks(self.server.services, self.gateway), name="duties"
-                ),
             ]
             snapshots = group.create_task(self._snapshot_driver.run(), name="snapshots")
             # Let the tasks start before the first message can arrive.
@@ -545,11 +545,13 @@ class Node:
             address = Address(*await self._listen())
             self.membership.start(address)
             if await self._wait_until_joined():
-                async with self._protocols(), AsyncExitStack() as companions:
-                    for _, companion in with_piece("companion") if self._has_companions else ():
-                        await companions.enter_async_context(companion(self, self._config))
+                async with self._protocols() as protocols:
+                    await lifecycle.serve(address, protocols)
                     self._report_ready(*address, entries_found)
                     await self._stop.wait()
+                    await lifecycle.end()
+            else:
+                await lifecycle.end()
 
             if self._failure is not None:
                 raise self._failure
@@ -560,14 +562,41 @@ class Node:
             self.server.close_all()
             for task in tasks:
                 task.cancel()
+            lifecycle.cancel()
             self.membership.close()
             await self._take_last_snapshots()
             snapshots.cancel()
             log.info("stopped: all that was acknowledged is on disk")
 
-    def _protocols(self) -> AbstractAsyncContextManager[None]:
+    async def _begin_capabilities(self, group: TaskGroup) -> Lifecycle:
+        config, lifecycle = self._config, Lifecycle(group)
+        for name, capability in capabilities().items():
+            settings = config.section(name) if capability.settings else None
+            run: Run
+            if capability.has_older_hooks:
+                run = partial(run_older_hooks, capability, self)
+            elif capability.run and (not isinstance(settings, ProtocolSection) or settings.port):
+                run = capability.run()
+            else:
+                continue
+            context = RunContext(
+                name,
+                self.server.services.get(name),
+                settings,
+                config,
+                self._runtime,
+                self.access,
+                self.gateway,
+                self.tls,
+                self._may_start_processes,
+                lifecycle,
+            )
+            await lifecycle.begin(run, context)
+        return lifecycle
+
+    def _protocols(self) -> OpenProtocols:
         if self._serve_protocols is None or not self._config.protocols:
-            return nullcontext()
+            return nullcontext({})
         return self._serve_protocols(self, self._config, self._runtime)
 
     async def _wait_until_joined(self) -> bool:
@@ -728,14 +757,6 @@ class Node:
         self.host.shards.validate()
         self.registry.sessions.validate()
         self.push.subscriptions.validate()
-
-
-async def _run_capability_tasks(services: Mapping[str, Any], gateway: Gateway) -> None:
-    """Run the background tasks of all capabilities until cancelled."""
-    async with TaskGroup() as tasks:
-        for capability, duty in with_piece("duty"):
-            running = duty(services[capability.name], gateway)
-            tasks.create_task(running, name=f"duty of {capability.name}")
 
 
 def _ignore(what: object) -> None:

@@ -1,4 +1,4 @@
-"""Opens a port for each enabled protocol of another registry.
+"""Builds the context in which each enabled protocol of another registry opens its port.
 
 This module needs the HTTP libraries, so it is imported only if there is such a port. Invariant: the
 ports are open only while the node serves, so that at other times clients move on to the next node.
@@ -17,7 +17,6 @@ from ssgovern.api.foreign.instance_writer import InstanceWriter
 from ssgovern.api.foreign.tickets import Tickets
 from ssgovern.api.http.endpoints.leases import registrar_of
 from ssgovern.api.http.port.proxies import ProxySettings
-from ssgovern.capability import capabilities
 from ssgovern.node.access.ticket_keys import TicketKeys
 from ssgovern.node.config.keys import ServerConfig
 from ssgovern.node.http import NodeBackend, connections_max
@@ -32,24 +31,26 @@ _ISSUED_OLDER_TICKETS = "nacos"
 
 
 @asynccontextmanager
-async def serving(node: Node, config: ServerConfig, runtime: Runtime) -> AsyncIterator[None]:
-    """Serve the protocols during the block. Raises ConfigError if a port cannot be bound."""
+async def serving(
+    node: Node, config: ServerConfig, runtime: Runtime
+) -> AsyncIterator[dict[str, ProtocolContext]]:
+    """Yield the context of each protocol, by name, and run what they share during the block."""
     catalogue = Catalogue(node.gateway, runtime.wall_ms)
     keys = _ticket_keys(node, runtime)
     await keys.refresh()
-    async with TaskGroup() as tasks, AsyncExitStack() as running, AsyncExitStack() as ports:
+    async with TaskGroup() as tasks, AsyncExitStack() as running:
 
         def start(work: Coroutine[None, None, None], name: str) -> None:
             running.callback(tasks.create_task(work, name=name).cancel)
 
         start(catalogue.run(), "catalogue")
         start(keys.run(), "ticket-keys")
-        for name, settings in config.protocols.items():
-            context = _context(name, node, config, runtime, catalogue, keys, start)
-            node.protocol_responses[name] = context.responses
-            capability = capabilities()[name]
-            await ports.enter_async_context(capability.load(capability.serve)(context, settings))
-        yield
+        contexts = {
+            name: _context(name, node, config, runtime, catalogue, keys, start)
+            for name in config.protocols
+        }
+        node.protocol_responses = {name: each.responses for name, each in contexts.items()}
+        yield contexts
 
 
 def _ticket_keys(node: Node, runtime: Runtime) -> TicketKeys:

@@ -12,12 +12,12 @@ import os
 import resource
 import signal
 from collections.abc import Callable
-from contextlib import AbstractAsyncContextManager, suppress
+from contextlib import suppress
 from pathlib import Path
 
 from ssgovern import limits
 from ssgovern.node.config.keys import ServerConfig
-from ssgovern.node.node import Node, NodeReady, OpenPort
+from ssgovern.node.node import Node, NodeReady, OpenPort, OpenProtocols
 from ssgovern.node.shards.recovery import StartProgress
 from ssgovern.runtime import Runtime
 from ssgovern.runtime.real import RealRuntime, precise_s
@@ -75,7 +75,7 @@ async def _run_node(
         descriptors_max=descriptors_max,
         open_http=open_http,
         serve_protocols=serve_protocols,
-        has_companions=True,
+        may_start_processes=True,
         has_real_sockets=True,
         is_supervised=lifeline is not None,
     )
@@ -120,9 +120,7 @@ async def open_http(node: Node, config: ServerConfig, runtime: Runtime) -> OpenP
     return await http.open_http(node, config, runtime)
 
 
-def serve_protocols(
-    node: Node, config: ServerConfig, runtime: Runtime
-) -> AbstractAsyncContextManager[None]:
+def serve_protocols(node: Node, config: ServerConfig, runtime: Runtime) -> OpenProtocols:
     """Serve the protocols of other registries.
 
     The import is deferred, so that a node that serves none of them does not load their code.

@@ -6,7 +6,7 @@ on every replica.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Any, NamedTuple, Protocol
 
 from ssgovern.capability import capabilities
@@ -90,11 +90,11 @@ def is_known(capability: str) -> bool:
 
 def make_part(capability: str) -> Part:
     """Return an empty part. Raises ConfigError if there is no such capability."""
-    if not is_known(capability):
+    known = capabilities().get(capability)
+    if known is None or known.part is None:
         raise ConfigError(
             f"there are entries of {capability!r} here, which is not installed: install the package"
             " that provides it, in the version that wrote them or a newer one"
         )
-    known = capabilities()[capability]
-    factory: Callable[[], Part] = known.load(known.part)
+    factory = known.part()
     return factory()

@@ -16,7 +16,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
 from ssgovern import limits
-from ssgovern.capability import capabilities, with_piece
+from ssgovern.capability import capabilities, with_component
 from ssgovern.controller.access import (
     ACTIONS,
     ADMIN,
@@ -523,7 +523,7 @@ _EVERYTHING = ServiceKey(ANY, ANY, ANY)
 
 def _implied_by(granted: Mapping[str, list[ServiceKey]]) -> dict[str, Reach]:
     found: dict[str, list[ServiceKey]] = {}
-    for _, implied_rights in with_piece("implied_rights"):
+    for _, implied_rights in with_component(lambda each: each.implied_rights):
         for action, patterns in granted.items():
             for pattern in patterns:
                 for implied, services in implied_rights(action, pattern):

@@ -10,7 +10,7 @@ from importlib import import_module
 from importlib.util import find_spec
 
 from ssgovern import limits
-from ssgovern.capability import BUILT_IN
+from ssgovern.capability import built_in_by_package
 from ssgovern.sim.world import streams
 from ssgovern.storage.recovery import WalRecovery
 
@@ -53,7 +53,7 @@ def with_knobs(knobs: Mapping[str, int]) -> Iterator[None]:
 
     This works because a process runs one world at a time, and limits are read at each use.
     """
-    of_capabilities = filter(find_spec, (f"{package}.limits" for package in BUILT_IN))
+    of_capabilities = filter(find_spec, (f"{package}.limits" for package in built_in_by_package()))
     modules = (limits, streams, WalRecovery, *map(import_module, of_capabilities))
     owners = {name: next(each for each in modules if hasattr(each, name)) for name in knobs}
     before = {name: getattr(owner, name) for name, owner in owners.items()}

@@ -1,4 +1,4 @@
-"""Everything that a node hands to the protocol of another registry (`Capability.serve`)."""
+"""Everything that a node hands to the protocol of another registry (`RunContext.protocol`)."""
 
 from __future__ import annotations
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from ssgovern.api.http import bodies, parameters
 from ssgovern.api.http.endpoints import activity, cluster
 from ssgovern.api.http.operation import COMMANDING, FORWARDED, PREFIX, Operation
-from ssgovern.capability import with_piece
+from ssgovern.capability import with_component
 
 DOCUMENT_PATH = f"{PREFIX}/openapi.json"
 
@@ -134,6 +134,6 @@ _OF_NODES = (
 )
 
 OPERATIONS: tuple[Operation, ...] = (
-    *(operation for _, table in with_piece("http") for operation in table),
+    *(operation for _, table in with_component(lambda each: each.http) for operation in table),
     *_OF_NODES,
 )

@@ -21,7 +21,7 @@ from ssgovern import limits
 from ssgovern.api.gateway import Gateway
 from ssgovern.api.native import audit
 from ssgovern.api.native.connection import NativeConnection
-from ssgovern.capability import with_piece
+from ssgovern.capability import with_component
 from ssgovern.errors import (
     OverloadedError,
     PermissionDeniedError,
@@ -285,14 +285,16 @@ class _OutcomeReply:
 
 def services(registry: RegistryService) -> dict[str, Any]:
     """Create a node's service object for each capability, by capability name."""
-    return {each.name: service(registry) for each, service in with_piece("service")}
+    return {
+        each.name: service(registry) for each, service in with_component(lambda each: each.service)
+    }
 
 
 @cache
 def _operations() -> Mapping[tuple[str, str], NativeOperation[Any]]:
     return {
         (capability.name, name): operation
-        for capability, table in with_piece("operations")
+        for capability, table in with_component(lambda each: each.operations)
         for name, operation in table.items()
     }
 

@@ -27,7 +27,7 @@ from ssgovern.api.native.peer import PeerAcceptor
 from ssgovern.api.native.read_queue import ReadQueue
 from ssgovern.api.native.replies import RetryEnd
 from ssgovern.api.native.work_queue import WorkQueue
-from ssgovern.capability import with_piece
+from ssgovern.capability import with_component
 from ssgovern.errors import (
     InvalidArgumentError,
     OverloadedError,
@@ -76,7 +76,11 @@ class NativeServer:
         **applied.HANDLERS,
         **auditing.HANDLERS,
         MessageType.CAPABILITY: capabilities.answer,
-        **{type_: each for _, table in with_piece("handlers") for type_, each in table.items()},
+        **{
+            type_: each
+            for _, table in with_component(lambda each: each.handlers)
+            for type_, each in table.items()
+        },
     }
 
     def __init__(

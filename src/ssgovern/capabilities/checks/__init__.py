@@ -2,16 +2,30 @@
 
 from __future__ import annotations
 
-from ssgovern.capability import Capability
+from typing import TYPE_CHECKING
 
-_HERE = "ssgovern.capabilities.checks"
+from ssgovern.capability import Capability, LazyModule
 
-CAPABILITY = Capability(
-    "checks",
-    settings=f"{_HERE}.settings:ChecksSettings",
-    service=f"{_HERE}.service:CheckService",
-    configure=f"{_HERE}.service:configure",
-    duty=f"{_HERE}.service:run_checks",
-    operations=f"{_HERE}.native:OPERATIONS",
-    metrics=f"{_HERE}.metrics:families",
-)
+if TYPE_CHECKING:
+    import ssgovern.capabilities.checks.metrics
+    import ssgovern.capabilities.checks.native
+    import ssgovern.capabilities.checks.service
+    import ssgovern.capabilities.checks.settings
+
+    here = ssgovern.capabilities.checks
+else:
+    here = LazyModule(__name__)
+
+
+def _describe() -> Capability[here.service.CheckService, here.settings.ChecksSettings]:
+    return Capability(
+        "checks",
+        settings=lambda: here.settings.ChecksSettings,
+        service=lambda: here.service.CheckService,
+        run=lambda: here.service.run,
+        operations=lambda: here.native.OPERATIONS,
+        metrics=lambda: here.metrics.families,
+    )
+
+
+CAPABILITY = _describe()

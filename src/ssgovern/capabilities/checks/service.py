@@ -10,10 +10,10 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter
-from typing import TYPE_CHECKING
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 
 from ssgovern import limits
-from ssgovern.api.gateway import Gateway
 from ssgovern.capabilities.checks import limits as check_limits
 from ssgovern.capabilities.checks.probes import (
     TIMED_OUT,
@@ -34,19 +34,16 @@ from ssgovern.errors import InvalidArgumentError, NotFoundError, SsGovernError
 from ssgovern.model import Outcome, ServiceKey, ShardId, check_instance_id, shard_of
 from ssgovern.model.health import bounded_output, parse_target
 from ssgovern.model.hosts import is_loopback
+from ssgovern.node.lifecycle import RunContext
 from ssgovern.registry.health import full_checks
 from ssgovern.registry.state import ShardState
 from ssgovern.replication.primary import NO_WAITER, Proposal, Waiter
 from ssgovern.runtime import Runtime
 from ssgovern.runtime.tasks import TaskGroup
-from ssgovern.service.access import Access
 from ssgovern.service.health import TargetPolicy, admit_checks, check_state, literal_addresses
 from ssgovern.service.registry import RegistryService
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2
-
-if TYPE_CHECKING:
-    from ssgovern.node.config.keys import ServerConfig
 
 _logger = logging.getLogger("ssgovern.checks")
 
@@ -294,16 +291,12 @@ def _real_ms() -> float:
     return asyncio.get_running_loop().time() * 1000.0
 
 
-def configure(
-    service: CheckService, config: ServerConfig, runtime: Runtime, _access: Access
-) -> None:
-    """Set the addresses that checks may probe, and attach the service to the registry."""
-    settings = getattr(config, "checks", None) or ChecksSettings()
+@asynccontextmanager
+async def run(context: RunContext[CheckService, ChecksSettings]) -> AsyncIterator[None]:
+    """Set the addresses that checks may probe, and run the node's checks."""
+    config, service = context.config, context.service
     is_one_machine = not config.is_clustered or all(map(is_loopback, config.listen.hosts))
-    allowed = filter(None, settings.allowed_networks.split(","))
-    service.attach(TargetPolicy(allowed, is_one_machine=is_one_machine), runtime)
-
-
-async def run_checks(service: CheckService, _gateway: Gateway) -> None:
-    """Run a node's checks until cancelled."""
-    await service.run()
+    allowed = filter(None, context.settings.allowed_networks.split(","))
+    service.attach(TargetPolicy(allowed, is_one_machine=is_one_machine), context.runtime)
+    context.start(service.run(), "probes")
+    yield

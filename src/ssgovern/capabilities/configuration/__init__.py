@@ -2,32 +2,52 @@
 
 from __future__ import annotations
 
-from ssgovern.capability import Capability
+from typing import TYPE_CHECKING
 
-_HERE = "ssgovern.capabilities.configuration"
+from ssgovern.capability import Capability, LazyModule
 
-CAPABILITY = Capability(
-    "config",
-    actions=("config-read", "config-read-secret", "config-publish", "config-approve"),
-    reads="config-read",
-    roles={
-        "config-reader": ("config-read",),
-        "config-publisher": ("config-read", "config-publish"),
-    },
-    settings=f"{_HERE}.settings:ConfigurationSettings",
-    part=f"{_HERE}.log:Items",
-    metrics=f"{_HERE}.metrics:families",
-    console=f"{_HERE}.console:CONSOLE",
-    simulated=f"{_HERE}.simulated:JUDGED",
-    service=f"{_HERE}.service:ConfigService",
-    configure=f"{_HERE}.service:configure",
-    duty=f"{_HERE}.releasing.settling:settle_releases",
-    operations=f"{_HERE}.native:OPERATIONS",
-    http=f"{_HERE}.http.operations:OPERATIONS",
-    commands={
-        "config": (
-            f"{_HERE}.commands.config:config",
-            "Publish, read and follow configuration.",
-        ),
-    },
-)
+if TYPE_CHECKING:
+    import ssgovern.capabilities.configuration.commands.config
+    import ssgovern.capabilities.configuration.console
+    import ssgovern.capabilities.configuration.http.operations
+    import ssgovern.capabilities.configuration.lifecycle
+    import ssgovern.capabilities.configuration.log
+    import ssgovern.capabilities.configuration.metrics
+    import ssgovern.capabilities.configuration.native
+    import ssgovern.capabilities.configuration.service
+    import ssgovern.capabilities.configuration.settings
+    import ssgovern.capabilities.configuration.simulated
+
+    here = ssgovern.capabilities.configuration
+else:
+    here = LazyModule(__name__)
+
+
+def _describe() -> Capability[here.service.ConfigService, here.settings.ConfigurationSettings]:
+    return Capability(
+        "config",
+        actions=("config-read", "config-read-secret", "config-publish", "config-approve"),
+        reads="config-read",
+        roles={
+            "config-reader": ("config-read",),
+            "config-publisher": ("config-read", "config-publish"),
+        },
+        settings=lambda: here.settings.ConfigurationSettings,
+        part=lambda: here.log.Items,
+        metrics=lambda: here.metrics.families,
+        console=lambda: here.console.CONSOLE,
+        simulated=lambda: here.simulated.JUDGED,
+        service=lambda: here.service.ConfigService,
+        run=lambda: here.lifecycle.run,
+        operations=lambda: here.native.OPERATIONS,
+        http=lambda: here.http.operations.OPERATIONS,
+        commands={
+            "config": (
+                lambda: here.commands.config.config,
+                "Publish, read and follow configuration.",
+            ),
+        },
+    )
+
+
+CAPABILITY = _describe()

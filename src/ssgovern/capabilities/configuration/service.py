@@ -28,7 +28,6 @@ from ssgovern.capabilities.configuration.log import Items
 from ssgovern.capabilities.configuration.releasing.release_steps import ReleaseSteps
 from ssgovern.capabilities.configuration.requests import check_search, copy_checked, copy_kept
 from ssgovern.capabilities.configuration.secrets import Keys, used_keys
-from ssgovern.capabilities.configuration.settings import ConfigurationSettings
 from ssgovern.capabilities.configuration.validating.formats import (
     Compilation,
     FormatClaim,
@@ -54,13 +53,10 @@ from ssgovern.model import (
     check_text,
     shard_of,
 )
-from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.model.topics import SCHEMA, home_of, split_group, topic_of
-from ssgovern.node.config.keys import ServerConfig
 from ssgovern.replication.primary import Waiter
-from ssgovern.runtime import Runtime
 from ssgovern.service import checks
-from ssgovern.service.access import Access, person_of
+from ssgovern.service.access import person_of
 from ssgovern.service.audit import Changed
 from ssgovern.service.placement import ALL_SHARDS, check_holds, mask_from_wire
 from ssgovern.service.registry import RegistryService
@@ -73,7 +69,6 @@ if TYPE_CHECKING:
 
 _logger = logging.getLogger("ssgovern.config")
 
-_DAY_MS = 86_400_000
 _ANY_GROUP = topic_of(CONFIG, ServiceKey("", "", "")).group
 
 
@@ -202,7 +197,7 @@ class ConfigService:
             items = filter(None, (self._item(each) for each in keys if each != key))
             present = filter(None, (each.present for each in items))
             siblings = tuple(each.compiled for each in present if each.compiled)
-        format_ = claim.capability.load(claim.capability.item_format)
+        format_ = claim.format()
         compilation = Compilation(format_, name, siblings)
         return Validation(text, self._decrypted_text(counterpart, schema), compilation=compilation)
 
@@ -587,31 +582,6 @@ class ConfigService:
 
     def _item(self, key: ServiceKey) -> Item | None:
         return self._items(shard_of(*key)).get(key)
-
-
-def configure(
-    service: ConfigService, config: ServerConfig, runtime: Runtime, access: Access
-) -> None:
-    """Set the service's retention, keys and approval rule, and log any missing keys."""
-
-    def is_protected(key: ServiceKey) -> bool:
-        # Items that hold ss-govern's own state, such as alarms, cannot wait for approval.
-        is_own = key.namespace == SYSTEM_NAMESPACE and key.service.startswith("ssg-")
-        return not is_own and access.is_granted("config-approve", key)
-
-    service.is_protected = is_protected
-    settings: ConfigurationSettings = config.section(CONFIG)
-    service.versions_kept = settings.versions_kept
-    if settings.days_kept:
-        service.kept_after_ms = lambda: runtime.wall_ms() - settings.days_kept * _DAY_MS
-    service.keys = Keys(settings.keys, settings.keys_file, runtime.random_bytes)
-    for key_id, count in service.missing_keys().items():
-        _logger.error(
-            "%d secret versions cannot be read here: they are encrypted with the key %s, which "
-            "this node does not have: add it to config.keys_file",
-            count,
-            key_id,
-        )
 
 
 def _is_secret(item: Item | None, request: pb.PublishConfigRequest) -> bool:

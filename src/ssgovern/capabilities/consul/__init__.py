@@ -2,10 +2,25 @@
 
 from __future__ import annotations
 
-from ssgovern.capability import Capability
+from typing import TYPE_CHECKING
 
-_HERE = "ssgovern.capabilities.consul"
+from ssgovern.capability import Capability, LazyModule
 
-CAPABILITY = Capability(
-    "consul", settings=f"{_HERE}.settings:ConsulSettings", serve=f"{_HERE}.port:serve"
-)
+if TYPE_CHECKING:
+    import ssgovern.capabilities.consul.port
+    import ssgovern.capabilities.consul.settings
+
+    here = ssgovern.capabilities.consul
+else:
+    here = LazyModule(__name__)
+
+
+def _describe() -> Capability[None, here.settings.ConsulSettings]:
+    return Capability(
+        "consul",
+        settings=lambda: here.settings.ConsulSettings,
+        run=lambda: here.port.run,
+    )
+
+
+CAPABILITY = _describe()

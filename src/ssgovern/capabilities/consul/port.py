@@ -21,6 +21,7 @@ from ssgovern.capabilities.consul.settings import ConsulSettings
 from ssgovern.capabilities.consul.status import StatusRoutes
 from ssgovern.capabilities.consul.store import KeyStore
 from ssgovern.errors import InvalidArgumentError, SsGovernError
+from ssgovern.node.lifecycle import RunContext
 
 _UNSUPPORTED = (
     *("acl", "config", "connect", "coordinate", "event", "operator", "peering", "peerings"),
@@ -29,8 +30,9 @@ _UNSUPPORTED = (
 
 
 @asynccontextmanager
-async def serve(context: ProtocolContext, settings: ConsulSettings) -> AsyncIterator[None]:
+async def run(node: RunContext[None, ConsulSettings]) -> AsyncIterator[None]:
     """Serve Consul clients during the block."""
+    context, settings = await node.protocol(), node.settings
     directory = NodeDirectory(context.catalogue, settings.namespace, settings.datacenter)
     reads = ServiceReads(context, settings, directory)
     sessions = ConsulSessions(context, settings.namespace)

@@ -2,10 +2,25 @@
 
 from __future__ import annotations
 
-from ssgovern.capability import Capability
+from typing import TYPE_CHECKING
 
-_HERE = "ssgovern.capabilities.dns"
+from ssgovern.capability import Capability, LazyModule
 
-CAPABILITY = Capability(
-    "dns", settings=f"{_HERE}.settings:DnsSettings", serve=f"{_HERE}.port:serve"
-)
+if TYPE_CHECKING:
+    import ssgovern.capabilities.dns.port
+    import ssgovern.capabilities.dns.settings
+
+    here = ssgovern.capabilities.dns
+else:
+    here = LazyModule(__name__)
+
+
+def _describe() -> Capability[None, here.settings.DnsSettings]:
+    return Capability(
+        "dns",
+        settings=lambda: here.settings.DnsSettings,
+        run=lambda: here.port.run,
+    )
+
+
+CAPABILITY = _describe()

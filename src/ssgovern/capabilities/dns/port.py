@@ -15,10 +15,10 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import ExitStack, asynccontextmanager
 from typing import Any, cast
 
-from ssgovern.api.foreign.context import ProtocolContext
 from ssgovern.capabilities.dns.messages import DnsQuery, Rcode, read_query
 from ssgovern.capabilities.dns.resolver import Resolver
 from ssgovern.capabilities.dns.settings import DnsSettings
+from ssgovern.node.lifecycle import RunContext
 from ssgovern.transport.listening import listen
 
 _WAITING_MAX = 1_024
@@ -129,8 +129,9 @@ def _close_before(connections: OrderedDict[_DnsConnection, float], time_s: float
 
 
 @asynccontextmanager
-async def serve(context: ProtocolContext, settings: DnsSettings) -> AsyncIterator[None]:
+async def run(node: RunContext[None, DnsSettings]) -> AsyncIterator[None]:
     """Answer DNS queries during the block."""
+    context, settings = await node.protocol(), node.settings
     loop = asyncio.get_running_loop()
     resolver = Resolver(context, settings)
     queries = _Queries(resolver)

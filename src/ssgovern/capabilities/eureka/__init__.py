@@ -2,10 +2,25 @@
 
 from __future__ import annotations
 
-from ssgovern.capability import Capability
+from typing import TYPE_CHECKING
 
-_HERE = "ssgovern.capabilities.eureka"
+from ssgovern.capability import Capability, LazyModule
 
-CAPABILITY = Capability(
-    "eureka", settings=f"{_HERE}.settings:EurekaSettings", serve=f"{_HERE}.port:serve"
-)
+if TYPE_CHECKING:
+    import ssgovern.capabilities.eureka.port
+    import ssgovern.capabilities.eureka.settings
+
+    here = ssgovern.capabilities.eureka
+else:
+    here = LazyModule(__name__)
+
+
+def _describe() -> Capability[None, here.settings.EurekaSettings]:
+    return Capability(
+        "eureka",
+        settings=lambda: here.settings.EurekaSettings,
+        run=lambda: here.port.run,
+    )
+
+
+CAPABILITY = _describe()

@@ -5,15 +5,16 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from ssgovern.api.foreign.context import ProtocolContext
 from ssgovern.capabilities.eureka.routes import EurekaRoutes
 from ssgovern.capabilities.eureka.settings import EurekaSettings
 from ssgovern.capabilities.eureka.views import Views
+from ssgovern.node.lifecycle import RunContext
 
 
 @asynccontextmanager
-async def serve(context: ProtocolContext, settings: EurekaSettings) -> AsyncIterator[None]:
+async def run(node: RunContext[None, EurekaSettings]) -> AsyncIterator[None]:
     """Serve Eureka clients during the block."""
+    context, settings = await node.protocol(), node.settings
     views = Views(context.catalogue, context.backend.runtime.wall_ms)
     context.start(views.run(), "views")
     dialect = EurekaRoutes(context, views, settings.namespace).dialect()

@@ -2,14 +2,28 @@
 
 from __future__ import annotations
 
-from ssgovern.capability import Capability
+from typing import TYPE_CHECKING
 
-CAPABILITY = Capability(
-    "migrate",
-    commands={
-        "migrate": (
-            "ssgovern.capabilities.migrate.command:migrate",
-            "Keep in step with Eureka, Nacos or Consul while services move.",
-        ),
-    },
-)
+from ssgovern.capability import Capability, LazyModule
+
+if TYPE_CHECKING:
+    import ssgovern.capabilities.migrate.command
+
+    here = ssgovern.capabilities.migrate
+else:
+    here = LazyModule(__name__)
+
+
+def _describe() -> Capability[None, None]:
+    return Capability(
+        "migrate",
+        commands={
+            "migrate": (
+                lambda: here.command.migrate,
+                "Keep in step with Eureka, Nacos or Consul while services move.",
+            ),
+        },
+    )
+
+
+CAPABILITY = _describe()

@@ -2,10 +2,25 @@
 
 from __future__ import annotations
 
-from ssgovern.capability import Capability
+from typing import TYPE_CHECKING
 
-_HERE = "ssgovern.capabilities.nacos"
+from ssgovern.capability import Capability, LazyModule
 
-CAPABILITY = Capability(
-    "nacos", settings=f"{_HERE}.settings:NacosSettings", serve=f"{_HERE}.port:serve"
-)
+if TYPE_CHECKING:
+    import ssgovern.capabilities.nacos.port
+    import ssgovern.capabilities.nacos.settings
+
+    here = ssgovern.capabilities.nacos
+else:
+    here = LazyModule(__name__)
+
+
+def _describe() -> Capability[None, here.settings.NacosSettings]:
+    return Capability(
+        "nacos",
+        settings=lambda: here.settings.NacosSettings,
+        run=lambda: here.port.run,
+    )
+
+
+CAPABILITY = _describe()

@@ -26,7 +26,7 @@ from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity, i
 from ssgovern.capabilities.configuration.sdk.documents import versions_in
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capabilities.nacos.items import CONFIG, READ, READ_SECRET, NacosItems, md5_of
-from ssgovern.capability import with_piece
+from ssgovern.capability import with_component
 from ssgovern.client.following.documents import ReceivedDocument
 from ssgovern.client.following.view import ServiceView
 from ssgovern.client.following.watches import Watches
@@ -121,7 +121,8 @@ class ItemCopies:
         self._copies: OrderedDict[ServiceKey, ItemCopy] = OrderedDict()
         """The copy of each item, with the least recently used one first."""
         self._derived: list[DerivedItems] = [
-            derived_items(context) for _, derived_items in with_piece("derived_items")
+            derived_items(context)
+            for _, derived_items in with_component(lambda each: each.derived_items)
         ]
 
     async def open(self, caller: Caller, key: ServiceKey) -> ItemCopy:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from ssgovern.api.foreign.context import ProtocolContext
 from ssgovern.capabilities.nacos.copies import ItemCopies
 from ssgovern.capabilities.nacos.grpc.server import GrpcPort
 from ssgovern.capabilities.nacos.http.routes import dialect_of
@@ -14,11 +13,13 @@ from ssgovern.capabilities.nacos.names import NacosNames
 from ssgovern.capabilities.nacos.naming import Naming
 from ssgovern.capabilities.nacos.settings import GRPC_PORT_OFFSET, NacosSettings
 from ssgovern.capabilities.nacos.shared import NacosParts
+from ssgovern.node.lifecycle import RunContext
 
 
 @asynccontextmanager
-async def serve(context: ProtocolContext, settings: NacosSettings) -> AsyncIterator[None]:
+async def run(node: RunContext[None, NacosSettings]) -> AsyncIterator[None]:
     """Serve Nacos clients during the block."""
+    context, settings = await node.protocol(), node.settings
     items = NacosItems(context)
     copies = ItemCopies(context, items)
     parts = NacosParts(context, NacosNames(settings.namespace), Naming(context), items, copies)

@@ -2,23 +2,47 @@
 
 from __future__ import annotations
 
-from ssgovern.capability import Capability
+from typing import TYPE_CHECKING
 
-_HERE = "ssgovern.capabilities.rules"
+from ssgovern.capability import Capability, LazyModule
 
-CAPABILITY = Capability(
-    "rules",
-    service=f"{_HERE}.quota.service:QuotaService",
-    operations=f"{_HERE}.quota.native:OPERATIONS",
-    metrics=f"{_HERE}.quota.metrics:families",
-    derived_items=f"{_HERE}.java.serving:JavaItems",
-    console=f"{_HERE}.console:CONSOLE",
-    http=f"{_HERE}.http.operations:OPERATIONS",
-    commands={
-        "rules": (f"{_HERE}.commands.rules:rules", "Check, publish and explain traffic rules."),
-        "switch": (f"{_HERE}.commands.changing:switch", "Turn a service's switch on or off."),
-    },
-    item_mark="/ssg-rules.",
-    item_format=f"{_HERE}.checking.documents:FORMAT",
-    implied_rights=f"{_HERE}.language.items:implied_rights",
-)
+if TYPE_CHECKING:
+    import ssgovern.capabilities.rules.checking.documents
+    import ssgovern.capabilities.rules.commands.changing
+    import ssgovern.capabilities.rules.commands.rules
+    import ssgovern.capabilities.rules.console
+    import ssgovern.capabilities.rules.http.operations
+    import ssgovern.capabilities.rules.java.serving
+    import ssgovern.capabilities.rules.language.items
+    import ssgovern.capabilities.rules.quota.metrics
+    import ssgovern.capabilities.rules.quota.native
+    import ssgovern.capabilities.rules.quota.service
+
+    here = ssgovern.capabilities.rules
+else:
+    here = LazyModule(__name__)
+
+
+def _describe() -> Capability[here.quota.service.QuotaService, None]:
+    return Capability(
+        "rules",
+        service=lambda: here.quota.service.QuotaService,
+        operations=lambda: here.quota.native.OPERATIONS,
+        metrics=lambda: here.quota.metrics.families,
+        derived_items=lambda: here.java.serving.JavaItems,
+        console=lambda: here.console.CONSOLE,
+        http=lambda: here.http.operations.OPERATIONS,
+        commands={
+            "rules": (
+                lambda: here.commands.rules.rules,
+                "Check, publish and explain traffic rules.",
+            ),
+            "switch": (lambda: here.commands.changing.switch, "Turn a service's switch on or off."),
+        },
+        item_mark="/ssg-rules.",
+        item_format=lambda: here.checking.documents.FORMAT,
+        implied_rights=lambda: here.language.items.implied_rights,
+    )
+
+
+CAPABILITY = _describe()

@@ -6,31 +6,55 @@ need the extra `telemetry`.
 
 from __future__ import annotations
 
-from ssgovern.capability import Capability
+from typing import TYPE_CHECKING
 
-_HERE = "ssgovern.capabilities.telemetry"
+from ssgovern.capability import Capability, LazyModule
 
-CAPABILITY = Capability(
-    "telemetry",
-    actions=("telemetry-read", "telemetry-write", "telemetry-collect"),
-    roles={
-        "telemetry-reader": ("read", "telemetry-read"),
-        "telemetry-writer": ("telemetry-write",),
-        "telemetry-collector": ("read", "register", "telemetry-collect"),
-    },
-    implied_rights=f"{_HERE}.rights:implied_rights",
-    settings=f"{_HERE}.settings:TelemetrySettings",
-    service=f"{_HERE}.service:TelemetryService",
-    configure=f"{_HERE}.service:configure",
-    companion=f"{_HERE}.child:running",
-    operations=f"{_HERE}.native:OPERATIONS",
-    http=f"{_HERE}.http:OPERATIONS",
-    console=f"{_HERE}.console:CONSOLE",
-    commands={
-        "telemetry": (
-            f"{_HERE}.commands.telemetry:telemetry",
-            "Run a collector of calls, traces and logs; query it.",
-        ),
-        "alarms": (f"{_HERE}.alarms.commands:alarms", "List and silence alarms; test a receiver."),
-    },
-)
+if TYPE_CHECKING:
+    import ssgovern.capabilities.telemetry.alarms.commands
+    import ssgovern.capabilities.telemetry.child
+    import ssgovern.capabilities.telemetry.commands.telemetry
+    import ssgovern.capabilities.telemetry.console
+    import ssgovern.capabilities.telemetry.http
+    import ssgovern.capabilities.telemetry.native
+    import ssgovern.capabilities.telemetry.rights
+    import ssgovern.capabilities.telemetry.sdk.reporter
+    import ssgovern.capabilities.telemetry.service
+    import ssgovern.capabilities.telemetry.settings
+
+    here = ssgovern.capabilities.telemetry
+else:
+    here = LazyModule(__name__)
+
+
+def _describe() -> Capability[here.service.TelemetryService, here.settings.TelemetrySettings]:
+    return Capability(
+        "telemetry",
+        actions=("telemetry-read", "telemetry-write", "telemetry-collect"),
+        roles={
+            "telemetry-reader": ("read", "telemetry-read"),
+            "telemetry-writer": ("telemetry-write",),
+            "telemetry-collector": ("read", "register", "telemetry-collect"),
+        },
+        implied_rights=lambda: here.rights.implied_rights,
+        settings=lambda: here.settings.TelemetrySettings,
+        service=lambda: here.service.TelemetryService,
+        run=lambda: here.child.run,
+        operations=lambda: here.native.OPERATIONS,
+        http=lambda: here.http.OPERATIONS,
+        console=lambda: here.console.CONSOLE,
+        governor_observer=lambda: here.sdk.reporter.report_for,
+        commands={
+            "telemetry": (
+                lambda: here.commands.telemetry.telemetry,
+                "Run a collector of calls, traces and logs; query it.",
+            ),
+            "alarms": (
+                lambda: here.alarms.commands.alarms,
+                "List and silence alarms; test a receiver.",
+            ),
+        },
+    )
+
+
+CAPABILITY = _describe()

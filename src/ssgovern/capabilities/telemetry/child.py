@@ -16,8 +16,9 @@ from contextlib import asynccontextmanager, suppress
 from importlib.util import find_spec
 
 from ssgovern.capabilities.telemetry.service import TelemetryService
+from ssgovern.capabilities.telemetry.settings import TelemetrySettings
 from ssgovern.node.config.keys import ServerConfig
-from ssgovern.node.node import Node
+from ssgovern.node.lifecycle import RunContext
 from ssgovern.runtime.tasks import cancelled
 
 log = logging.getLogger("ssgovern.telemetry")
@@ -34,6 +35,8 @@ same core.
 _POLL_S = 0.25
 _STOP_S = 5.0
 _PAUSE_S_MIN, _PAUSE_S_MAX = 0.5, 60.0
+
+_Context = RunContext[TelemetryService, TelemetrySettings]
 
 
 def is_installed() -> bool:
@@ -56,30 +59,35 @@ def is_wanted(config: ServerConfig) -> bool:
 
 
 @asynccontextmanager
-async def running(node: Node, config: ServerConfig) -> AsyncIterator[None]:
-    """Keep a collector running during the block, if the settings call for one."""
-    service: TelemetryService = node.server.services["telemetry"]
-    service.tls = node.tls
+async def run(context: _Context) -> AsyncIterator[None]:
+    """Attach the service to its node, and keep a collector running if the settings call for one."""
+    service, config = context.service, context.config
+    service.access, service.runtime = context.access, context.runtime
+    service.node_id, service.tls = config.node.id, context.tls
+    if not context.may_start_processes:
+        yield
+        return
+    address = await context.joined()
     service.has_child = is_wanted(config) and is_installed()
     if not service.has_child:
-        if config.section("telemetry").start == "always":
+        if context.settings.start == "always":
             log.error(NOT_INSTALLED)
         yield
         return
-    task = asyncio.get_running_loop().create_task(_supervise(node, config), name="collector")
+    task = asyncio.get_running_loop().create_task(_supervise(context, address), name="collector")
     try:
         yield
     finally:
         await cancelled(task)
 
 
-async def _supervise(node: Node, config: ServerConfig) -> None:
+async def _supervise(context: _Context, address: tuple[str, int]) -> None:
     loop = asyncio.get_running_loop()
     pause_s = _PAUSE_S_MIN
     while True:
         started_s = loop.time()
         try:
-            why = await _run_once(node, config)
+            why = await _run_once(context, address)
         except OSError as error:
             why = f"could not be started: {error}"
         if loop.time() - started_s > _PAUSE_S_MAX:
@@ -89,9 +97,9 @@ async def _supervise(node: Node, config: ServerConfig) -> None:
         pause_s = min(2 * pause_s, _PAUSE_S_MAX)
 
 
-async def _run_once(node: Node, config: ServerConfig) -> str:
+async def _run_once(context: _Context, address: tuple[str, int]) -> str:
     """Run the child until it ends; return why it did."""
-    nodes = node.access.nodes
+    nodes = context.access.nodes
     assert nodes is not None, "`open_access` gives them to every node"
     keys = nodes.keys()
     # Use Popen, because starting a process through the event loop would copy the node's memory. The
@@ -105,7 +113,7 @@ async def _run_once(node: Node, config: ServerConfig) -> str:
     )
     assert child.stdin is not None, "it was started with a pipe"
     try:
-        child.stdin.write(_instructions(config, node.server.address, keys))
+        child.stdin.write(_instructions(context.config, address, keys))
         while child.poll() is None:
             if nodes.keys() != keys:
                 return "needs the new cluster secret"

@@ -26,7 +26,6 @@ from ssgovern.errors import (
     UnavailableError,
 )
 from ssgovern.model import DEFAULT_GROUP, Instance, Reach, ServiceKey
-from ssgovern.node.config.keys import ServerConfig
 from ssgovern.runtime import Runtime
 from ssgovern.service.access import Access
 from ssgovern.service.registry import RegistryService
@@ -216,10 +215,3 @@ def _address_of(instance: Instance) -> pb.CollectorAddress:
         store=instance.metadata.get("store", ""),
         node_id=int(node) if node.isascii() and node.isdigit() and len(node) < 10 else 0,
     )
-
-
-def configure(
-    service: TelemetryService, config: ServerConfig, runtime: Runtime, access: Access
-) -> None:
-    """Attach the service to its node."""
-    service.access, service.runtime, service.node_id = access, runtime, config.node.id

@@ -18,7 +18,7 @@ from pydantic import AfterValidator, BaseModel, ConfigDict, Field, create_model
 from pydantic.fields import FieldInfo
 
 from ssgovern import limits
-from ssgovern.capability import with_piece
+from ssgovern.capability import with_component
 from ssgovern.errors import ConfigError
 from ssgovern.model.names import DEFAULT_NAMESPACE
 from ssgovern.node.config import values
@@ -502,7 +502,10 @@ class ServerConfig(Section):
 
 @cache
 def _sections() -> dict[str, type[Section]]:
-    return {capability.name: section for capability, section in with_piece("settings")}
+    return {
+        capability.name: section
+        for capability, section in with_component(lambda each: each.settings)
+    }
 
 
 @cache

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from functools import cache
 from typing import TYPE_CHECKING, NamedTuple
 
-from ssgovern.capability import with_piece
+from ssgovern.capability import with_component
 from ssgovern.sim.judges.ledger import PartLedger
 
 if TYPE_CHECKING:
@@ -32,4 +32,7 @@ class Judged(NamedTuple):
 @cache
 def judged() -> Mapping[str, Judged]:
     """Return the simulator support of every capability, by capability name."""
-    return {capability.name: support for capability, support in with_piece("simulated")}
+    return {
+        capability.name: support
+        for capability, support in with_component(lambda each: each.simulated)
+    }

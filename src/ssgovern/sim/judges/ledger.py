@@ -17,7 +17,7 @@ from types import MappingProxyType
 from typing import NamedTuple, Protocol
 
 from ssgovern import limits
-from ssgovern.capability import with_piece
+from ssgovern.capability import with_component
 from ssgovern.model import SHARDS, Instance, LogPosition, ServiceKey, Status, shard_of
 from ssgovern.registry.parts import Part
 from ssgovern.wire.codec import instance_from_wire, key_from_wire
@@ -41,7 +41,10 @@ class PartLedger(Protocol):
 
 @cache
 def _part_ledgers() -> Mapping[str, Callable[[], PartLedger]]:
-    return {capability.name: support.ledger for capability, support in with_piece("simulated")}
+    return {
+        capability.name: support.ledger
+        for capability, support in with_component(lambda each: each.simulated)
+    }
 
 
 class LedgerEntry(NamedTuple):

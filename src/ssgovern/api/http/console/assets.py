@@ -41,7 +41,7 @@ class Assets:
 
     def __init__(self) -> None:
         self._by_name: dict[str, Asset] = {}
-        packages = (__package__, *(each.package for _, each in extensions()))
+        packages = (__package__, *(each.package for each in extensions() if each.package))
         folders = (resources.files(each) / "static" for each in packages)
         for file in (file for each in folders if each.is_dir() for file in each.iterdir()):
             media_type = _TYPES.get("." + file.name.rpartition(".")[2])

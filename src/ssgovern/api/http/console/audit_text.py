@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from urllib.parse import unquote
 
+from ssgovern.api.http.console.extensions import extensions
 from ssgovern.api.http.console.rendering import Renderer
 from ssgovern.api.http.console.texts import TEXTS
 from ssgovern.api.http.port.routing import Routes
@@ -15,7 +16,6 @@ from ssgovern.wire.pb import native_pb2
 
 _SERVICE = "/{namespace}/{group}/{service}"
 _INSTANCES = "/api/v1/namespaces/{namespace}/services/{group}/{service}/instances"
-_ITEM = "/api/v1/namespaces/{namespace}/config/{group}/{service}"
 _ROUTES: Routes[str] = Routes()
 for _method, _path, _word in (
     ("post", f"/do/services{_SERVICE}/{{action}}", "instances_{action}"),
@@ -31,17 +31,8 @@ for _method, _path, _word in (
     ("patch", f"{_INSTANCES}/{{id}}", "instance_change"),
     ("delete", f"{_INSTANCES}/{{id}}", "instance_remove"),
     ("post", f"{_INSTANCES}/{{id}}/drain", "instance_drain"),
-    ("post", f"/do/config{_SERVICE}/{{action}}", "config_{action}"),
-    ("post", "/do/config/{action}", "config_{action}"),
-    ("post", f"/review/config{_SERVICE}", "config_review"),
-    ("post", f"/do/rules{_SERVICE}/{{action}}", "rules_{action}"),
-    ("put", _ITEM, "config_publish"),
-    ("post", f"{_ITEM}/restore", "config_restore"),
-    ("post", f"{_ITEM}/purge", "config_purge"),
-    ("post", f"{_ITEM}/secret", "config_reveal"),
-    ("post", f"{_ITEM}/proposal", "config_decide"),
-    ("delete", _ITEM, "config_delete"),
     ("post", "/api/v1/cluster/{action}", "cluster_{action}"),
+    *(route for each in extensions() for route in each.audit_routes),
 ):
     _ROUTES.add(_method, _path, _word)
 
@@ -68,7 +59,7 @@ def _read(entry: native_pb2.AuditEntry) -> tuple[str, dict[str, str]]:
             return "", {}
         names = {name: unquote(part) for name, part in found.names.items()}
         word = found.by_method[action].format(**names)
-        if "service" in names:
+        if names.keys() >= {"namespace", "group", "service"}:
             names["service"] = f"{names['namespace']}/{names['group']}/{names['service']}"
         return word, names
     if action == "cluster_command":

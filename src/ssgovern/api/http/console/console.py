@@ -57,6 +57,7 @@ from ssgovern.api.http.console.summary import ClusterSummary
 from ssgovern.api.http.console.texts import LANGUAGES
 from ssgovern.api.http.port.proxies import ProxySettings
 from ssgovern.api.http.problems import RefusedError, refusal
+from ssgovern.capability import as_component
 from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.client.registering.registrar import InstanceRef
 from ssgovern.controller.access import ACTIONS, BUILT_IN, EMPTY_ACCESS, AccessState
@@ -155,8 +156,9 @@ class Console:
         self._site = Site(backend, access, self._summary, self._whole)
         self._add_pages(self._site)
         self._add_handlers(self._site)
-        for capability, each in extensions():
-            capability.load(each.pages)(self._site)
+        for each in extensions():
+            if each.pages:
+                as_component(each.pages)()(self._site)
 
     def _add_handlers(self, site: Site) -> None:
         site.on("GET", assets.PATH, self._asset)
@@ -396,7 +398,7 @@ class Console:
 
     def _of_service(self, call: ConsoleCall) -> dict[str, object]:
         key = key_of(call)
-        links = [(e.menu, e.service_link(key)) for _, e in extensions() if e.service_link]
+        links = [(e.menu, e.service_link(key)) for e in extensions() if e.service_link]
         panels = list(self._site.service_panels)
         return {"key": key, "filters": table_query_of(call), "links": links, "panels": panels}
 
@@ -551,7 +553,7 @@ class Console:
 @cache
 def _nav() -> tuple[tuple[str, str], ...]:
     """Return the menu entries with their URLs."""
-    names = ("services", *(each.menu for _, each in extensions()), *_MENU)
+    names = ("services", *(each.menu for each in extensions() if each.menu), *_MENU)
     return (("overview", "/"), *((name, f"/{name}") for name in names))
 
 

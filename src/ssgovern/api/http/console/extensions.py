@@ -1,18 +1,22 @@
 """How a capability extends the console with its own texts, templates and pages.
 
-This module must not import page modules: they import `texts`, which calls `extensions` at import
-time.
+This module imports page modules for the type checker only: they import `texts`, which calls
+`extensions` at import time.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from functools import cache
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from ssgovern import limits
-from ssgovern.capability import Capability, with_piece
+from ssgovern.capability import Component, with_component
 from ssgovern.model import ServiceKey
+
+if TYPE_CHECKING:
+    from ssgovern.api.http.console.rendering import Renderer
+    from ssgovern.api.http.console.site import Site
 
 
 class ConsoleExtension(NamedTuple):
@@ -21,21 +25,26 @@ class ConsoleExtension(NamedTuple):
     The names of its text keys, templates and macros should start with the capability's name.
     """
 
-    menu: str
-    """The key of the text for the capability's menu entry. It is also the first path segment of the
-    capability's URLs.
+    menu: str = ""
+    """The key of the text for the capability's menu entry; empty if it has no pages.
+
+    It is also the first path segment of the capability's URLs.
     """
-    pages: str
-    """The `module:function` that adds the capability's pages and actions to a `site.Site`."""
-    texts: Mapping[str, tuple[str, str]]
-    """Texts by key, as (English, Chinese)."""
-    package: str
+    pages: Component[Callable[[Site], None]] = None
+    """The function that adds the capability's pages and actions to the site."""
+    texts: Mapping[str, tuple[str, str]] = {}
+    """Texts by key, as (English, Chinese).
+
+    The text `done_WORD` is the audit phrase for entries whose action is WORD. Its placeholder
+    `{name}` is the entry's target.
+    """
+    package: str = ""
     """The package that contains the capability's `templates` folder, and its `static` if any.
 
     Macros in the folder's `*_pieces.html` files can be rendered as page fragments.
     """
-    template_globals: str = ""
-    """The `module:function` that takes a `Renderer` and returns extra template globals."""
+    template_globals: Component[Callable[[Renderer], Mapping[str, object]]] = None
+    """The function that returns extra template globals."""
     form_bytes_max: int = limits.HTTP_BODY_BYTES_MAX
     """The size limit for forms that are submitted to the capability's pages."""
     service_link: Callable[[ServiceKey], str] | None = None
@@ -43,17 +52,23 @@ class ConsoleExtension(NamedTuple):
 
     The link's label is the text with the key `<menu>_of_service`.
     """
+    audit_routes: tuple[tuple[str, str, str], ...] = ()
+    """The audit phrases of HTTP requests, as (method in lower case, path, WORD).
+
+    The `{names}` in a path can be used in its word and its phrase. `{service}` includes the path's
+    `{namespace}` and `{group}`, if it has them.
+    """
 
 
 @cache
-def extensions() -> tuple[tuple[Capability, ConsoleExtension], ...]:
+def extensions() -> tuple[ConsoleExtension, ...]:
     """Return the console extensions of all capabilities."""
-    return tuple(with_piece("console"))
+    return tuple(extension for _, extension in with_component(lambda each: each.console))
 
 
 def form_bytes_max(raw_path: str) -> int:
     """Return the size limit for a form posted to this path."""
-    for _, each in extensions():
+    for each in extensions():
         if raw_path.startswith((f"/review/{each.menu}/", f"/do/{each.menu}/")):
             return each.form_bytes_max
     return limits.HTTP_BODY_BYTES_MAX

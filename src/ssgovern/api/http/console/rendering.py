@@ -22,6 +22,7 @@ from ssgovern.api.http.console.assets import Assets
 from ssgovern.api.http.console.error_texts import fault
 from ssgovern.api.http.console.extensions import extensions
 from ssgovern.api.http.console.texts import LANGUAGES, TEXTS, Language, say
+from ssgovern.capability import as_component
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey, instance_id
 from ssgovern.transport.worker_queue import WorkerQueue
@@ -101,7 +102,7 @@ class Renderer:
     def __init__(self, language: Language, assets: Assets) -> None:
         self.language = language
         self.assets = assets
-        packages = (__package__, *(each.package for _, each in extensions()))
+        packages = (__package__, *(each.package for each in extensions() if each.package))
         loader = ChoiceLoader([PackageLoader(each) for each in packages])
         self._environment = Environment(
             loader=loader,
@@ -130,9 +131,9 @@ class Renderer:
             "dom_id": dom_id,
             "instance_id": instance_id,
         }
-        for capability, each in extensions():
+        for each in extensions():
             if each.template_globals:
-                self._environment.globals |= capability.load(each.template_globals)(self)
+                self._environment.globals |= as_component(each.template_globals)()(self)
         self._files_of: dict[str, list[str]] = {}
         for name in self._environment.list_templates(["html"]):
             if name.endswith("pieces.html"):

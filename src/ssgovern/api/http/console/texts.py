@@ -779,5 +779,5 @@ OWN_TEXTS: dict[str, tuple[str, str]] = {
     "field_instances": ("instances", "实例"),
 }
 
-TEXTS = OWN_TEXTS | {key: texts for _, each in extensions() for key, texts in each.texts.items()}
+TEXTS = OWN_TEXTS | {key: texts for each in extensions() for key, texts in each.texts.items()}
 """The console's own texts and those of all capabilities."""

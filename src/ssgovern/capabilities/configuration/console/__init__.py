@@ -2,15 +2,39 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from ssgovern.api.http.console.extensions import ConsoleExtension
 from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.console.texts import TEXTS
+from ssgovern.capability import LazyModule
+
+if TYPE_CHECKING:
+    import ssgovern.capabilities.configuration.console.pages
+    import ssgovern.capabilities.configuration.console.template_globals
+
+    here = ssgovern.capabilities.configuration.console
+else:
+    here = LazyModule(__name__)
+
+_ITEM = "/api/v1/namespaces/{namespace}/config/{group}/{service}"
 
 CONSOLE = ConsoleExtension(
     "config",
-    pages=f"{__name__}.pages:add",
+    pages=lambda: here.pages.add,
     texts=TEXTS,
     package=__name__,
-    template_globals=f"{__name__}.template_globals:template_globals",
+    template_globals=lambda: here.template_globals.template_globals,
     form_bytes_max=limits.HTTP_CONFIG_BODY_BYTES_MAX,
+    audit_routes=(
+        ("post", "/do/config/{namespace}/{group}/{service}/{action}", "config_{action}"),
+        ("post", "/do/config/{action}", "config_{action}"),
+        ("post", "/review/config/{namespace}/{group}/{service}", "config_review"),
+        ("put", _ITEM, "config_publish"),
+        ("post", f"{_ITEM}/restore", "config_restore"),
+        ("post", f"{_ITEM}/purge", "config_purge"),
+        ("post", f"{_ITEM}/secret", "config_reveal"),
+        ("post", f"{_ITEM}/proposal", "config_decide"),
+        ("delete", _ITEM, "config_delete"),
+    ),
 )

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from ssgovern.capability import Capability, capabilities
+from ssgovern.capability import capabilities
 from ssgovern.model import ServiceKey
 from ssgovern.model.topics import SCHEMA
 
@@ -37,21 +37,23 @@ class Compilation(NamedTuple):
 
 
 class FormatClaim(NamedTuple):
-    """The capability that defines an item's format."""
+    """A capability's claim to define an item's format."""
 
-    capability: Capability
+    format: Callable[[], ItemFormat]
+    """Imports and returns the format."""
     prefix: str
     """The name prefix shared by this item and its siblings, the items it is compiled with."""
 
 
 def claim_on(name: str) -> FormatClaim | None:
-    """Return the capability that defines an item's format, or None for an ordinary item.
+    """Return the claim to define an item's format, or None for an ordinary item.
 
     The result is not cached: `name` may come from a request whose size is not checked yet, so a
     cache could hold very long keys.
     """
     if name[:1] == "@" and not name.endswith(SCHEMA):
         for each in capabilities().values():
-            if each.item_mark and each.item_mark in name:
-                return FormatClaim(each, "".join(name.partition(each.item_mark)[:2]))
+            if each.item_mark and each.item_format and each.item_mark in name:
+                prefix = "".join(name.partition(each.item_mark)[:2])
+                return FormatClaim(each.item_format, prefix)
     return None

@@ -2,15 +2,26 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from ssgovern.api.http.console.extensions import ConsoleExtension
 from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.rules.console.texts import TEXTS
+from ssgovern.capability import LazyModule
+
+if TYPE_CHECKING:
+    import ssgovern.capabilities.rules.console.routes
+
+    here = ssgovern.capabilities.rules.console
+else:
+    here = LazyModule(__name__)
 
 CONSOLE = ConsoleExtension(
     "rules",
-    pages=f"{__name__}.routes:add",
+    pages=lambda: here.routes.add,
     texts=TEXTS,
     package=__name__,
-    template_globals=f"{__name__}.routes:template_globals",
+    template_globals=lambda: here.routes.template_globals,
     form_bytes_max=config_limits.HTTP_CONFIG_BODY_BYTES_MAX,
+    audit_routes=(("post", "/do/rules/{namespace}/{group}/{service}/{action}", "rules_{action}"),),
 )

@@ -14,7 +14,7 @@ import logging
 import os
 import time
 import weakref
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from random import Random
 from types import MappingProxyType
 from typing import Any
@@ -32,7 +32,7 @@ from ssgovern.capabilities.rules.sdk.state import GovernorState, ServedPlace, lo
 from ssgovern.capabilities.rules.sdk.surroundings import Surroundings
 from ssgovern.capabilities.rules.sdk.target import CallTarget
 from ssgovern.capabilities.rules.sdk.unknown import UnknownNames
-from ssgovern.capabilities.telemetry.sdk.reporter import report_for
+from ssgovern.capability import built_in_by_package
 from ssgovern.client.registry import Registry
 from ssgovern.errors import ClosedError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey, check_name
@@ -284,7 +284,8 @@ class Governor:
         name = registry._client_name
         if not surroundings.identity.name and not name.startswith(_DEFAULT_CLIENT_NAME):
             surroundings.identity = CallerIdentity(name)
-        report_for(self, link, registry)
+        for observe in _OBSERVERS:
+            observe(self, link, registry)
         return registry
 
     def _block_until_ready(self, follower: ServiceFollower) -> None:
@@ -321,6 +322,13 @@ def is_offline() -> bool:
     return os.environ.get(OFFLINE_VARIABLE, "").strip().lower() not in _NO
 
 
+GovernorObserver = Callable[[Governor, RegistryLink, Registry], None]
+"""Is called in any thread, each time a governor begins to follow a host or a served service."""
+
+_OBSERVERS = tuple(
+    each.governor_observer() for each in built_in_by_package().values() if each.governor_observer
+)
+"""Imported now, so that the first governed call does not wait for their modules."""
 _governors: weakref.WeakSet[Governor] = weakref.WeakSet()
 _inherited: list[RegistryLink] = []
 _default = Governor()

@@ -1,0 +1,45 @@
+"""Sets up the configuration service of a node, and starts its background task."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+from ssgovern.capabilities.configuration.releasing import settling
+from ssgovern.capabilities.configuration.secrets import Keys
+from ssgovern.capabilities.configuration.service import ConfigService
+from ssgovern.capabilities.configuration.settings import ConfigurationSettings
+from ssgovern.model import ServiceKey
+from ssgovern.model.names import SYSTEM_NAMESPACE
+from ssgovern.node.lifecycle import RunContext
+
+_logger = logging.getLogger("ssgovern.config")
+
+_DAY_MS = 86_400_000
+
+
+@asynccontextmanager
+async def run(context: RunContext[ConfigService, ConfigurationSettings]) -> AsyncIterator[None]:
+    """Set the service's retention, keys and approval rule, and finish interrupted releases."""
+    service, settings, runtime = context.service, context.settings, context.runtime
+
+    def is_protected(key: ServiceKey) -> bool:
+        # Items that hold ss-govern's own state, such as alarms, cannot wait for approval.
+        is_own = key.namespace == SYSTEM_NAMESPACE and key.service.startswith("ssg-")
+        return not is_own and context.access.is_granted("config-approve", key)
+
+    service.is_protected = is_protected
+    service.versions_kept = settings.versions_kept
+    if settings.days_kept:
+        service.kept_after_ms = lambda: runtime.wall_ms() - settings.days_kept * _DAY_MS
+    service.keys = Keys(settings.keys, settings.keys_file, runtime.random_bytes)
+    for key_id, count in service.missing_keys().items():
+        _logger.error(
+            "%d secret versions cannot be read here: they are encrypted with the key %s, which "
+            "this node does not have: add it to config.keys_file",
+            count,
+            key_id,
+        )
+    context.start(settling.settle_releases(service, context.cluster), "releases")
+    yield
