@@ -114,6 +114,7 @@ oldest() {
 real_time() {
     real_processes
     pure_python
+    oldest
 }
 
 # These run in virtual time, so they can use the CPU that the real processes leave idle. The low
