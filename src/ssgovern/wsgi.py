@@ -1,15 +1,18 @@
 """Governs a WSGI application: registers it, enforces limits, passes on context, counts calls.
 
-app.wsgi_app = ssgovern.wsgi.govern(app.wsgi_app, service="payments", port=8000)
+app = ssgovern.wsgi.govern(app, service="payments", port=8000)
 """
 
 from __future__ import annotations
 
+import logging
+import sys
 from collections.abc import Iterable
-from typing import Any, Unpack
+from typing import Any, TypeVar, Unpack, cast
 from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
 from ssgovern import blocking
+from ssgovern.capabilities.rules.hooks.app_proxy import AppProxy
 from ssgovern.capabilities.rules.hooks.serving import Options, ServedService
 from ssgovern.capabilities.rules.hooks.wsgi_middleware import serve
 from ssgovern.capabilities.rules.hooks.wsgi_presence import WsgiPresence
@@ -19,9 +22,13 @@ from ssgovern.client.registry import connect
 
 __all__ = ["GovernedWsgi", "govern"]
 
+A = TypeVar("A", bound=WSGIApplication)
+
+_logger = logging.getLogger("ssgovern.wsgi")
+
 
 def govern(
-    app: WSGIApplication,
+    app: A,
     registry: blocking.Registry | None = None,
     *,
     service: str,
@@ -30,47 +37,72 @@ def govern(
     drain_timeout: float = DRAIN_S,
     grace: float = GRACE_S,
     **options: Unpack[Options],
-) -> GovernedWsgi:
+) -> A:
     """Wrap the application so that it obeys the rules of `service`. Safe to call before a fork.
 
     With `port`, each worker also registers once it listens, and drains on SIGTERM. Leave `port` out
     if `ss-govern run` registers the server. The arguments are as in `ssgovern.asgi.govern`.
+
+    The result stands for `app`. A Flask application is governed in place, and returned itself.
     """
     if not isinstance(registry, (blocking.Registry, type(None))):
         raise TypeError("a WSGI application needs a registry from ssgovern.blocking.connect")
     served = ServedService(registry, service, options)
     served.identify(port)
-    if port is None:
-        return GovernedWsgi(app, served, None)
-    # Each worker registers over a separate connection, which `make` creates after the fork.
-    make = (lambda: connect(**served.connecting)) if registry is None else registry._make
-    presence = WsgiPresence(served, make, port, place_of(port, listen), drain_timeout, grace)
-    return GovernedWsgi(app, served, presence)
+    served.warn_of_django_hosts(_logger)
+    presence = None
+    if not served.is_offline:
+        _warn_of_uwsgi()
+        if port is not None:
+            # Each worker registers over a separate connection, which `make` creates after the fork.
+            make = (lambda: connect(**served.connecting)) if registry is None else registry._make
+            place = place_of(port, listen)
+            presence = WsgiPresence(served, make, port, place, drain_timeout, grace)
+
+    def governed(inner: WSGIApplication) -> GovernedWsgi:
+        def serve_one(environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
+            if presence is not None and not presence.is_settled:
+                presence.on_request()
+            return serve(
+                served.guard(),
+                inner,
+                environ,
+                start_response,
+                proxies=served.proxies,
+                has_other_span=served.has_other_spans,
+            )
+
+        return GovernedWsgi(inner, serve_one)
+
+    if isinstance(app, getattr(sys.modules.get("flask"), "Flask", ())):
+        # `app.run()` and `app.test_client()` serve the Flask object itself, past any wrapper.
+        flask: Any = app
+        flask.wsgi_app = governed(flask.wsgi_app)
+        return cast("A", flask)
+    return cast("A", governed(app))
 
 
-class GovernedWsgi:
-    """The wrapped application. Forwards unknown attributes to the original."""
+class GovernedWsgi(AppProxy):
+    """A governed WSGI application."""
 
-    def __init__(
-        self, app: WSGIApplication, served: ServedService, presence: WsgiPresence | None
-    ) -> None:
-        self._app = app
-        self._served = served
-        self._presence = presence
-
-    def __repr__(self) -> str:
-        return f"<GovernedWsgi {self._served.name} {self._app!r}>"
-
-    def __getattr__(self, name: str) -> Any:
-        if name == "_app":
-            # `_app` is not set yet while the object is being copied: avoid infinite recursion.
-            raise AttributeError(name)
-        return getattr(self._app, name)
+    __slots__ = ()
 
     def __call__(self, environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
         """Handle a request."""
-        served, presence = self._served, self._presence
-        if presence is not None and not presence.is_settled:
-            presence.on_request()
-        guard = served.governor.guard(served.name, group=served.group)
-        return serve(guard, self._app, environ, start_response)
+        body: Iterable[bytes] = self._ssgovern_serve(environ, start_response)
+        return body
+
+
+def _warn_of_uwsgi() -> None:
+    """Name the options without which the SDK's threads do not run in uWSGI's workers."""
+    uwsgi = sys.modules.get("uwsgi")
+    if uwsgi is None or not hasattr(uwsgi, "opt"):
+        return
+    missing = [] if uwsgi.has_threads else ["--enable-threads"]
+    if uwsgi.worker_id() == 0 and not any("fork-hooks" in each for each in uwsgi.opt):
+        missing.append("--lazy-apps")
+    if missing:
+        _logger.error(
+            "rules and instance lists may not reach uWSGI's workers: start it with %s",
+            " ".join(missing),
+        )

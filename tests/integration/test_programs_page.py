@@ -87,7 +87,7 @@ POD = yaml.safe_load(block("yaml", "containers:"))["spec"]["containers"][0]
     ("app", "command"),
     [
         *((APP, line) for line in block("sh", "uvicorn app:app").splitlines()),
-        (WSGI, block("sh", "ss-govern run")),
+        (WSGI, block("sh", "--check /healthz")),
         (WSGI, shlex.join([*POD["command"], *POD["args"]])),
     ],
     ids=["uvicorn", "hypercorn", "gunicorn", "run", "Kubernetes"],

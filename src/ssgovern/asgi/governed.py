@@ -1,8 +1,8 @@
 """Wraps an ASGI application: registers it once its server listens, and drains it on shutdown.
 
 The `lifespan` protocol reports only startup and completed shutdown; the module `listening` detects
-when the server starts to listen, and `stopping` when it is told to stop. Requests go through
-`asgi_middleware`.
+when the server starts to listen, and `stopping` when it is told to stop. `server_loop` stands in
+where a server has no `lifespan`. Requests go through `asgi_middleware`.
 
 Invariants: the wrapper opens no connection and intercepts no signal until the server has started
 the application in its worker process; a registry outage does not block startup or shutdown.
@@ -12,70 +12,109 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import os
 from collections.abc import Awaitable, Callable
-from typing import Any, Unpack
+from functools import partial
+from typing import TypeVar, Unpack, cast
 
+from ssgovern.asgi.server_loop import LoopSearch
 from ssgovern.asgi.stopping import Stopping
+from ssgovern.capabilities.rules.hooks.app_proxy import AppProxy
 from ssgovern.capabilities.rules.hooks.asgi_middleware import (
     Application,
-    GuardedApplication,
     Message,
     Receive,
     Scope,
     Send,
+    serve,
 )
-from ssgovern.capabilities.rules.hooks.serving import Options, ServedService
+from ssgovern.capabilities.rules.hooks.server_process import ServerProcess
+from ssgovern.capabilities.rules.hooks.serving import LISTENS_WITHIN_S, Options, ServedService
 from ssgovern.capabilities.telemetry.sdk.reporter import flush_reports_soon
-from ssgovern.client.registering.listening import is_reached, listening_at, place_of
+from ssgovern.client.registering.listening import (
+    ListeningSocket,
+    is_reached,
+    listening_at,
+    place_of,
+)
 from ssgovern.client.registering.presence import DRAIN_S, GRACE_S, Presence
 from ssgovern.client.registry import Registry, connect
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Status
 from ssgovern.runtime.tasks import cancelled
 
+A = TypeVar("A", bound=Callable[..., Awaitable[None]])
+
 _logger = logging.getLogger("ssgovern.asgi")
 
+_REQUESTS = frozenset({"http", "websocket"})
 _POLL_S = 0.02
 _SLOW_POLL_S = 0.5
-_WARN_AFTER_S = 10.0
-"""Warn if the server is still not listening on the port after this long."""
 
 
 def govern(
-    app: Application,
+    app: A,
     registry: Registry | None = None,
     *,
     service: str,
-    port: int,
+    port: int | None = None,
     listen: int | str | None = None,
     drain_timeout: float = DRAIN_S,
     grace: float = GRACE_S,
     **options: Unpack[Options],
-) -> Governed:
+) -> A:
     """Wrap the application so that it is an instance of `service` while its server listens.
 
-    Works with uvicorn, hypercorn and gunicorn, with any number of workers. `port` is where callers
-    connect. `listen` is the server's own port or Unix socket path, if that differs, as behind a
-    proxy or in a container. After a stop signal, the server keeps serving until every subscriber
-    knows that the instance is out of traffic (at most `drain_timeout` seconds), plus `grace`
-    seconds for requests in flight. A second signal stops it immediately. Other arguments are as in
-    `ssgovern.connect` and `Registry.register`.
+    `port` is where callers connect; leave it out if `ss-govern run` registers the server. `listen`
+    is the server's own port or Unix socket path, if that differs, as behind a proxy or in a
+    container. After a stop signal, the server keeps serving until every subscriber knows that the
+    instance is out of traffic (at most `drain_timeout` seconds), plus `grace` seconds for requests
+    in flight. A second signal stops it immediately. `proxies` lists the reverse proxies whose
+    `X-Forwarded-For` names the client. Other arguments are as in `ssgovern.connect` and
+    `Registry.register`.
 
     Requests obey the service's limits, and carry their lane, trace and deadline into the calls that
     they make. Without `registry`, clients such as `ssgovern.httpx.client()` use the connection
     options given here.
 
-    If `lifespan` is disabled in the server, nothing is registered.
+    The result stands for `app`: attributes, assignments and `isinstance` reach the original.
     """
     if not isinstance(registry, (Registry, type(None))):
         raise TypeError("an ASGI application needs a registry from ssgovern.connect")
     served = ServedService(registry, service, options)
-    return Governed(app, registry, served, port, listen, drain_timeout, grace)
+    served.warn_of_django_hosts(_logger)
+    if port is None or served.is_offline:
+        served.identify(port)
+        return cast("A", Governed(app, partial(_serve_unregistered, served, app)))
+    instance = _Instance(app, registry, served, port, place_of(port, listen), drain_timeout, grace)
+    return cast("A", Governed(app, instance.serve))
 
 
-class Governed(GuardedApplication):
-    """The wrapped application. Forwards unknown attributes, such as `state`, to the original."""
+class Governed(AppProxy):
+    """A governed ASGI application."""
+
+    __slots__ = ()
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Handle a request, or the lifespan protocol."""
+        await self._ssgovern_serve(scope, receive, send)
+
+
+async def _serve_unregistered(
+    served: ServedService, app: Application, scope: Scope, receive: Receive, send: Send
+) -> None:
+    async def answer(message: Message) -> None:
+        if message["type"].startswith("lifespan.shutdown."):
+            await flush_reports_soon()
+        await send(message)
+
+    if scope["type"] in _REQUESTS:
+        await serve(served, app, scope, receive, send)
+    else:
+        await app(scope, receive, answer)
+
+
+class _Instance:
+    """Registers an application for each run of its server, with or without `lifespan`."""
 
     def __init__(
         self,
@@ -83,48 +122,62 @@ class Governed(GuardedApplication):
         registry: Registry | None,
         served: ServedService,
         port: int,
-        listen: int | str | None,
+        listen: int | str,
         drain_s: float,
         grace_s: float,
     ) -> None:
-        super().__init__(app, served)
+        self._app = app
         self._registry = registry
+        self._served = served
         self._port = port
         self._listen = listen
         self._drain_s = drain_s
         self._grace_s = grace_s
+        self._guarded = _REQUESTS
+        self._has_lifespan = self._has_had_request = False
+        self._without_lifespan: _Lifespan | None = None
         try:
             served.identify(port)
         except SsGovernError:
-            # Do not raise here. The lifespan's startup will hit the same error and report it.
+            # Do not raise here. The server's start will hit the same error and report it.
             self._guarded = frozenset()
+        warn = partial(served.warn_of_other_port, _logger, listen)
+        self._search = LoopSearch(listen, self._maybe_begin_without_lifespan, warn)
 
-    def __repr__(self) -> str:
-        return f"<Governed {self._served.name}:{self._port} {self._app!r}>"
-
-    def __getattr__(self, name: str) -> Any:
-        if name == "_app":
-            # `_app` is not set yet while the object is being copied: avoid infinite recursion.
-            raise AttributeError(name)
-        return getattr(self._app, name)
-
-    async def _pass_on(self, scope: Scope, receive: Receive, send: Send) -> None:
+    def serve(self, scope: Scope, receive: Receive, send: Send) -> Awaitable[None]:
         if scope["type"] == "lifespan":
-            await self._live(scope, receive, send)
+            self._has_lifespan = True
+            self._search.end()
+            return self._live(scope, receive, send)
+        if not self._has_had_request:
+            self._has_had_request = True
+            self._maybe_begin_without_lifespan()
+        if scope["type"] in self._guarded:
+            return serve(self._served, self._app, scope, receive, send)
+        return self._app(scope, receive, send)
+
+    def _maybe_begin_without_lifespan(self) -> None:
+        if self._has_lifespan or self._without_lifespan is not None:
+            return
+        if asyncio._get_running_loop() is None or listening_at(self._listen) is None:
+            return
+        self._search.end()
+        try:
+            self._without_lifespan = self._new_lifespan()
+        except SsGovernError as error:
+            _logger.error("%s is not registered: %s", self._served.name, error)
         else:
-            await self._app(scope, receive, send)
+            self._without_lifespan.begin(will_end=False)
 
     async def _live(self, scope: Scope, receive: Receive, send: Send) -> None:
-        async def listens_at(host: str) -> bool:
-            return is_reached(host, lifespan.address)
-
+        if self._without_lifespan is not None:
+            await self._without_lifespan.end()
         try:
-            presence = self._presence(listens_at)
+            lifespan = self._new_lifespan()
         except SsGovernError as error:
             await receive()
             await send({"type": "lifespan.startup.failed", "message": f"ssgovern: {error}"})
             return
-        lifespan = _Lifespan(presence, self._served, self._listen, self._drain_s, self._grace_s)
         was_open = self._registry is not None and self._registry.is_open
         received: list[str] = []
         answered: list[str] = []
@@ -139,7 +192,7 @@ class Governed(GuardedApplication):
         async def answer(message: Message) -> None:
             answered.append(message["type"])
             if message["type"] == "lifespan.startup.complete":
-                lifespan.begin()
+                lifespan.begin(will_end=True)
             elif message["type"].startswith("lifespan.shutdown."):
                 await self._disconnect(was_open=was_open)
             await send(message)
@@ -162,9 +215,12 @@ class Governed(GuardedApplication):
         finally:
             await lifespan.end()
 
-    def _presence(self, listens_at: Callable[[str], Awaitable[bool]]) -> Presence:
+    def _new_lifespan(self) -> _Lifespan:
+        async def listens_at(host: str) -> bool:
+            return is_reached(host, lifespan.address)
+
         served = self._served
-        return Presence(
+        presence = Presence(
             connect(**served.connecting) if self._registry is None else self._registry,
             served.name,
             self._port,
@@ -173,6 +229,8 @@ class Governed(GuardedApplication):
             owns_registry=self._registry is None,
             **served.place,
         )
+        lifespan = _Lifespan(presence, served, self._listen, self._drain_s, self._grace_s)
+        return lifespan
 
     async def _disconnect(self, *, was_open: bool) -> None:
         """Close the registry connection that governed calls use, unless the program opened it."""
@@ -192,13 +250,14 @@ class _Lifespan:
         self,
         presence: Presence,
         served: ServedService,
-        listen: int | str | None,
+        listen: int | str,
         drain_s: float,
         grace_s: float,
     ) -> None:
         self._presence = presence
         self._served = served
-        self._listen = place_of(presence.port, listen)
+        self._listen = listen
+        self._server = ServerProcess()
         self._drain_s = drain_s
         self._grace_s = grace_s
         self.address = ""
@@ -207,60 +266,55 @@ class _Lifespan:
         self._stopping = Stopping(self._stop_requested.set)
         self._task: asyncio.Task[None] | None = None
 
-    def begin(self) -> None:
-        """Start the registration task; the server is about to listen."""
-        self._stopping.hold()
-        self._task = asyncio.create_task(self._run(), name="ssgovern asgi")
+    def begin(self, *, will_end: bool) -> None:
+        """Start the registration task. `will_end` is whether the server's shutdown calls `end`."""
+        self._task = asyncio.create_task(self._run(will_end=will_end), name="ssgovern asgi")
 
     async def end(self) -> None:
         """Stop the registration task after the server has stopped listening. Idempotent."""
         task, self._task = self._task, None
         if task is not None:
             await cancelled(task)
-            # `_run` normally calls `release`. But a task that is cancelled before it starts runs
-            # none of its code, so release here too.
-            self._stopping.release()
 
-    async def _run(self) -> None:
+    async def _run(self, *, will_end: bool) -> None:
         try:
-            self.address = await self._listening()
-            if not self.address:
-                return
-            # Load the rules before registering, so that the first requests already obey them.
-            await self._served.governor.load_guard(self._served.name, group=self._served.group)
-            async with self._presence as presence:
-                presence.want(Status.UP)
-                await self._stop_requested.wait()
-                await presence.drain(timeout=self._drain_s, grace=self._grace_s)
-                if presence.registration is None:
-                    # This worker is not registered, but another worker on the same port may be, so
-                    # requests may still arrive here.
-                    await asyncio.sleep(self._grace_s)
-                self._stopping.release()
-                # Keep the drained instance registered until `end` cancels this task.
-                await asyncio.get_running_loop().create_future()
+            port = await self._listening()
+            self.address = port.address
+            # No earlier: granian restarts its loop after `lifespan`, which would undo this.
+            self._stopping.hold()
+            async with self._presence:
+                if await self._stay_registered(port) and will_end:
+                    self._stopping.release()
+                    # Keep the drained instance registered until `end` cancels this task.
+                    await asyncio.get_running_loop().create_future()
+            await flush_reports_soon()
         except Exception:
             # A bug in the SDK must not crash the application.
             _logger.exception("the registration task of %r failed", self._presence)
         finally:
             self._stopping.release()
 
-    async def _listening(self) -> str:
-        """Wait until the server listens and return its address; empty if it is stopped first."""
+    async def _stay_registered(self, port: ListeningSocket) -> bool:
+        """Register until the server is asked to stop; return whether the instance was drained."""
+        presence, served = self._presence, self._served
+        try:
+            # Load the rules before registering, so that the first requests already obey them.
+            await served.governor.load_guard(served.name, group=served.group)
+            presence.want(Status.UP)
+            await self._stop_requested.wait()
+        except asyncio.CancelledError:
+            await self._server.on_exit(presence, port)
+            raise
+        return await self._server.on_stop_request(presence, port, self._drain_s, self._grace_s)
+
+    async def _listening(self) -> ListeningSocket:
+        """Wait until the server listens and return its socket."""
         loop = asyncio.get_running_loop()
-        warn_at_s = loop.time() + _WARN_AFTER_S
-        pause_s = _POLL_S
-        while not self._stop_requested.is_set():
-            if (address := listening_at(self._listen)) is not None:
-                return address
-            if pause_s == _POLL_S and loop.time() >= warn_at_s:
-                _logger.warning(
-                    "%r is not registered: process %d does not listen at %s. Pass the server's "
-                    "port to `govern` as `port`, or as `listen` if callers use a different one",
-                    self._presence,
-                    os.getpid(),
-                    self._listen,
-                )
-                pause_s = _SLOW_POLL_S
-            await asyncio.sleep(pause_s)
-        return ""
+        slow_at_s = loop.time() + LISTENS_WITHIN_S
+        has_warned = False
+        while (port := listening_at(self._listen)) is None:
+            is_late = loop.time() >= slow_at_s
+            if is_late and not has_warned:
+                has_warned = self._served.warn_of_other_port(_logger, self._listen)
+            await asyncio.sleep(_SLOW_POLL_S if is_late else _POLL_S)
+        return port

@@ -13,11 +13,12 @@ import asyncio
 import os
 import signal
 import socket
-import sys
 import threading
 from collections.abc import Callable
 from types import FrameType
 from typing import Any
+
+from ssgovern.capabilities.rules.hooks.server_process import worker_arguments
 
 _ENDING = (signal.SIGTERM, signal.SIGINT)
 ECHO_S = 1.0
@@ -42,7 +43,8 @@ class Stopping:
         self._handlers: dict[int, Any] = {}
         self._ours: tuple[socket.socket, socket.socket] | None = None
         self._loops_fd = -1
-        self._event = _hypercorn_event()
+        self._event = worker_arguments().get("shutdown_event")
+        """The event by which hypercorn's parent process stops this worker, if it has one."""
 
     def __repr__(self) -> str:
         held = "nothing" if self._requested_s is None else self._signal or "an event"
@@ -85,11 +87,10 @@ class Stopping:
                 signal.signal(number, handler)
         reader, writer = self._ours
         self._ours = None
-        present_fd = signal.set_wakeup_fd(self._loops_fd, warn_on_full_buffer=False)
-        if present_fd != writer.fileno():
-            # The loop has installed a new wakeup descriptor in the meantime, so keep that
-            # descriptor.
-            signal.set_wakeup_fd(present_fd, warn_on_full_buffer=False)
+        present_fd = signal.set_wakeup_fd(writer.fileno(), warn_on_full_buffer=False)
+        # If the loop has installed a new wakeup descriptor in the meantime, its old one is closed.
+        loops_fd = self._loops_fd if present_fd == writer.fileno() else present_fd
+        signal.set_wakeup_fd(loops_fd, warn_on_full_buffer=False)
         self._loop.remove_reader(reader)
         reader.close()
         writer.close()
@@ -121,12 +122,3 @@ class Stopping:
         if type(self._event).is_set(self._event) and self._requested_s is None:
             self._on_stop_request(None)
         return False
-
-
-def _hypercorn_event() -> Any:
-    """Return the event by which hypercorn's parent process stops this worker, if it has one."""
-    # Look the module up instead of importing it. A multiprocessing worker has already imported it,
-    # and other processes should not pay for the slow import.
-    processes = sys.modules.get("multiprocessing.process")
-    arguments = getattr(processes and processes.current_process(), "_kwargs", {})
-    return arguments.get("shutdown_event")

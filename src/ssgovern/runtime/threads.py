@@ -54,7 +54,8 @@ class NativeThread:
         self._running = _original("allocate_lock")()
         self._running.acquire()
         self._thread: threading.Thread | None = None
-        if is_patched():
+        if "gevent" in sys.modules:
+            # Also before the patch: a `threading.Thread` that outlives the patch fails at its end.
             _original("start_new_thread")(self._run, (run,))
         else:
             self._thread = threading.Thread(target=self._run, args=(run,), name=name, daemon=True)

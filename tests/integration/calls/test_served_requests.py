@@ -128,8 +128,8 @@ def test_the_context_reaches_every_kind_of_work(
 
     with blocking:
         asyncio.run(program())
-    bound = {"task", "to_thread", "executor", "thread", "first", "def", "generator"}
-    unbound = {"later", "background", "websocket"}
+    bound = {"task", "to_thread", "executor", "thread", "def"}
+    unbound = {"first", "later", "generator", "background", "websocket"}
     assert_carried(stock, service, bound | unbound, unbound)
     assert counted(governor_of()) == {("/async", 2), ("/sync", 2), ("/socket", 1)}
 

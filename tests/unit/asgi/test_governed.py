@@ -99,4 +99,4 @@ def test_a_server_listens_when_its_socket_does(tmp_path: Path) -> None:
         assert (listening_at(port), listening_at(path)) == (None, None)
         tcp.listen()
         unix.listen()
-        assert (listening_at(port), listening_at(path)) == ("127.0.0.1", path)
+        assert (listening_at(port).address, listening_at(path).address) == ("127.0.0.1", path)

@@ -16,6 +16,7 @@ from google.protobuf.message import Message
 
 from ssgovern.errors import (
     InvalidArgumentError,
+    NotOwnerError,
     PermissionDeniedError,
     RemoteProtocolError,
     RevisionConflictError,
@@ -216,6 +217,8 @@ class FakeNode:
                 return self._register(connection, request)
             case native_pb2.ClaimRequest():
                 return self._claim(connection, request)
+            case native_pb2.DeregisterRequest() if request.HasField("lease"):
+                raise NotOwnerError("this node grants no leases")
             case native_pb2.DeregisterRequest():
                 key = key_from_wire(request.service)
                 there = request.instance_id in self.services.get(key, {})

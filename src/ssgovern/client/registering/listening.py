@@ -5,34 +5,56 @@ Connecting to the port would prove nothing, because another program may be liste
 
 from __future__ import annotations
 
+import _socket
 import os
 import socket
 import stat
 from contextlib import suppress
+from typing import NamedTuple
 
 from ssgovern.model.hosts import is_loopback
 
+_LEAVE_MODE = socket.SOCK_STREAM | getattr(socket, "SOCK_NONBLOCK", 0)
+"""Python does not change the blocking mode of a descriptor that it believes to be non-blocking."""
 
-def listening_at(place: int | str) -> str | None:
-    """Check whether this process listens at `place`, which is a port or a Unix socket's path.
 
-    Returns the host to which the port is bound, or the socket's path. Returns None if the process
-    does not listen there, or not yet.
-    """
+class ListeningSocket(NamedTuple):
+    """A socket on which this process listens."""
+
+    place: int | str
+    """The port, or the path of a Unix socket."""
+    address: str
+    """The host to which the port is bound, or the path."""
+    inode: int
+
+
+def listening_sockets() -> list[ListeningSocket]:
+    """Return the sockets on which this process listens."""
+    found = []
     for name in os.listdir("/dev/fd"):
         # Skip descriptors that were closed since the listing, and sockets that have no address.
         with suppress(OSError):
-            if not stat.S_ISSOCK(os.fstat(int(name)).st_mode):
+            status = os.fstat(int(name))
+            if not stat.S_ISSOCK(status.st_mode):
                 continue
-            with socket.socket(fileno=os.dup(int(name))) as found:
-                if not found.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN):
+            # gevent's `socket.socket` would make the application's own sockets non-blocking.
+            duplicate = _socket.socket(type=_LEAVE_MODE, fileno=os.dup(int(name)))
+            try:
+                if not duplicate.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN):
                     continue
-                address = found.getsockname()
-            if isinstance(address, tuple) and address[1] == place:
-                return str(address[0])
-            if isinstance(address, str) and address == place:
-                return address
-    return None
+                address = duplicate.getsockname()
+            finally:
+                duplicate.close()
+            if isinstance(address, tuple):
+                found.append(ListeningSocket(address[1], str(address[0]), status.st_ino))
+            elif isinstance(address, str):
+                found.append(ListeningSocket(address, address, status.st_ino))
+    return found
+
+
+def listening_at(place: int | str) -> ListeningSocket | None:
+    """Return the socket on which this process listens at a port or path; None if it does not."""
+    return next((each for each in listening_sockets() if each.place == place), None)
 
 
 def is_reached(host: str, address: str) -> bool:

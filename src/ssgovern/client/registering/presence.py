@@ -16,6 +16,7 @@ from typing import Self, TypedDict, Unpack
 
 from ssgovern.client import arguments
 from ssgovern.client.operating.subscribers import Delivery
+from ssgovern.client.registering.handover import begin_handover, end_handover
 from ssgovern.client.registering.registration import Registration, checked
 from ssgovern.client.registry import Registry
 from ssgovern.errors import NotFoundError, SsGovernError
@@ -30,6 +31,8 @@ GRACE_S = 1.0
 _PAUSE_S = 2.0
 _AWAY_S = 2.0
 """How long shutdown waits for a connection; enough for a node to restart."""
+_LATE_S = 0.5
+"""How long an exiting worker waits for its first registration; it delays the next worker."""
 
 
 class Place(TypedDict, total=False):
@@ -93,6 +96,7 @@ class Presence:
         self._in_flight = asyncio.Lock()
         """Held while a request is in flight."""
         self._registration: Registration | None = None
+        self._registered = asyncio.Event()
         self._keeping: asyncio.Task[None] | None = None
 
     def __repr__(self) -> str:
@@ -133,6 +137,34 @@ class Presence:
         self._wanted = status
         self._changed.set()
 
+    async def cancel_handover(self) -> None:
+        """End an earlier process's handover, because no process will follow. Never raises."""
+        if self._registration is None:
+            # The instance's id may depend on the connection, and registering ends the handover.
+            await self._hurry(Status.STOPPING)
+        elif self._registry.connection.connected:
+            await self._end_handover(self._registration)
+
+    async def _hurry(self, status: Status) -> None:
+        self.want(status)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_LATE_S):
+                await self._registered.wait()
+
+    async def hand_over(self) -> None:
+        """Keep the instance in traffic after this presence ends, for the process that replaces it.
+
+        Registry errors are reported through `log`, never raised.
+        """
+        if not self._registered.is_set():
+            # A busy server may replace each worker before it has registered.
+            await self._hurry(Status.UP)
+        if self._registration is not None and self._registry.connection.connected:
+            try:
+                await begin_handover(self._registry, self._registration)
+            except SsGovernError as error:
+                self._log(WARNING, f"{self._service} is unlisted until the next worker: {error}")
+
     async def drain(self, *, timeout: float = DRAIN_S, grace: float = GRACE_S) -> None:
         """Take the instance out of traffic; return when no subscriber sends calls to it any more.
 
@@ -158,6 +190,12 @@ class Presence:
         if release.drained is not None and not release.complete:
             self._log(WARNING, f"after {timeout:g} s {_lacking(release.drained)} that {name} stops")
         await asyncio.sleep(grace)
+
+    async def _end_handover(self, held: Registration) -> None:
+        try:
+            await end_handover(self._registry, held)
+        except SsGovernError as error:
+            self._log(INFO, f"an earlier worker's lease on {self._service} may remain: {error}")
 
     async def _stop_keeping(self, *, wait_s: float) -> None:
         try:
@@ -204,6 +242,8 @@ class Presence:
             self._registration = held = await self._registry.register(
                 self._service, port=self.port, status=status, **self._place
             )
+            await self._end_handover(held)
+            self._registered.set()
             if not await self._listens_at(held.instance.host):
                 self._log(
                     WARNING,

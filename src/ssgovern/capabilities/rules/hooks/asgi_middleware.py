@@ -2,8 +2,8 @@
 the requests.
 
 This is plain ASGI middleware, so the application runs in the server's own task. A request ends with
-the last byte of its response. Background tasks that run after that still have the request's lane
-and trace, but not its deadline, and they no longer count against concurrency limits.
+the last byte of its response, and its deadline with the head. Background tasks still have the
+request's lane and trace, but they no longer count against concurrency limits.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable, Iterable, MutableMapping
 from typing import Any, TypeAlias
 
 from ssgovern.capabilities.rules.hooks.facts import LazyFacts, raw_header
+from ssgovern.capabilities.rules.hooks.forwarded import TrustedProxies
 from ssgovern.capabilities.rules.hooks.routes import asgi_route
 from ssgovern.capabilities.rules.hooks.serving import ServedService
 from ssgovern.capabilities.rules.sdk.context import (
@@ -48,7 +49,8 @@ class _AsgiRequest(LazyFacts):
 
     admission: Admission
 
-    def __init__(self, scope: Scope, send: Send) -> None:
+    def __init__(self, scope: Scope, send: Send, proxies: TrustedProxies | None) -> None:
+        self._proxies = proxies
         self._scope = scope
         self._send = send
         self.status = 0
@@ -63,7 +65,10 @@ class _AsgiRequest(LazyFacts):
     @property
     def ip(self) -> str:  # type: ignore[override]
         client = self._scope.get("client")
-        return client[0] if client else ""
+        peer: str = client[0] if client else ""
+        if self._proxies is None:
+            return peer
+        return self._proxies.client(peer, self.header("x-forwarded-for"))
 
     def header(self, name: str, /) -> str | None:
         return raw_header(self._scope["headers"], name)
@@ -78,12 +83,10 @@ class _AsgiRequest(LazyFacts):
                 # Count the request as ended before sending the last bytes, because the caller may
                 # start its next request as soon as it has them.
                 self.end(self.status)
-            elif self.admission.context.deadline:
-                # The response is streamed, and the caller's time-out applies only until the headers
-                # are sent. So drop the deadline.
-                self.admission.context.deadline.clear()
         elif "status" in message:
             self.status = message["status"]
+            # The caller's time-out applies only until the head arrives.
+            self.admission.context.end_deadline()
         elif kind in _HANDSHAKES:
             self.end(_HANDSHAKES[kind])
         await self._send(message)
@@ -106,51 +109,31 @@ def admit_request(
     return Admission(guard, request, carried)
 
 
-class GuardedApplication:
-    """Governs an application's HTTP requests and websockets. For a websocket, only the handshake is
-    limited and counted.
-
-    This is a base class and not a wrapper, because a wrapper's extra coroutine would add a tenth to
-    the cost of every request.
-    """
-
-    def __init__(self, app: Application, served: ServedService) -> None:
-        self._app = app
-        self._served = served
-        self._key = served.name, served.group
-        self._guarded = frozenset({"http", "websocket"})
-        """The types of scopes that are governed."""
-
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Handle a request, or the lifespan protocol."""
-        if scope["type"] not in self._guarded:
-            await self._pass_on(scope, receive, send)
-            return
-        served = self._served
-        guard = served.governor.guards.get(self._key) or served.guard()
-        request = _AsgiRequest(scope, send)
-        request.admission = admission = admit_request(guard, request, scope.get("headers", ()))
-        token = CURRENT.set(admission.context)
-        try:
-            if admission.ticket is not None:
-                await wait(admission)
-            if admission.refusal is None:
-                await self._app(scope, receive, request.send)
-            else:
-                await _refuse(admission.refusal, scope, receive, request.send)
-        except Exception as error:
-            note_raised(error)
-            request.end(500)
-            raise
-        finally:
-            if not request.is_ended:
-                # The caller left, or the server cancelled the request.
-                request.end(request.status)
-            CURRENT.reset(token)
-
-    async def _pass_on(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Handle a scope that is not governed."""
-        raise NotImplementedError
+async def serve(
+    served: ServedService, app: Application, scope: Scope, receive: Receive, send: Send
+) -> None:
+    """Serve an HTTP request or a websocket, of which only the handshake is limited and counted."""
+    request = _AsgiRequest(scope, send, served.proxies)
+    headers = scope.get("headers", ())
+    request.admission = admission = admit_request(served.guard(), request, headers)
+    admission.has_other_span = served.has_other_spans
+    token = CURRENT.set(admission.context)
+    try:
+        if admission.ticket is not None:
+            await wait(admission)
+        if admission.refusal is None:
+            await app(scope, receive, request.send)
+        else:
+            await _refuse(admission.refusal, scope, receive, request.send)
+    except Exception as error:
+        note_raised(error)
+        request.end(500)
+        raise
+    finally:
+        if not request.is_ended:
+            # The caller left, or the server cancelled the request.
+            request.end(request.status)
+        CURRENT.reset(token)
 
 
 async def _refuse(refusal: CallRefusal, scope: Scope, receive: Receive, send: Send) -> None:

@@ -1,18 +1,26 @@
-"""Defines the arguments common to `asgi.govern` and `wsgi.govern`; hands them to the governor."""
+"""Checks the arguments common to `asgi.govern` and `wsgi.govern`; hands them to the governor."""
 
 from __future__ import annotations
 
+import logging
+import os
+import sys
 from collections.abc import Sequence
-from typing import TypedDict, cast
+from typing import Any, TypedDict, cast
 
 from ssgovern.capabilities.rules.hooks.exchange import AnyRegistry
-from ssgovern.capabilities.rules.sdk.governor import Governor, governor_of
+from ssgovern.capabilities.rules.hooks.forwarded import TrustedProxies
+from ssgovern.capabilities.rules.sdk.governor import Governor, governor_of, is_offline
 from ssgovern.capabilities.rules.sdk.guard import ServiceGuard
 from ssgovern.capabilities.rules.sdk.state import ServedPlace
 from ssgovern.client.connecting.credentials import TokenSource
 from ssgovern.client.connecting.tls import TlsOption
+from ssgovern.client.registering.listening import listening_sockets
 from ssgovern.client.registering.presence import Place
 from ssgovern.model import DEFAULT_GROUP
+
+LISTENS_WITHIN_S = 10.0
+"""A process that listens elsewhere, but not at its port, is warned after this long."""
 
 
 class Connecting(TypedDict, total=False):
@@ -34,6 +42,9 @@ class Connecting(TypedDict, total=False):
 class Options(Connecting, Place, total=False):
     """Arguments that `govern` passes on to `ssgovern.connect` and `Registry.register`."""
 
+    proxies: Sequence[str]
+    """The addresses or networks of reverse proxies whose `X-Forwarded-For` names the client."""
+
 
 class ServedService:
     """The service that this process serves. Creating it does no I/O."""
@@ -43,6 +54,15 @@ class ServedService:
             # Fail now: after startup, the mistake would only show up in the server's log.
             raise TypeError(f"govern() got an unexpected keyword argument {unknown[0]!r}")
         place = dict(options)
+        place.pop("proxies", None)
+        self.proxies = TrustedProxies(proxies) if (proxies := options.get("proxies")) else None
+        self.is_offline = registry is None and is_offline()
+        """If true, nothing is registered."""
+        middleware = getattr(_django_settings(), "MIDDLEWARE", None) or ()
+        self.has_other_spans = any(str(each).startswith("opentelemetry.") for each in middleware)
+        """Whether OpenTelemetry's middleware for Django records a span for each request. That span
+        ends before the response starts, so it cannot be seen from here.
+        """
         given = {key: place.pop(key) for key in sorted(Connecting.__optional_keys__ & set(place))}
         if registry is not None and given:
             raise TypeError(f"pass {next(iter(given))} to connect(), since govern() got a registry")
@@ -61,6 +81,39 @@ class ServedService:
         """Return the service's guard without waiting for its rules."""
         return self.governor.guard(self.name, group=self.group)
 
+    def warn_of_django_hosts(self, logger: logging.Logger) -> None:
+        """Warn if Django would reject governed callers, which send the service's name as Host."""
+        settings = _django_settings()
+        if self.is_offline or settings is None:
+            return
+        hosts = sys.modules["django.http.request"]
+        domain = hosts.split_domain_port(self.name)[0]
+        if not domain:
+            advice = "name the service with letters, digits, '-' and '.' only"
+        elif not hosts.validate_host(domain, settings.ALLOWED_HOSTS):
+            advice = f"add {domain!r} to ALLOWED_HOSTS"
+        else:
+            return
+        logger.warning("Django rejects governed calls, whose Host is %s: %s", self.name, advice)
+
+    def warn_of_other_port(self, logger: logging.Logger, listen: int | str) -> bool:
+        """Warn if the process listens, but not at `listen`; return whether it warned.
+
+        A process that listens nowhere, such as a management command, is no server.
+        """
+        places = sorted({str(each.place) for each in listening_sockets()})
+        if not places or str(listen) in places:
+            return False
+        logger.warning(
+            "%s is not registered: process %d listens at %s, not at %s. Pass the server's port to "
+            "`govern` as `port`, or as `listen` if callers use a different one",
+            self.name,
+            os.getpid(),
+            ", ".join(places),
+            listen,
+        )
+        return True
+
     def identify(self, port: int | None) -> None:
         """Identify the process's outgoing calls as coming from this service.
 
@@ -72,3 +125,11 @@ class ServedService:
         self.governor.identify(self.name, labels, group=self.group)
         instance_id = place.get("instance_id") or ""
         self.governor.places[self.name] = ServedPlace(instance_id, own["host"], port or 0)
+
+
+def _django_settings() -> Any:
+    """Return Django's settings if the process has built a Django application; else None."""
+    if "django.core.handlers.base" not in sys.modules:
+        return None
+    settings = sys.modules["django.conf"].settings
+    return settings if settings.configured else None

@@ -14,6 +14,7 @@ from typing import Any
 from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
 from ssgovern.capabilities.rules.hooks.facts import LazyFacts, header_text
+from ssgovern.capabilities.rules.hooks.forwarded import TrustedProxies
 from ssgovern.capabilities.rules.hooks.routes import wsgi_route
 from ssgovern.capabilities.rules.sdk.context import CARRIED, CURRENT, opentelemetry_parent
 from ssgovern.capabilities.rules.sdk.guard import Admission, ServiceGuard
@@ -56,8 +57,13 @@ class _WsgiRequest(LazyFacts):
         self.status = int(status[:3])
         self.route = wsgi_route(self._environ)
         if "opentelemetry.trace" in sys.modules:
-            self.admission.has_other_span = opentelemetry_parent() is not None
-        return self._start_response(status, *rest, **named)
+            self.admission.has_other_span |= opentelemetry_parent() is not None
+        self._write = self._start_response(status, *rest, **named)
+        return self.write
+
+    def write(self, chunk: bytes) -> object:
+        self.admission.context.end_deadline()
+        return self._write(chunk)
 
     def end(self, status: int) -> None:
         self.admission.end(status, self.route)
@@ -89,10 +95,8 @@ class _WsgiBody:
             raise
         finally:
             CURRENT.reset(token)
-        if context.deadline:
-            # The response is streamed, and the caller's time-out applies only until the headers are
-            # sent. So drop the deadline.
-            context.deadline.clear()
+        # A WSGI server sends the head with the first chunk, which ends the caller's time-out.
+        context.end_deadline()
         return chunk
 
     def close(self) -> None:
@@ -110,11 +114,17 @@ def serve(
     app: WSGIApplication,
     environ: WSGIEnvironment,
     start_response: StartResponse,
+    *,
+    proxies: TrustedProxies | None = None,
+    has_other_span: bool = False,
 ) -> Iterable[bytes]:
     """Serve one request."""
     request = _WsgiRequest(environ, start_response)
+    if proxies is not None:
+        request.ip = proxies.client(request.ip, request.header("x-forwarded-for"))
     carried = {name: environ[variable] for name, variable in _CARRIED if variable in environ}
     request.admission = admission = guard.admit(request, carried)
+    admission.has_other_span = has_other_span
     token = CURRENT.set(admission.context)
     try:
         if admission.ticket is not None:

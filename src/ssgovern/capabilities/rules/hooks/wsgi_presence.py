@@ -13,37 +13,35 @@ import atexit
 import logging
 import os
 import signal
+import sys
 import threading
 import time
 from collections.abc import Callable
+from functools import partial
 from types import FrameType
 from typing import Any
 
-from ssgovern.capabilities.rules.hooks.serving import ServedService
-from ssgovern.client.registering.listening import is_reached, listening_at
+from ssgovern.capabilities.rules.hooks.server_process import LOOK_S, NUDGE, ServerProcess
+from ssgovern.capabilities.rules.hooks.serving import LISTENS_WITHIN_S, ServedService
+from ssgovern.capabilities.telemetry.sdk.reporter import flush_reports
+from ssgovern.client.registering.listening import ListeningSocket, is_reached, listening_at
 from ssgovern.client.registering.presence import Presence
 from ssgovern.client.registry import Registry
 from ssgovern.model import Status
+from ssgovern.runtime.threads import NativeExecutor, NativeThread, thread_id
 
 _logger = logging.getLogger("ssgovern.wsgi")
 
 _POLL_S = 0.2
-_LOOK_S = 60.0
-"""How long the thread keeps looking for the socket on which the server listens. If it has given up,
-the first request makes it look again.
-"""
+_WORKER_POLL_S = 0.02
+"""A worker of gunicorn is known not to be the master, and cannot drain until it has polled."""
 _ECHO_S = 1.0
 """Stop signals that arrive within this time of each other count as one signal, because systemd and
 the server's master process may both send SIGTERM.
 """
 _EXIT_S = 3.0
-_NUDGE = signal.SIGURG
-"""The signal that we send to a worker's main thread, to make that thread run our code.
-
-Only the main thread may set the SIGTERM handler. If the application was loaded before the fork, a
-worker's main thread might never run our code without this signal. The signal is sent once the
-worker has set its own handlers. SIGURG is a safe choice, because it is ignored by default.
-"""
+_UNDRAINABLE = ("uwsgi", "hypercorn")
+"""Servers that stop a WSGI worker without a signal that Python code can delay."""
 
 
 class WsgiPresence:
@@ -69,26 +67,39 @@ class WsgiPresence:
         # Build the object that registers the instance, and discard it. This validates the
         # arguments, so that an error is raised here instead of later in the background thread.
         self._presence("")
+        undrainable = [name for name in _UNDRAINABLE if name in self._server.packages]
+        self._can_drain = not undrainable
+        for name in undrainable:
+            _logger.warning(
+                "%s cannot drain under %s, so each stop loses calls. Leave `port` out of `govern`, "
+                "and start the server with: ss-govern run %s --port %s -- %s ...",
+                *(served.name, name, served.name, port, name),
+            )
         os.register_at_fork(before=self._before_fork, after_in_child=self._after_fork)
         atexit.register(self.close)
-        self._start()
-        if listening_at(listen) is not None:
-            # The socket is already listening, so this process may be a worker that loads the
-            # application after the fork. Such a worker has already set its own stop signal handler,
-            # so we can intercept the signal now.
+        children = sys.modules.get("multiprocessing.util")
+        if children is not None and sys.modules["multiprocessing"].parent_process() is not None:
+            # Children of `multiprocessing`, such as granian's workers, may end without `atexit`.
+            children.Finalize(None, self.close, exitpriority=0)
+        if self._server.is_preloading:
+            return
+        if self._server.is_gunicorn:
+            # The worker has set its handlers before it loads the application.
             self._maybe_hold_signal()
+        self._start()
 
     def on_request(self) -> None:
         """Start the registering thread if it is not running, and intercept the stop signal. A
         request has arrived, so the server has finished setting up this process.
         """
         self.is_settled = True
-        if self._thread is None or not self._thread.is_alive():
+        if self._thread is None or not self._thread.is_alive:
             self._start()
-        self._maybe_hold_signal()
+        if self._server.is_gunicorn:
+            self._maybe_hold_signal()
 
     def close(self) -> None:
-        """Deregister, and wait briefly for the thread."""
+        """Deregister or hand over, and wait briefly for the thread."""
         self._has_ended.set()
         self._wake()
         if self._thread is not None:
@@ -96,7 +107,10 @@ class WsgiPresence:
 
     def _reset(self) -> None:
         self.is_settled = False
-        self._thread: threading.Thread | None = None
+        self._server = ServerProcess()
+        self._thread: NativeThread | None = None
+        self._main_thread: int | None = None
+        """Known once a handler has been set, which succeeds only in the main thread."""
         self._has_ended = threading.Event()
         self._is_serving = False
         self._wake: Callable[[], object] = lambda: None
@@ -110,76 +124,108 @@ class WsgiPresence:
 
     def _start(self) -> None:
         self._has_ended.clear()
-        self._thread = threading.Thread(target=self._run, name="ssgovern wsgi", daemon=True)
-        self._thread.start()
+        if self._can_drain and self._handler is None and signal.getsignal(NUDGE) is signal.SIG_DFL:
+            self._maybe_handle(NUDGE, self._on_nudge)
+        self._thread = NativeThread(partial(self._run, listening_at(self._listen)), "ssgovern wsgi")
 
     def _before_fork(self) -> None:
-        if not self._is_serving and not self._has_ended.is_set():
+        if self._server.is_gunicorn:
+            self._is_master = self._server.is_preloading
+        elif not self._is_serving and not self.is_settled:
             self._is_master = listening_at(self._listen) is not None
             if self._is_master:
                 self.close()
 
     def _after_fork(self) -> None:
         is_worker, self._is_master = self._is_master, False
-        if self._handler is not None and signal.getsignal(signal.SIGTERM) == self._on_signal:
+        if signal.getsignal(signal.SIGTERM) == self._on_signal:
             signal.signal(signal.SIGTERM, self._handler)
+        if signal.getsignal(NUDGE) == self._on_nudge:
+            signal.signal(NUDGE, signal.SIG_DFL)
         self._reset()
         if is_worker:
             self._inherited = signal.getsignal(signal.SIGTERM)
-            if signal.getsignal(_NUDGE) is signal.SIG_DFL:
-                signal.signal(_NUDGE, self._on_nudge)
             self._start()
 
+    def _maybe_handle(self, number: int, handler: Callable[[int, FrameType | None], None]) -> bool:
+        """Set a signal's handler; return False outside the main thread, where that fails."""
+        try:
+            signal.signal(number, handler)
+        except ValueError:
+            return False
+        self._main_thread = thread_id()
+        return True
+
     def _on_nudge(self, _number: int, _frame: FrameType | None) -> None:
-        signal.signal(_NUDGE, signal.SIG_DFL)
+        signal.signal(NUDGE, signal.SIG_DFL)
         self._maybe_hold_signal()
 
     def _maybe_hold_signal(self) -> None:
         handler = signal.getsignal(signal.SIGTERM)
-        is_main = threading.current_thread() is threading.main_thread()
-        if is_main and callable(handler) and self._handler is None and handler != self._inherited:
-            self._handler = handler
-            signal.signal(signal.SIGTERM, self._on_signal)
+        # A server that embeds Python has no `orig_argv`, and Python cannot see its handlers.
+        is_default = handler is signal.SIG_DFL and bool(sys.orig_argv)
+        if self._handler is not None or not (callable(handler) or is_default):
+            return
+        self._handler = handler
+        if not self._maybe_handle(signal.SIGTERM, self._on_signal):
+            self._handler = None
+        elif self._server.is_gunicorn:
+            # Setting a handler has undone gunicorn's choice not to interrupt system calls.
+            signal.siginterrupt(signal.SIGTERM, False)  # noqa: FBT003
 
     def _on_signal(self, number: int, frame: FrameType | None) -> None:
         now_s = time.monotonic()
         if self._signalled_s is None:
             self._signalled_s = now_s
-        if self._is_drained or not self._is_serving or now_s > self._signalled_s + _ECHO_S:
+        if not self._is_drained and self._is_serving and now_s <= self._signalled_s + _ECHO_S:
+            self._wake()
+            return
+        self._is_drained = self._is_drained or not self._is_serving
+        if callable(self._handler):
             self._handler(number, frame)
         else:
-            self._wake()
+            signal.signal(number, signal.SIG_DFL)
+            signal.raise_signal(number)
 
-    def _run(self) -> None:
-        address: str | None = None
-        until_s = time.monotonic() + _LOOK_S
-        while time.monotonic() < until_s:
+    def _run(self, port: ListeningSocket | None) -> None:
+        started_s, has_warned, is_gunicorn = time.monotonic(), False, self._server.is_gunicorn
+        while not self._has_ended.wait(_WORKER_POLL_S if port and is_gunicorn else _POLL_S):
             # Register only if two polls in a row find the listening socket. The server's master
             # process must not register, but `_before_fork` can tell that this process is the master
             # only when it forks. A master forks just after it starts listening, so the second poll
             # leaves time for that.
-            before, address = address, listening_at(self._listen)
-            if before is not None and address is not None:
-                self._is_serving = True
-                self._serve(address)
+            before, port = port, port if port and is_gunicorn else listening_at(self._listen)
+            if before is not None and port is not None and self._is_worker_set_up():
+                self._serve(port)
                 return
-            if self._has_ended.wait(_POLL_S):
+            waited_s = time.monotonic() - started_s
+            if port is None and waited_s > LISTENS_WITHIN_S and not has_warned:
+                has_warned = self._served.warn_of_other_port(_logger, self._listen)
+            if port is None and waited_s > LOOK_S:
                 return
-        _logger.warning(
-            "%s is not registered: process %d does not listen at %s. Pass the server's port to "
-            "`govern` as `port`, or as `listen` if callers use a different one",
-            self._served.name,
-            os.getpid(),
-            self._listen,
-        )
+        if port is not None and is_gunicorn:
+            # This worker ends early, but must still renew or end its predecessor's handover.
+            self._serve(port)
 
-    def _serve(self, address: str) -> None:
+    def _is_worker_set_up(self) -> bool:
+        """Whether a worker of gunicorn has set its handlers, and so has let gevent patch it."""
+        handler = signal.getsignal(signal.SIGTERM)
+        return not self._server.is_gunicorn or (callable(handler) and handler != self._inherited)
+
+    def _serve(self, port: ListeningSocket) -> None:
         served = self._served
+        self._is_serving = True
         try:
-            served.governor.load_guard_blocking(served.name, group=served.group)
-            if signal.getsignal(_NUDGE) == self._on_nudge:
-                _signal_main_thread(_NUDGE)
-            asyncio.run(self._stay_registered(address))
+            if signal.getsignal(NUDGE) == self._on_nudge:
+                self._signal_main_thread(NUDGE)
+            if not self._has_ended.is_set():
+                served.governor.load_guard_blocking(served.name, group=served.group)
+            with asyncio.Runner() as runner:
+                runner.get_loop().set_default_executor(NativeExecutor())
+                runner.run(self._stay_registered(port))
+            if self._handler is signal.SIG_DFL:
+                # The signal will end the process without `atexit`.
+                flush_reports()
         except Exception:
             # A bug in the SDK must not crash the application.
             _logger.exception("the registration of %s failed", served.name)
@@ -187,26 +233,34 @@ class WsgiPresence:
             self._wake = lambda: None
             self._pass_signal_on()
 
-    async def _stay_registered(self, address: str) -> None:
+    async def _stay_registered(self, port: ListeningSocket) -> None:
         woken, loop = asyncio.Event(), asyncio.get_running_loop()
         self._wake = lambda: loop.is_closed() or loop.call_soon_threadsafe(woken.set)
-        async with self._presence(address) as presence:
+        async with self._presence(port.address) as presence:
             presence.want(Status.UP)
-            while not self._has_ended.is_set():
-                if self._signalled_s is not None and not self._is_drained:
-                    await presence.drain(timeout=self._drain_s, grace=self._grace_s)
-                    if presence.registration is None:
-                        # This worker is not registered, but another worker on the same port may be.
-                        # Requests may then still arrive, so wait for the grace period.
-                        await asyncio.sleep(self._grace_s)
-                    self._pass_signal_on()
+            if self._signalled_s is None and not self._has_ended.is_set():
                 await woken.wait()
-                woken.clear()
+            if self._signalled_s is None:
+                await self._server.on_exit(presence, port)
+                return
+            drained = await self._server.on_stop_request(
+                presence, port, self._drain_s, self._grace_s
+            )
+            if drained and callable(self._handler):
+                self._pass_signal_on()
+                # Keep the drained instance registered until the process exits.
+                while not self._has_ended.is_set():
+                    await woken.wait()
+                    woken.clear()
 
     def _pass_signal_on(self) -> None:
         was_drained, self._is_drained = self._is_drained, True
         if self._signalled_s is not None and not was_drained:
-            _signal_main_thread(signal.SIGTERM)
+            self._signal_main_thread(signal.SIGTERM)
+
+    def _signal_main_thread(self, number: int) -> None:
+        assert self._main_thread is not None, "a handler has been set for the signal"
+        signal.pthread_kill(self._main_thread, number)
 
     def _presence(self, address: str) -> Presence:
         async def listens_at(host: str) -> bool:
@@ -216,9 +270,3 @@ class WsgiPresence:
         return Presence(
             self._connect(), served.name, self._port, _logger.log, listens_at, **served.place
         )
-
-
-def _signal_main_thread(number: int) -> None:
-    main = threading.main_thread().ident
-    assert main is not None, "the main thread has been started"
-    signal.pthread_kill(main, number)
