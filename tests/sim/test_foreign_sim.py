@@ -10,8 +10,13 @@ from functools import partial
 import pytest
 
 from ssgovern.api.foreign.callers import Caller
-from ssgovern.api.foreign.catalogue import Catalogue, Followed
 from ssgovern.api.foreign.instance_writer import InstanceWriter, LeaseName, Lifetime
+from ssgovern.api.foreign.topic_cache import (
+    CachedServices,
+    ServiceCache,
+    ServiceCopy,
+    TopicCache,
+)
 from ssgovern.client.registering.registrar import Registrar
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey
@@ -41,7 +46,7 @@ class Fronts:
     def __init__(self, world: World) -> None:
         self.served_by = dict.fromkeys(NAMES, 1)
         """The node that each living client uses."""
-        self.groups: dict[int, Followed] = {}
+        self.groups: dict[int, CachedServices] = {}
         self.harmed: list[str] = []
         self.stale_reads: list[str] = []
         self.nodes = {n: world.process(f"n{n}", partial(self._main, n)) for n in NODES}
@@ -66,30 +71,30 @@ class Fronts:
         async with TaskGroup() as tasks:
             tasks.create_task(node.run())
             await ready.wait()
-            catalogue = Catalogue(node.gateway, runtime.wall_ms)
+            cache = TopicCache(node.gateway, ServiceCopy, runtime.wall_ms)
             registrar = Registrar(node.gateway)
-            keeper = InstanceWriter("test", registrar, catalogue, node.access, node.audit)
+            writer = InstanceWriter("test", registrar, cache, node.access, node.audit)
             for name in NAMES:
-                tasks.create_task(self._beat(number, name, keeper, catalogue))
+                tasks.create_task(self._beat(number, name, writer, cache))
             while True:
                 with suppress(SsGovernError):
-                    group = self.groups[number] = await catalogue.group("default", "default")
+                    group = self.groups[number] = await cache.group("default", "default")
                     group.listeners[partial(self._on_change, number)] = None
                     break
 
     async def _beat(
-        self, node: int, name: LeaseName, keeper: InstanceWriter, catalogue: Catalogue
+        self, node: int, name: LeaseName, writer: InstanceWriter, cache: ServiceCache
     ) -> None:
         while True:
             await asyncio.sleep(BEAT_S)
             if self.served_by.get(name) != node:
                 continue
             with suppress(SsGovernError):
-                if await keeper.renew(CALLER, name, revive_ms=LIFETIME.unhealthy_after_ms):
+                if await writer.renew(CALLER, name, revive_ms=LIFETIME.unhealthy_after_ms):
                     continue
                 instance = model_pb2.Instance(id=name.id, host="h", port=1, weight=1)
-                await keeper.register(CALLER, name.key, instance, LIFETIME)
-                if (await catalogue.service(name.key)).find(name.id) is None:
+                await writer.register(CALLER, name.key, instance, LIFETIME)
+                if (await cache.read(name.key)).find(name.id) is None:
                     self.stale_reads.append(f"n{node} {name}")
 
     def _on_change(self, node: int, key: ServiceKey, upserted: list, removed: list) -> None:

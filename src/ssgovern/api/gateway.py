@@ -18,7 +18,7 @@ from google.protobuf.message import Message
 from ssgovern import limits
 from ssgovern.api.remote_changes import RemoteChanges
 from ssgovern.client.connecting.session import ClientSession
-from ssgovern.client.following.view import PositionView, ServiceView
+from ssgovern.client.following.view import DocumentView, PositionView
 from ssgovern.client.following.watch import Target
 from ssgovern.client.following.watches import Watches
 from ssgovern.client.operating import all_nodes
@@ -42,8 +42,8 @@ class Gateway:
     def __init__(self, connect: Callable[[], Registry]) -> None:
         self._connect = connect
         self._registry: Registry | None = None
-        self._followers: dict[type[ServiceView], Registry] = {}
-        """Extra clients used only for subscriptions, one for each `ServiceView` class."""
+        self._followers: dict[type[DocumentView], Registry] = {}
+        """Extra clients used only for subscriptions, one for each `DocumentView` class."""
         self._opening = asyncio.Lock()
         self._closed = False
         self.drains: Shares[str] = Shares(limits.HTTP_DRAINS_MAX)
@@ -84,8 +84,8 @@ class Gateway:
         """
         return RemoteChanges(await self.watches(PositionView), target, reach)
 
-    async def watches(self, view: type[ServiceView]) -> Watches:
-        """Return the subscription manager that keeps each service in an object of the class `view`.
+    async def watches(self, view: type[DocumentView]) -> Watches:
+        """Return the subscription manager that keeps each topic in an object of the class `view`.
 
         Each view class gets its own client, which is opened on first use. Raises the same errors as
         `registry`.

@@ -11,6 +11,7 @@ import asyncio
 from contextlib import suppress
 from typing import Protocol
 
+from ssgovern.client.following.documents import ReceivedDocument
 from ssgovern.client.following.watch import Reader, Target, Watch
 from ssgovern.client.values import Change
 from ssgovern.errors import ClosedError, ShuttingDownError
@@ -20,10 +21,10 @@ from ssgovern.model import Reach, ShardId, shard_of
 class WatchSource(Protocol):
     """A source of watches; implemented by `client.following.watches.Watches`."""
 
-    def open(self, target: Target, reader: Reader) -> Watch:
+    def open(self, target: Target, reader: Reader[ReceivedDocument]) -> Watch[ReceivedDocument]:
         """Add a reader to the watch of a target, and return the watch."""
 
-    def release(self, watch: Watch, reader: Reader) -> None:
+    def release(self, watch: Watch[ReceivedDocument], reader: Reader[ReceivedDocument]) -> None:
         """Remove a reader."""
 
 
@@ -50,7 +51,7 @@ class RemoteChanges:
         """Whether `take` has something to report: a changed shard, or an error that it raises."""
         return bool(self._shards) or self._watch.error is not None
 
-    def on_change(self, change: Change) -> None:
+    def on_change(self, change: Change[ReceivedDocument]) -> None:
         """Record the shard of a change."""
         if self._reach is None or self._reach.matches(change.key):
             self._shards[shard_of(*change.key)] = None

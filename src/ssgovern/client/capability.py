@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable
-from typing import TypeVar, cast
+from typing import TypeVar
 
 from google.protobuf.message import Message
 
@@ -150,7 +150,7 @@ class CapabilityClient:
                 raise UnavailableError(f"no node sent {key.service} in time") from None
             while watch.error is None:
                 reader.changed.clear()
-                yield cast("tuple[ReceivedDocument, ...]", watch.views[self.topic(key)].instances)
+                yield watch.views[self.topic(key)].documents
                 await reader.changed.wait()
             raise watch.error
         finally:
@@ -187,7 +187,7 @@ class _Reader:
     def __init__(self) -> None:
         self.changed = asyncio.Event()
 
-    def on_change(self, _change: Change) -> None:
+    def on_change(self, _change: Change[ReceivedDocument]) -> None:
         """Wake the waiting task."""
         self.changed.set()
 

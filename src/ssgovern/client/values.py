@@ -4,12 +4,31 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from datetime import datetime
+from typing import TYPE_CHECKING, Generic, Protocol, TypeVar
 
 from ssgovern.model import Instance, LogPosition, ServiceKey
 
 
+class TopicDocument(Protocol):
+    """An element of a topic, such as an instance of a service. It is compared with `==`."""
+
+    @property
+    def id(self) -> str:
+        """Unique within the topic."""
+
+
+if TYPE_CHECKING:
+    # With this default, a plain `Change` or `Watch` is that of a service. `typing` accepts defaults
+    # only from Python 3.13.
+    import typing_extensions
+
+    D = typing_extensions.TypeVar("D", bound=TopicDocument, default=Instance)
+else:
+    D = TypeVar("D")
+
+
 @dataclass(frozen=True, slots=True)
-class Change:
+class Change(Generic[D]):
     """The difference in a service's list since the reader's previous change.
 
     `changed` holds instances with their new values, and `removed` holds instances as they last
@@ -18,9 +37,9 @@ class Change:
     """
 
     key: ServiceKey
-    added: tuple[Instance, ...]
-    changed: tuple[Instance, ...]
-    removed: tuple[Instance, ...]
+    added: tuple[D, ...]
+    changed: tuple[D, ...]
+    removed: tuple[D, ...]
     revision: int
 
     @property

@@ -11,10 +11,16 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 
 from ssgovern.api.foreign.callers import Callers
-from ssgovern.api.foreign.catalogue import Catalogue
 from ssgovern.api.foreign.context import PortTls, ProtocolContext
 from ssgovern.api.foreign.instance_writer import InstanceWriter
 from ssgovern.api.foreign.tickets import Tickets
+from ssgovern.api.foreign.topic_cache import (
+    ItemCache,
+    ItemCopy,
+    ServiceCache,
+    ServiceCopy,
+    TopicCache,
+)
 from ssgovern.api.http.endpoints.leases import registrar_of
 from ssgovern.api.http.port.proxies import ProxySettings
 from ssgovern.node.access.ticket_keys import TicketKeys
@@ -35,7 +41,8 @@ async def serving(
     node: Node, config: ServerConfig, runtime: Runtime
 ) -> AsyncIterator[dict[str, ProtocolContext]]:
     """Yield the context of each protocol, by name, and run what they share during the block."""
-    catalogue = Catalogue(node.gateway, runtime.wall_ms)
+    services = TopicCache(node.gateway, ServiceCopy, runtime.wall_ms)
+    items = TopicCache(node.gateway, ItemCopy, runtime.wall_ms)
     keys = _ticket_keys(node, runtime)
     await keys.refresh()
     async with TaskGroup() as tasks, AsyncExitStack() as running:
@@ -43,10 +50,11 @@ async def serving(
         def start(work: Coroutine[None, None, None], name: str) -> None:
             running.callback(tasks.create_task(work, name=name).cancel)
 
-        start(catalogue.run(), "catalogue")
+        start(services.run(), "service-cache")
+        start(items.run(), "item-cache")
         start(keys.run(), "ticket-keys")
         contexts = {
-            name: _context(name, node, config, runtime, catalogue, keys, start)
+            name: _context(name, node, config, runtime, services, items, keys, start)
             for name in config.protocols
         }
         node.protocol_responses = {name: each.responses for name, each in contexts.items()}
@@ -70,7 +78,8 @@ def _context(
     node: Node,
     config: ServerConfig,
     runtime: Runtime,
-    catalogue: Catalogue,
+    services: ServiceCache,
+    items: ItemCache,
     keys: TicketKeys,
     start: Callable[[Coroutine[None, None, None], str], None],
 ) -> ProtocolContext:
@@ -89,8 +98,9 @@ def _context(
         node.access,
         node.audit,
         Callers(name, node.access, node.access_commands.passwords, tickets, runtime, roles),
-        catalogue,
-        InstanceWriter(name, registrar_of(backend), catalogue, node.access, node.audit),
+        services,
+        items,
+        InstanceWriter(name, registrar_of(backend), services, node.access, node.audit),
         ProxySettings("", config.http.trusted_proxies),
         connections_max(config, node.descriptors.most),
         node.descriptors,

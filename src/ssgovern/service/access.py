@@ -349,6 +349,10 @@ class Access:
         reach = caller.somewhere.get(action)
         return (reach is not None and reach.matches(key)) or _is_implied(caller, action, key)
 
+    def implies(self, principal: Principal | None, action: str, key: ServiceKey) -> bool:
+        """Whether a right follows from the principal's other rights (`Principal.implied`)."""
+        return _is_implied(principal, action, key)
+
     def is_granted(self, action: str, key: ServiceKey) -> bool:
         """Whether any custom role grants an action for a service.
 

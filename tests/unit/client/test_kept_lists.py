@@ -145,7 +145,7 @@ def test_the_last_change_is_kept_once_there_is_space_again() -> None:
             disk.capacity_bytes = room
             await asyncio.sleep(3.0)
             [name] = [name for name in disk.names() if name.endswith(".list")]
-            assert ids(parse_list(disk.read(name)).instances) == ["i1", "i2"]
+            assert ids(parse_list(disk.read(name)).documents) == ["i1", "i2"]
 
     stage.play(program)
 
@@ -309,7 +309,7 @@ def test_clients_share_a_cache_directory(tmp_path: Path) -> None:
         for cache in (await opened(), await opened(read_only=True)):
             kept = cache.load(ORDERS)
             assert kept is not None
-            assert (ids(kept.instances), kept.position) == (["i1"], LogPosition(1, 5))
+            assert (ids(kept.documents), kept.position) == (["i1"], LogPosition(1, 5))
             assert [each.key for each in cache.load_matching(every)] == [ORDERS]
             assert cache.has_all(every)
             cache.stop()

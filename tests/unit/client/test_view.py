@@ -29,7 +29,7 @@ def test_the_first_snapshot_adds_everything() -> None:
     change = view.on_snapshot(LogPosition(1, 5), [instance(2), instance(1)])
     assert change is not None
     assert ids(change.added) == ["i1", "i2"]
-    assert ids(view.instances) == ["i1", "i2"]
+    assert ids(view.documents) == ["i1", "i2"]
 
 
 def test_a_later_snapshot_shows_only_differences() -> None:
@@ -45,17 +45,17 @@ def test_a_later_snapshot_shows_only_differences() -> None:
 def test_an_equal_snapshot_is_no_change() -> None:
     """An identical snapshot advances the position without reporting a change."""
     view = view_with(instance(1))
-    before = view.instances
+    before = view.documents
     assert view.on_snapshot(LogPosition(2, 9), [instance(1)]) is None
     assert view.position == LogPosition(2, 9)
-    assert view.instances is before
+    assert view.documents is before
 
 
 def test_a_snapshot_from_the_past_is_ignored() -> None:
     """The list of a node that lags does not replace a newer one."""
     view = view_with(instance(1), revision=9)
     assert view.on_snapshot(LogPosition(1, 8), []) is None
-    assert ids(view.instances) == ["i1"]
+    assert ids(view.documents) == ["i1"]
 
 
 def test_an_empty_snapshot_empties_the_list() -> None:
@@ -64,7 +64,7 @@ def test_an_empty_snapshot_empties_the_list() -> None:
     change = view.on_snapshot(LogPosition(1, 6), [])
     assert change is not None
     assert ids(change.removed) == ["i1"]
-    assert view.instances == ()
+    assert view.documents == ()
 
 
 def test_a_delta_applies_from_since_to_its_revision() -> None:
@@ -88,7 +88,7 @@ def test_a_known_delta_is_ignored() -> None:
     view = view_with(instance(1), revision=5)
     assert view.on_delta(3, LogPosition(1, 5), [], ["i1"]) is None
     assert view.on_delta(0, LogPosition(1, 4), [], ["i1"]) is None
-    assert ids(view.instances) == ["i1"]
+    assert ids(view.documents) == ["i1"]
 
 
 def test_a_missing_delta_is_a_gap_until_a_snapshot() -> None:
@@ -97,10 +97,10 @@ def test_a_missing_delta_is_a_gap_until_a_snapshot() -> None:
     assert view.on_delta(6, LogPosition(1, 7), [], ["i1"]) is GAP
     assert view.known == ORIGIN
     assert view.on_delta(7, LogPosition(1, 8), [instance(3)], []) is None
-    assert ids(view.instances) == ["i1"]
+    assert ids(view.documents) == ["i1"]
     view.on_snapshot(LogPosition(1, 8), [instance(3)])
     assert not view.has_gap
-    assert ids(view.instances) == ["i3"]
+    assert ids(view.documents) == ["i3"]
     assert view.known == LogPosition(1, 8)
 
 
@@ -108,7 +108,7 @@ def test_a_delta_of_a_newer_epoch_with_an_older_revision_is_a_gap() -> None:
     """A delta with a newer epoch but an older revision is a gap, because the log was truncated."""
     view = view_with(instance(1), revision=9)
     assert view.on_delta(3, LogPosition(2, 7), [], ["i1"]) is GAP
-    assert ids(view.instances) == ["i1"]
+    assert ids(view.documents) == ["i1"]
 
 
 def test_current_moves_the_position_only() -> None:
@@ -117,7 +117,7 @@ def test_current_moves_the_position_only() -> None:
     assert view.on_current(LogPosition(2, 50)) is None
     assert view.position == LogPosition(2, 50)
     assert view.on_delta(40, LogPosition(2, 51), [instance(2)], []) is not None
-    assert ids(view.instances) == ["i1", "i2"]
+    assert ids(view.documents) == ["i1", "i2"]
 
 
 def test_current_does_not_confirm_truncated_entries() -> None:
@@ -127,7 +127,7 @@ def test_current_does_not_confirm_truncated_entries() -> None:
     assert view.on_delta(5, LogPosition(1, 9), [instance(2)], []) is not None
     assert view.on_current(LogPosition(2, 7)) is GAP
     assert view.on_snapshot(LogPosition(2, 7), [instance(1)]) is not None
-    assert ids(view.instances) == ["i1"]
+    assert ids(view.documents) == ["i1"]
 
 
 def test_current_without_a_list_is_a_gap() -> None:
@@ -148,7 +148,7 @@ def test_a_position_of_another_log_is_not_built_upon() -> None:
     view.forget_position()
     assert view.known == ORIGIN
     assert view.on_delta(0, LogPosition(1, 2), [instance(2)], []) is GAP
-    assert ids(view.instances) == ["i1"]
+    assert ids(view.documents) == ["i1"]
     change = view.on_snapshot(LogPosition(1, 2), [instance(2)])
     assert change is not None
     assert (ids(change.added), ids(change.removed)) == (["i2"], ["i1"])
@@ -216,11 +216,11 @@ def test_a_view_is_right_or_knows_that_it_is_not(
                 for new in outcome.changed:
                     assert seen[new.id] != new
                     seen[new.id] = new
-        assert list(view.instances) == sorted(seen.values(), key=lambda i: i.id)
+        assert list(view.documents) == sorted(seen.values(), key=lambda i: i.id)
         assert seen == at[view.position.revision], "a list is that of its position, always"
     position = LogPosition(1, len(at))
     view.on_snapshot(position, truth.values())
-    assert {i.id: i for i in view.instances} == truth
+    assert {i.id: i for i in view.documents} == truth
     assert not view.has_gap
 
 
@@ -285,4 +285,4 @@ def test_restored_lists_keep_their_position() -> None:
     view = ServiceView(ORDERS)
     view.restore(LogPosition(3, 7), [replace(instance(1), revision=7)])
     assert view.known == LogPosition(3, 7)
-    assert ids(view.instances) == ["i1"]
+    assert ids(view.documents) == ["i1"]

@@ -11,10 +11,10 @@ from functools import partial
 from typing import NamedTuple
 
 from ssgovern.api.foreign.callers import Caller, Callers
-from ssgovern.api.foreign.catalogue import Catalogue
 from ssgovern.api.foreign.http import Dialect, ForeignApp
 from ssgovern.api.foreign.instance_writer import InstanceWriter
 from ssgovern.api.foreign.tcp import TcpConnection, TcpPort
+from ssgovern.api.foreign.topic_cache import ItemCache, ServiceCache
 from ssgovern.api.http.backend import Backend
 from ssgovern.api.http.port.proxies import ProxySettings
 from ssgovern.api.http.port.server import Bounds, HttpServer
@@ -46,7 +46,9 @@ class ProtocolContext:
     access: Access
     audit: Audit
     callers: Callers
-    catalogue: Catalogue
+    service_cache: ServiceCache
+    item_cache: ItemCache
+    """It checks no rights: serve single items from `CachedItems` of the configuration centre."""
     instance_writer: InstanceWriter
     outside: ProxySettings
     connections_max: int

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from ssgovern import limits
 from ssgovern.api.foreign.callers import Caller
-from ssgovern.api.foreign.catalogue import Catalogue
+from ssgovern.api.foreign.topic_cache import ServiceCache
 from ssgovern.client.registering.registrar import InstanceRef, LeaseGrant, Registrar
 from ssgovern.errors import NotOwnerError, RevisionConflictError, SsGovernError
 from ssgovern.model import ServiceKey, check_instance_id, valid_key
@@ -56,13 +56,13 @@ class InstanceWriter:
         self,
         protocol: str,
         registrar: Registrar,
-        catalogue: Catalogue,
+        cache: ServiceCache,
         access: Access,
         audit: Audit,
     ) -> None:
         self._protocol = protocol
         self._registrar = registrar
-        self._catalogue = catalogue
+        self._cache = cache
         self._access = access
         self._audit = audit
 
@@ -101,7 +101,7 @@ class InstanceWriter:
             key, instance, lease, condition, origin=caller.address
         )
         if result.revision and not result.instance_revision:
-            self._catalogue.note_write(key, result.revision)
+            self._cache.note_write(key, result.revision)
         return result.before if result.before.ByteSize() else None
 
     async def renew(self, caller: Caller, name: LeaseName, *, revive_ms: int = 0) -> bool:
@@ -127,7 +127,7 @@ class InstanceWriter:
             )
         except RevisionConflictError:
             return False
-        self._catalogue.note_write(name.key, result.revision)
+        self._cache.note_write(name.key, result.revision)
         return True
 
     async def renew_held(self, names: Sequence[LeaseName]) -> list[int | SsGovernError]:
@@ -146,7 +146,7 @@ class InstanceWriter:
         """Set the result of a TTL check and restart its timer; see `Registrar.report_check`."""
         self._check(caller, "register", LeaseName(key, instance_id))
         instance = await self._registrar.report_check(key, instance_id, check_id, state, output)
-        self._catalogue.note_write(key, instance.revision)
+        self._cache.note_write(key, instance.revision)
         return instance
 
     async def deregister(self, caller: Caller, name: LeaseName) -> bool:
@@ -169,7 +169,7 @@ class InstanceWriter:
         # instance (`name.holder`) was removed: with other owners left, the list does not change,
         # and reads would wait in vain.
         if response.removed and not name.holder:
-            self._catalogue.note_write(name.key, response.revision)
+            self._cache.note_write(name.key, response.revision)
         if response.removed and self.document_of(response.before) is None:
             self._note(caller, "deregister", name, changes_between(response.before, None))
         return response.removed
@@ -183,7 +183,7 @@ class InstanceWriter:
         name = LeaseName(key, instance_id)
         self._check(caller, "write", name)
         response = await self._registrar.update(InstanceRef(key, instance_id), change)
-        self._catalogue.note_write(key, response.instance.revision)
+        self._cache.note_write(key, response.instance.revision)
         self._note(caller, "update", name, changes_between(response.before, response.instance))
         return response.instance
 

@@ -8,7 +8,6 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, NamedTuple, TypeAlias
 
 from ssgovern.api.foreign.callers import Caller
-from ssgovern.api.foreign.catalogue import ChangeClock
 from ssgovern.api.foreign.http import (
     JSON,
     RejectedError,
@@ -18,6 +17,7 @@ from ssgovern.api.foreign.http import (
     json_bytes,
     text_response,
 )
+from ssgovern.api.foreign.topic_cache import ChangeClock
 from ssgovern.api.http.listening import ListenerLeft
 from ssgovern.capabilities.consul import limits
 from ssgovern.capabilities.consul.fields import parse_duration_ms, parse_unsigned

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import TypeVar
 
-from ssgovern.api.foreign.catalogue import Catalogue, Followed
+from ssgovern.api.foreign.topic_cache import CachedServices, ServiceCache
 from ssgovern.capabilities.consul import limits
 from ssgovern.capabilities.consul.entries import ConsulEntry
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
@@ -28,11 +28,11 @@ class NodeDirectory:
     Await `current` before using the lookup methods.
     """
 
-    def __init__(self, catalogue: Catalogue, namespace: str, datacenter: str) -> None:
-        self._catalogue = catalogue
+    def __init__(self, cache: ServiceCache, namespace: str, datacenter: str) -> None:
+        self._cache = cache
         self._namespace = namespace
         self._datacenter = datacenter
-        self._followed: Followed | None = None
+        self._followed: CachedServices | None = None
         self._entries: dict[tuple[str, str], ConsulEntry] = {}
         """All entries, by (service, instance id)."""
         self._nodes: dict[str, dict[str, dict[tuple[str, str], ConsulEntry]]] = {}
@@ -48,15 +48,15 @@ class NodeDirectory:
         self.rendered: dict[object, bytes] = {}
         """A cache of encoded responses. It is cleared whenever an entry changes."""
 
-    async def current(self) -> Followed:
+    async def current(self) -> CachedServices:
         """Return this node's copy of the services, once it includes the node's own writes.
 
-        Raises the same errors as `Catalogue.group`.
+        Raises the same errors as `TopicCache.group`.
         """
-        followed = await self._catalogue.group(self._namespace, DEFAULT_GROUP)
+        followed = await self._cache.group(self._namespace, DEFAULT_GROUP)
         if followed is not self._followed:
             self._followed, self._entries, self._nodes = followed, {}, {}
-            for copy in followed.services():
+            for copy in followed.copies():
                 self._on_change(copy.key, copy.messages(), [])
             self.rendered.clear()
             self.registered_at = followed.changed_at

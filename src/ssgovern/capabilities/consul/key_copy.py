@@ -9,22 +9,13 @@ from __future__ import annotations
 
 import asyncio
 from collections import OrderedDict
-from contextlib import suppress
-from typing import cast
 
-from ssgovern import limits
-from ssgovern.api.foreign.catalogue import ChangeClock
-from ssgovern.api.gateway import Gateway
+from ssgovern.api.foreign.context import ProtocolContext
+from ssgovern.api.foreign.topic_cache import CachedTopic
 from ssgovern.capabilities.consul import limits as consul_limits
 from ssgovern.capabilities.consul import names
 from ssgovern.capabilities.consul.locks import SESSION
-from ssgovern.client.following.documents import ReceivedDocument
-from ssgovern.client.following.view import ServiceView
-from ssgovern.client.following.watch import Watch
-from ssgovern.client.following.watches import Watches
-from ssgovern.client.values import Change
-from ssgovern.errors import UnavailableError
-from ssgovern.model import Pattern
+from ssgovern.model import Pattern, ServiceKey
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 
@@ -34,11 +25,11 @@ class KeyCopy:
     Long values are missing from it, because the subscription that fills it does not deliver them.
     """
 
-    def __init__(self, gateway: Gateway, clock: ChangeClock, topics: Pattern) -> None:
-        self._gateway = gateway
-        self._clock = clock
-        self._topics = topics
-        self._watch: Watch | None = None
+    def __init__(self, context: ProtocolContext, namespace: str, group: str) -> None:
+        self._cache = context.item_cache
+        self._clock = context.service_cache.clock
+        self._group = Pattern(namespace, group, "")
+        self._topic: CachedTopic[pb.ConfigVersion] | None = None
         self.versions: dict[str, pb.ConfigVersion] = {}
         self.held: dict[str, str] = {}
         """For each locked key, the session that holds the lock."""
@@ -53,29 +44,18 @@ class KeyCopy:
     @property
     def is_current(self) -> bool:
         """Whether the copy receives changes at present."""
-        return self._watch is not None and self._watch.is_current
+        return self._topic is not None and self._topic.watch.is_current
 
     async def load(self) -> None:
         """Start following, and wait for the first complete copy. Raises UnavailableError."""
-        if self._watch is None or self._watch.error is not None:
-            self._open(await self._gateway.watches(ServiceView))
-        watch = self._watch
-        assert watch is not None, "it was just opened"
-        if not watch.is_loaded:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(limits.FOREIGN_LOAD_MS / 1000.0):
-                    await watch.settled.wait()
-        if not watch.is_loaded:
-            raise watch.error or UnavailableError("not all keys are reachable: try again")
-
-    def _open(self, watches: Watches) -> None:
-        if self._watch is not None and self._watch.error is None:
-            return
-        self._watch = watches.open(self._topics, self)
-        self.versions, self.held = {}, {}
-        for view in self._watch.views.values():
-            self._update(view)
-        self._forgotten_at = self._clock.tick()
+        topic = await self._cache.open(self._group)
+        if topic is not self._topic:
+            self._topic, self.versions, self.held = topic, {}, {}
+            for copy in topic.copies():
+                self._update(copy.key, copy.messages(), [])
+            self._forgotten_at = self._clock.tick()
+            topic.listeners[self._on_change] = topic.observers[self._maybe_wake_all] = None
+        await topic.load()
 
     def has_changed(self, key: str, since: int, *, is_prefix: bool) -> bool:
         """Whether `key` may have changed after the `ChangeClock` number `since`.
@@ -105,10 +85,10 @@ class KeyCopy:
             if not waiters:
                 del self._waiters[key, is_prefix]
 
-    def on_change(self, change: Change) -> None:
-        """Record a change and wake the queries that cover it."""
-        assert self._watch is not None, "changes arrive only after the watch has opened"
-        key = self._update(self._watch.views[change.key])
+    def _on_change(
+        self, item: ServiceKey, upserted: list[pb.ConfigVersion], removed: list[pb.ConfigVersion]
+    ) -> None:
+        key = self._update(item, upserted, removed)
         self._changed_at[key] = self._clock.tick()
         self._changed_at.move_to_end(key)
         if len(self._changed_at) > consul_limits.CONSUL_KEY_CHANGES_KEPT:
@@ -118,10 +98,11 @@ class KeyCopy:
             for length in range(len(key) + 1):
                 self._wake((key[:length], True))
 
-    def on_ended(self) -> None:
-        """Handle the end of the subscription: wake all waiting queries, which then reopen it."""
-        for name in self._waiters:
-            self._wake(name)
+    def _maybe_wake_all(self) -> None:
+        """Wake all waiting queries if the subscription has failed. They then reopen it."""
+        if self._topic is not None and self._topic.watch.error is not None:
+            for name in self._waiters:
+                self._wake(name)
 
     def _wake(self, name: tuple[str, bool]) -> None:
         waiters = list(self._waiters.get(name, ()))
@@ -134,15 +115,18 @@ class KeyCopy:
             del waiters[1:]
         _resume(waiters)
 
-    def _update(self, view: ServiceView) -> str:
-        key = names.unescaped(view.key.service)
-        self.versions.pop(key, None)
-        self.held.pop(key, None)
-        for document in cast("tuple[ReceivedDocument, ...]", view.instances):
-            # Use only the document with the empty id, which is the present version. The other
-            # documents are a trial version or the marker of a release.
-            if not document.id:
-                version = self.versions[key] = pb.ConfigVersion.FromString(document.encoded)
+    def _update(
+        self, item: ServiceKey, upserted: list[pb.ConfigVersion], removed: list[pb.ConfigVersion]
+    ) -> str:
+        # Use only the document with the empty id, which is the present version. The other
+        # documents are a trial version or the marker of a release.
+        key = names.unescaped(item.service)
+        if any(not each.id for each in (*upserted, *removed)):
+            self.versions.pop(key, None)
+            self.held.pop(key, None)
+        for version in upserted:
+            if not version.id:
+                self.versions[key] = version
                 if SESSION in version.labels:
                     self.held[key] = version.labels[SESSION]
         return key

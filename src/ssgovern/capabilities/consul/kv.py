@@ -15,6 +15,7 @@ from typing import NamedTuple
 
 from ssgovern.api.foreign.context import ProtocolContext
 from ssgovern.api.foreign.http import JSON, Response, json_bytes
+from ssgovern.capabilities.configuration.items_for import PUBLISH, READ, READ_SECRET, ItemsFor
 from ssgovern.capabilities.consul import locks
 from ssgovern.capabilities.consul.calls import (
     FALSE,
@@ -31,8 +32,6 @@ from ssgovern.capabilities.consul.calls import (
 from ssgovern.capabilities.consul.locks import KeyWrite
 from ssgovern.capabilities.consul.store import KeyStore, StoredKey, UnknownSessionError
 from ssgovern.errors import InvalidArgumentError, SsGovernError, UnavailableError
-
-_READ, _READ_SECRET, _WRITE = "config-read", "config-read-secret", "config-publish"
 
 
 class _KeyQuery(NamedTuple):
@@ -90,9 +89,9 @@ class KeyRoutes:
             "keys" not in given,
             "stale" in given,
         )
-        check = partial(self._check, call, _READ, wanted.key)
+        check = partial(self._check, call, READ, wanted.key)
         if wanted.is_prefix:
-            check = partial(self._access.check_somewhere, call.caller.principal, _READ)
+            check = partial(self._access.check_somewhere, call.caller.principal, READ)
         query = BlockingQuery(call, check, self._context.backend.runtime.rng.random())
         if wanted.is_prefix:
             return await self._get_prefix(call, wanted, query)
@@ -103,7 +102,7 @@ class KeyRoutes:
         while True:
             if query.index or wanted.is_stale:
                 await copy.load()
-            mark = self._context.catalogue.clock.now()
+            mark = self._context.service_cache.clock.now()
             listing = await self._read(wanted)
             [found] = listing.keys
             if wanted.is_stale and found.state.modify_index < query.index:
@@ -125,8 +124,7 @@ class KeyRoutes:
         response = indexed(response, found.state.modify_index)
         if not found.is_secret:
             return self._shared(kind, query, response)
-        self._check(call, _READ_SECRET, found.key)
-        self._note_secrets(call, [found])
+        self._admit_to_secrets(call, [found])
         return response
 
     def _shared(self, kind: object, query: BlockingQuery, response: Response) -> Response:
@@ -137,7 +135,7 @@ class KeyRoutes:
     ) -> Response:
         copy, given = self._store.copy, call.request.query
         separator = given.get("separator") or given.get("seperator", "")
-        index = SpanningIndex(self._context.catalogue.clock, query.index)
+        index = SpanningIndex(self._context.service_cache.clock, query.index)
         kind = wanted, call.variant(), index.digest, call.caller.principal
         known: bytes | None = None
         while True:
@@ -159,7 +157,7 @@ class KeyRoutes:
             await self._equals.wait(kind, query, change)
         number = query.index if body == known else index.of(body, mark)
         if wanted.values:
-            self._note_secrets(call, found)
+            self._admit_to_secrets(call, found)
         is_found = bool(found) or not (wanted.values or wanted.key)
         response = Response(200, body, JSON) if is_found else Response(404)
         response = indexed(response, number, is_current=copy.is_current or not wanted.is_stale)
@@ -174,16 +172,15 @@ class KeyRoutes:
         return [
             each
             for each in keys
-            if self._allows(call, _READ, each.key)
-            and (not (values and each.is_secret) or self._allows(call, _READ_SECRET, each.key))
+            if self._allows(call, READ, each.key)
+            and (not (values and each.is_secret) or self._allows(call, READ_SECRET, each.key))
         ]
 
-    def _note_secrets(self, call: ConsulCall, keys: Iterable[StoredKey]) -> None:
-        principal, address = call.caller
+    def _admit_to_secrets(self, call: ConsulCall, keys: Iterable[StoredKey]) -> None:
+        items = ItemsFor.client(self._context, call.caller)
         for each in keys:
             if each.is_secret:
-                target = str(self._store.item_of(each.key))
-                self._context.audit.note(principal, address, "consul", "read-secret", target)
+                items.admit_to_secret(self._store.item_of(each.key))
 
     async def _read(self, wanted: _KeyQuery) -> _KeyListing:
         """Read the keys once for all the requests that were woken by the same change."""
@@ -220,7 +217,7 @@ class KeyRoutes:
 
     async def _put(self, call: ConsulCall) -> Response:
         key, given = _key_of(call), call.request.query
-        self._check(call, _WRITE, key)
+        self._check(call, PUBLISH, key)
         _check_exclusive(call, "cas", "acquire", "release")
         for name in ("acquire", "release"):
             if given.get(name) == "":
@@ -241,12 +238,12 @@ class KeyRoutes:
         key = _key_of(call)
         _check_exclusive(call, "recurse", "cas")
         if "recurse" not in call.request.query:
-            self._check(call, _WRITE, key)
+            self._check(call, PUBLISH, key)
             write = KeyWrite(None, cas=call.number("cas"))
             return TRUE if await self._store.write(call.caller, key, write) else FALSE
-        self._access.check_somewhere(call.caller.principal, _WRITE)
+        self._access.check_somewhere(call.caller.principal, PUBLISH)
         keys = [each.key for each in await self._store.read_prefix(key, values=False)]
-        if not all(self._allows(call, _WRITE, each) for each in keys):
+        if not all(self._allows(call, PUBLISH, each) for each in keys):
             raise rejected(403, f"Permission denied: not all keys under {key!r} may be deleted")
         for each in keys:
             # There may be very many keys, so extend the request's deadline for each deletion.

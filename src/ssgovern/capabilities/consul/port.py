@@ -33,7 +33,7 @@ _UNSUPPORTED = (
 async def run(node: RunContext[None, ConsulSettings]) -> AsyncIterator[None]:
     """Serve Consul clients during the block."""
     context, settings = await node.protocol(), node.settings
-    directory = NodeDirectory(context.catalogue, settings.namespace, settings.datacenter)
+    directory = NodeDirectory(context.service_cache, settings.namespace, settings.datacenter)
     reads = ServiceReads(context, settings, directory)
     sessions = ConsulSessions(context, settings.namespace)
     store = KeyStore(context, settings, sessions)

@@ -9,12 +9,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from functools import lru_cache
-from typing import cast
 
 from ssgovern import limits
-from ssgovern.api.foreign.catalogue import Followed
 from ssgovern.api.foreign.context import ProtocolContext
 from ssgovern.api.foreign.http import JSON, Response
+from ssgovern.api.foreign.topic_cache import CachedServices
 from ssgovern.capabilities.consul import limits as consul_limits
 from ssgovern.capabilities.consul import names
 from ssgovern.capabilities.consul.calls import (
@@ -28,7 +27,6 @@ from ssgovern.capabilities.consul.calls import (
 from ssgovern.capabilities.consul.directory import NodeDirectory
 from ssgovern.capabilities.consul.entries import ConsulEntry, index_of
 from ssgovern.capabilities.consul.settings import ConsulSettings
-from ssgovern.client.following.documents import ReceivedDocument
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
 from ssgovern.wire.pb import model_pb2
 
@@ -70,10 +68,9 @@ class ServiceReads:
         query = BlockingQuery(call, lambda: context.check_read(call.caller, key), self._random())
 
         def render_copy() -> bytes:
-            documents = cast("Iterable[ReceivedDocument]", copy.instances)
-            return render(self._entry_of(key.service, each.encoded) for each in documents)
+            return render(self._entry_of(key.service, each.encoded) for each in copy.documents)
 
-        followed = await context.catalogue.follow(key)
+        followed = await context.service_cache.follow(key)
         kind = variant, query.index
         known: bytes | None = None
         while True:
@@ -98,7 +95,7 @@ class ServiceReads:
                 query.shorten(consul_limits.CONSUL_LAG_MS)
             await self._equals.wait(kind, query, followed.changed)
             if followed.watch.error is not None:
-                followed = await context.catalogue.follow(key)
+                followed = await context.service_cache.follow(key)
 
     async def all(
         self,
@@ -118,7 +115,7 @@ class ServiceReads:
         query = BlockingQuery(
             call, lambda: access.check_somewhere(principal, "read"), self._random()
         )
-        index = SpanningIndex(self._context.catalogue.clock, query.index)
+        index = SpanningIndex(self._context.service_cache.clock, query.index)
 
         def render_all() -> bytes:
             entries = directory.all() if node is None else directory.on_node(node)
@@ -146,7 +143,7 @@ class ServiceReads:
                 return self._equals.answer(kind, query, response) if is_shared else response
             await self._equals.wait(kind, query, _next_change(followed, pause=not is_first))
 
-    def _response(self, followed: Followed, body: bytes, index: int) -> Response:
+    def _response(self, followed: CachedServices, body: bytes, index: int) -> Response:
         # Tell the client that the data is current unless the node's copy has been stale for some
         # time. A copy is briefly stale whenever its subscription starts or moves to another node.
         since_ms = followed.watch.stale_since_ms
@@ -155,7 +152,7 @@ class ServiceReads:
         return indexed(Response(200, body, JSON), index, is_current=is_current)
 
 
-def _next_change(followed: Followed, *, pause: bool) -> Callable[[], Awaitable[None]]:
+def _next_change(followed: CachedServices, *, pause: bool) -> Callable[[], Awaitable[None]]:
     """Return a function that waits for any change made after this call."""
     seen = followed.changed_at
 

@@ -14,10 +14,10 @@ from collections.abc import Iterator
 
 from ssgovern import limits
 from ssgovern.api.foreign.callers import Caller
-from ssgovern.api.foreign.catalogue import Followed
 from ssgovern.api.foreign.context import ProtocolContext
 from ssgovern.api.foreign.http import JSON, Response, json_bytes
 from ssgovern.api.foreign.instance_writer import LeaseName, Lifetime
+from ssgovern.api.foreign.topic_cache import CachedServices
 from ssgovern.api.http.endpoints.leases import registrar_of
 from ssgovern.capabilities.consul.agent import agent_of
 from ssgovern.capabilities.consul.calls import (
@@ -80,12 +80,12 @@ class ConsulSessions:
         # short.
         return ServiceKey(self._namespace, GROUP, f"sessions-{session_id[:1]}")
 
-    async def copy(self) -> Followed:
+    async def copy(self) -> CachedServices:
         """Return this node's copy of all sessions, which may be out of date.
 
-        Raises the same errors as `Catalogue.group`.
+        Raises the same errors as `TopicCache.group`.
         """
-        followed = await self._context.catalogue.group(self._namespace, GROUP)
+        followed = await self._context.service_cache.group(self._namespace, GROUP)
         followed.listeners[self._on_change] = None
         return followed
 
@@ -227,7 +227,7 @@ class SessionRoutes:
             lambda: self._check(call, "config-read"),
             context.backend.runtime.rng.random(),
         )
-        index = SpanningIndex(context.catalogue.clock, query.index)
+        index = SpanningIndex(context.service_cache.clock, query.index)
         known: bytes | None = None
         while True:
             followed = await self._sessions.copy()
@@ -246,8 +246,8 @@ class SessionRoutes:
                 await query.wait(followed.changed)
 
 
-def _on_node(followed: Followed, node: str | None) -> Iterator[model_pb2.Instance]:
-    found = (each for copy in followed.services() for each in copy.messages())
+def _on_node(followed: CachedServices, node: str | None) -> Iterator[model_pb2.Instance]:
+    found = (each for copy in followed.copies() for each in copy.messages())
     return (each for each in found if node in (None, each.metadata.get("node")))
 
 

@@ -1,7 +1,7 @@
 """Reads and writes Consul's keys as items of the configuration centre.
 
-Requests use the node's rights, so calling code must check the client's rights first. Writes do not
-go through the SDK, because they must name the client as their author and must not be retried.
+Clients share reads, so these use the node's rights, and calling code must apply each client's
+rights to the result. Writes use the client's rights, and are never retried.
 
 Invariants: reads come from the primaries and never show the lock of a session that is known to have
 ended; a write succeeds only if the item is still at the version that was read for it; a write whose
@@ -20,6 +20,7 @@ from weakref import WeakValueDictionary
 from ssgovern import limits
 from ssgovern.api.foreign.callers import Caller
 from ssgovern.api.foreign.context import ProtocolContext
+from ssgovern.capabilities.configuration.items_for import APPROVE, PUBLISH, ItemsFor
 from ssgovern.capabilities.configuration.sdk.content import type_of
 from ssgovern.capabilities.consul import limits as consul_limits
 from ssgovern.capabilities.consul import locks, names
@@ -35,16 +36,11 @@ from ssgovern.errors import (
     RevisionConflictError,
     SsGovernError,
 )
-from ssgovern.model import Pattern, ServiceKey, valid_key
-from ssgovern.model.topics import topic_of
-from ssgovern.wire.capability import request_to
-from ssgovern.wire.codec import key_to_wire
-from ssgovern.wire.frames import MessageType
+from ssgovern.model import ServiceKey, valid_key
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 _logger = logging.getLogger("ssgovern.consul")
 
-_CONFIG = "config"
 _NOBODY = Caller(None, "")
 _SEMAPHORE = "/.lock"
 """The suffix of the key in which a Consul semaphore lists its holders."""
@@ -73,11 +69,10 @@ class KeyStore:
         self, context: ProtocolContext, settings: ConsulSettings, sessions: ConsulSessions
     ) -> None:
         self._context = context
-        self._gateway = context.backend.gateway
+        self._as_node = ItemsFor.client(context, _NOBODY).unrestricted()
         self._sessions = sessions
         self._namespace, self._group = settings.namespace, settings.kv_group
-        topics = Pattern(*topic_of(_CONFIG, ServiceKey(self._namespace, self._group, "")))
-        self.copy = KeyCopy(self._gateway, context.catalogue.clock, topics)
+        self.copy = KeyCopy(context, self._namespace, self._group)
         self._writing: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         """One lock for each key, so that this node makes only one write to a key at a time.
 
@@ -103,7 +98,7 @@ class KeyStore:
             if not self._may_free(key, session) or await self._sessions.find(session) is not None:
                 return found
             change = locks.decide_session_end(found.state, self._context.backend.runtime.wall_ms())
-            await self._publish(_NOBODY, found, change)
+            await self._publish(self._as_node, found, change)
         raise _too_busy(key)
 
     async def _is_abandoned(self, key: str, session: str) -> bool:
@@ -113,19 +108,11 @@ class KeyStore:
         return bool(session) and not self._is_protected(key)
 
     def _is_protected(self, key: str) -> bool:
-        return self._context.access.is_granted("config-approve", self.item_of(key))
+        return self._context.access.is_granted(APPROVE, self.item_of(key))
 
     async def _fetch(self, key: str, number: int = 0) -> StoredKey:
-        item = self.item_of(key)
-        request = pb.ReadConfigRequest(item=key_to_wire(item), version=number)
         try:
-            response = await self._gateway.call(
-                MessageType.CAPABILITY,
-                request_to(_CONFIG, "read", request),
-                pb.ReadConfigResponse,
-                repeatable=True,
-                key=topic_of(_CONFIG, item),
-            )
+            response = await self._as_node.read(self.item_of(key), number, reveal=True)
         except NotFoundError as error:
             deletion = int(error.fields.get("newest", 0))
             if not deletion:
@@ -135,8 +122,6 @@ class KeyStore:
             # the start.
             return await self._fetch(key, 0 if number else deletion)
         [version] = response.versions
-        if version.key_id:
-            self._context.backend.services[_CONFIG].keys.open(topic_of(_CONFIG, item), version)
         return _stored(key, version, 0 if version.deleted else response.trial or version.version)
 
     async def read_prefix(self, prefix: str, *, values: bool) -> list[StoredKey]:
@@ -157,8 +142,8 @@ class KeyStore:
         raise _too_busy(prefix)
 
     async def _collect(self, prefix: str, *, values: bool) -> list[StoredKey]:
-        registry = await self._gateway.registry(self._namespace)
-        items = await registry.configuration.items(
+        configuration = await self._as_node.configuration(self._namespace)
+        items = await configuration.items(
             names.escaped(prefix), group=self._group, timeout=limits.HTTP_FORWARD_MS / 1000.0
         )
         listed = {names.unescaped(each.name): each.version for each in items}
@@ -208,6 +193,9 @@ class KeyStore:
         Besides the usual `SsGovernError`s, this raises UnknownSessionError if `acquirer` names a
         session that does not exist.
         """
+        items = ItemsFor.client(self._context, caller)
+        # Check now, because a write that changes nothing would show the key's state.
+        items.check(PUBLISH, self.item_of(key))
         if acquirer:
             if self._is_protected(key):
                 raise PermissionDeniedError(f"{key} cannot be locked: its changes need approval")
@@ -228,33 +216,23 @@ class KeyStore:
                 change = locks.decide_write(found.state, write, now_ms)
                 if isinstance(change, bool):
                     return change
-                if await self._publish(caller, found, change):
+                if await self._publish(items, found, change):
                     return True
         raise _too_busy(key)
 
-    async def _publish(self, caller: Caller, found: StoredKey, change: KeyChange) -> bool:
+    async def _publish(self, items: ItemsFor, found: StoredKey, change: KeyChange) -> bool:
         """Publish a new version of a key; return False if another writer has changed it first."""
         item = self.item_of(found.key)
-        topic = topic_of(_CONFIG, item)
-        request = pb.PublishConfigRequest(item=key_to_wire(item), if_version=found.newest)
-        version = request.version
-        version.author = "" if caller.principal is None else caller.principal.name
-        version.comment = change.comment
+        version = pb.ConfigVersion(comment=change.comment)
         if change.value is None:
             version.deleted = True
         else:
             version.type = found.type or type_of(item.service)
             version.content, version.description = change.value, found.description
             version.labels.update(change.labels)
-            if found.is_secret:
-                self._context.backend.services[_CONFIG].keys.seal(topic, version)
         try:
-            response = await self._gateway.call(
-                MessageType.CAPABILITY,
-                request_to(_CONFIG, "publish", request),
-                pb.PublishConfigResponse,
-                repeatable=False,
-                key=topic,
+            response = await items.publish(
+                item, version, if_version=found.newest, was_secret=found.is_secret, repeatable=False
             )
         except RevisionConflictError:
             return False
@@ -262,20 +240,11 @@ class KeyStore:
             # Another writer has just published the same content. The configuration centre then
             # reports success without checking `if_version`, but this write has lost the race.
             return False
-        action = "delete" if version.deleted else "publish"
-        self._context.audit.note(
-            caller.principal,
-            caller.address,
-            self._context.name,
-            action if response.version.version else "propose",
-            str(item),
-            changes=[(each.name, each.before, each.after) for each in response.changes],
-        )
         if not response.version.version:
             raise PermissionDeniedError(
                 f"{found.key} is not changed yet: somebody else has to approve proposal "
                 f"{response.version.proposal}",
-                action="config-approve",
+                action=APPROVE,
             )
         return True
 

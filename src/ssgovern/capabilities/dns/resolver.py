@@ -15,8 +15,8 @@ from functools import lru_cache
 from typing import NamedTuple
 
 from ssgovern import limits
-from ssgovern.api.foreign.catalogue import Followed
 from ssgovern.api.foreign.context import ProtocolContext
+from ssgovern.api.foreign.topic_cache import CachedServices
 from ssgovern.capabilities.dns import messages
 from ssgovern.capabilities.dns.messages import THE_QUESTION, DnsQuery, Rcode
 from ssgovern.capabilities.dns.names import CONSUL, OURS, OtherName, ServiceName, meaning_of
@@ -44,13 +44,13 @@ class _Group:
     DNS records.
     """
 
-    def __init__(self, followed: Followed) -> None:
+    def __init__(self, followed: CachedServices) -> None:
         self.followed = followed
         self.is_used = True
         self.spellings: dict[str, dict[ServiceKey, None]] = {}
         self.packed: dict[str, dict[tuple[int, str, str], RecordSet]] = {}
         """The cached records, by service and then by (record type, domain, zone or tag)."""
-        for service in followed.services():
+        for service in followed.copies():
             self.on_change(service.key, [], [])
         followed.listeners[self.on_change] = None
 
@@ -130,7 +130,7 @@ class Resolver:
             group = await self._spelling_of(namespace, folded)
             if group is None:
                 return self._negative(query, name.domain, exists=False, over_tcp=over_tcp)
-            followed = await self._context.catalogue.group(namespace, group)
+            followed = await self._context.service_cache.group(namespace, group)
         except InvalidArgumentError:
             return self._negative(query, name.domain, exists=False, over_tcp=over_tcp)
         except SsGovernError:

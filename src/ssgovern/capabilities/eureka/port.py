@@ -15,7 +15,7 @@ from ssgovern.node.lifecycle import RunContext
 async def run(node: RunContext[None, EurekaSettings]) -> AsyncIterator[None]:
     """Serve Eureka clients during the block."""
     context, settings = await node.protocol(), node.settings
-    views = Views(context.catalogue, context.backend.runtime.wall_ms)
+    views = Views(context.service_cache, context.backend.runtime.wall_ms)
     context.start(views.run(), "views")
     dialect = EurekaRoutes(context, views, settings.namespace).dialect()
     async with context.serving_http(settings.host, settings.port, dialect):

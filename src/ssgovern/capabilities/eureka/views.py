@@ -6,8 +6,8 @@ import asyncio
 from collections.abc import Callable
 
 from ssgovern import limits
-from ssgovern.api.foreign.catalogue import Catalogue, Followed
 from ssgovern.api.foreign.http import Response
+from ssgovern.api.foreign.topic_cache import CachedServices, ServiceCache
 from ssgovern.capabilities.eureka.applications import DELTA_WINDOW_MS, Applications, Format
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
 from ssgovern.wire.pb import model_pb2
@@ -16,7 +16,7 @@ from ssgovern.wire.pb import model_pb2
 class NamespaceView:
     """The applications of one namespace, and the responses cached since the last change."""
 
-    def __init__(self, followed: Followed, wall_ms: Callable[[], int]) -> None:
+    def __init__(self, followed: CachedServices, wall_ms: Callable[[], int]) -> None:
         self.followed = followed
         self.applications = Applications()
         self.used_ms = wall_ms()
@@ -27,7 +27,7 @@ class NamespaceView:
         The key says whether the response is the full list, which format it has, and whether the
         client accepts gzip.
         """
-        for service in followed.services():
+        for service in followed.copies():
             for instance in service.messages():
                 # Put recent registrations into the delta: a client that switches to this node from
                 # another one may not have them yet.
@@ -54,14 +54,14 @@ class NamespaceView:
 class Views:
     """The views of all namespaces in use."""
 
-    def __init__(self, catalogue: Catalogue, wall_ms: Callable[[], int]) -> None:
-        self._catalogue = catalogue
+    def __init__(self, cache: ServiceCache, wall_ms: Callable[[], int]) -> None:
+        self._cache = cache
         self._wall_ms = wall_ms
         self._views: dict[str, NamespaceView] = {}
 
     async def current(self, namespace: str) -> NamespaceView:
         """Return a view that includes all writes through this node. Raises UnavailableError."""
-        followed = await self._catalogue.group(namespace, DEFAULT_GROUP)
+        followed = await self._cache.group(namespace, DEFAULT_GROUP)
         view = self._views.get(namespace)
         if view is None or view.followed is not followed:
             view = self._views[namespace] = NamespaceView(followed, self._wall_ms)
@@ -78,7 +78,7 @@ class Views:
 
     def awaits_write(self, key: ServiceKey) -> bool:
         """Whether the view that `quick` returns may lack a recent write to this service."""
-        return self._catalogue.peek(key) is None
+        return self._cache.peek(key) is None
 
     async def run(self) -> None:
         """Drop the views that no client uses, until cancelled."""

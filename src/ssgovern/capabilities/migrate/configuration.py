@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from ssgovern.capabilities.configuration.sdk.configuration import Configuration
+from ssgovern.capabilities.configuration.sdk.syntax import is_syntax_error
 from ssgovern.capabilities.configuration.sdk.values import ConfigItem, ConfigVersion
 from ssgovern.capabilities.migrate.bridge import is_outage
 from ssgovern.capabilities.migrate.items import ItemStep, OldItem, comment_for, step_for
@@ -150,7 +151,7 @@ class ItemCopier:
             return await publish_as(kind)
         except InvalidArgumentError as error:
             is_parsed_here = ours is not None and ours.type != _TEXT
-            if is_parsed_here or not error.message.startswith("not valid"):
+            if is_parsed_here or not is_syntax_error(error):
                 raise
             # Publish the item as plain text instead. The old registry does not check syntax, and
             # clients need the item even if it is malformed.

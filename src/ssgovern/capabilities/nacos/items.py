@@ -1,42 +1,40 @@
 """Reads and publishes items of the configuration centre on behalf of Nacos clients.
 
-The gateway acts with a node's rights, so this module must authorize and audit callers itself.
-
-Invariants: the caller's right is checked for every read and change. A new version names the caller
-as its author, and every change is audited. Secret content is encrypted when it crosses the network.
-A caller without `config-read-secret` gets neither secret content nor its MD5.
+Invariant: a caller without `config-read-secret` gets neither secret content nor its MD5.
 """
 
 from __future__ import annotations
 
 import hashlib
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import NamedTuple
 
-from ssgovern import limits
 from ssgovern.api.foreign.callers import Caller
 from ssgovern.api.foreign.context import ProtocolContext
-from ssgovern.capabilities.configuration.sdk.configuration import Configuration
+from ssgovern.capabilities.configuration.cached_items import CachedItem, CachedItems
+from ssgovern.capabilities.configuration.items_for import PUBLISH, READ_SECRET, ItemsFor
+from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity
 from ssgovern.capabilities.configuration.sdk.content import check_size, type_of
 from ssgovern.capabilities.configuration.sdk.documents import version_from_wire
+from ssgovern.capabilities.configuration.sdk.syntax import is_syntax_error
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capabilities.nacos.fields import Fields
-from ssgovern.client.capability import CapabilityClient
 from ssgovern.errors import InvalidArgumentError, NotFoundError, RevisionConflictError
 from ssgovern.model import ServiceKey
-from ssgovern.model.topics import topic_of
-from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import configuration_pb2 as pb
 
-CONFIG = "config"
-"""The name of the configuration capability."""
-READ, READ_SECRET, PUBLISH = "config-read", "config-read-secret", "config-publish"
 APP_LABEL, TAGS_LABEL, KEY_LABEL = "appName", "config_tags", "encryptedDataKey"
 """The names of the labels in which an item's Nacos-specific attributes are stored."""
 
-_NEWEST = (1 << 64) - 1
-_TIMEOUT_S = limits.HTTP_FORWARD_MS / 1000.0
 _TEXT = "text"
+
+
+def identity_of(
+    address: str, claimed_ip: str = "", app: str = "", labels: Mapping[str, str] | None = None
+) -> AudienceIdentity:
+    """Return the client attributes that are matched against a trial's audience."""
+    return AudienceIdentity(claimed_ip or address, (address, app), "", labels or {})
 
 
 def md5_of(content: bytes) -> str:
@@ -89,67 +87,79 @@ def read_publication(fields: Fields) -> Publication:
 
 
 class NacosItems:
-    """Reads and changes configuration items for Nacos clients, by asking each item's primary.
-
-    Methods raise `SsGovernError`s.
-    """
+    """Reads and changes configuration items for Nacos clients. Methods raise `SsGovernError`s."""
 
     def __init__(self, context: ProtocolContext) -> None:
         self._context = context
-        self._access = context.access
+        self.cached = CachedItems(context)
 
-    async def configuration(self, namespace: str) -> Configuration:
-        """Return the configuration API, which has the node's own rights.
+    def _for(self, caller: Caller) -> ItemsFor:
+        return ItemsFor.client(self._context, caller)
 
-        The calling code must therefore check the client's rights itself.
-        """
-        return (await self._context.backend.gateway.registry(namespace)).configuration
+    # --- reading from the node's cache -----------------------------------------------------
 
-    # --- reading ---------------------------------------------------------------------------
+    async def used(
+        self, caller: Caller, key: ServiceKey, identity: AudienceIdentity
+    ) -> tuple[ConfigVersion, bytes]:
+        """Return the version that a client uses, and its content. Raises NotFoundError."""
+        version = await self.cached.read(caller, key, identity)
+        if version is None:
+            raise NotFoundError("config data not exist", name=key.service)
+        return version, version.content or b""
+
+    async def md5(self, caller: Caller, item: CachedItem, identity: AudienceIdentity) -> str:
+        """Return the MD5 of the version that a client uses; "" if the item does not exist."""
+        version = await self.cached.stored(item, identity)
+        if version is None:
+            derived = None if item.derived is None else await item.derived.read()
+            return "" if derived is None else md5_of(derived.content)
+        if version.secret:
+            self._for(caller).check(READ_SECRET, item.key)
+        cache_key = "md5", version.version
+        if cache_key not in item.rendered:
+            async with item.fetching:
+                if cache_key not in item.rendered:
+                    if version.content is None:
+                        version = await self.read(caller, item.key, version.version)
+                    item.rendered[cache_key] = md5_of(version.content or b"")
+        md5: str = item.rendered[cache_key]
+        return md5
+
+    # --- reading from the primary ----------------------------------------------------------
 
     async def read(self, caller: Caller, key: ServiceKey, number: int = 0) -> ConfigVersion:
         """Return version `number` of an item with its content. 0 means the present version."""
-        self._access.check(caller.principal, READ, *key)
-        [found] = (await self._read(key, version=number)).versions
-        if found.secret and not found.deleted:
-            self._access.check(caller.principal, READ_SECRET, *key)
-            self._context.backend.services[CONFIG].keys.open(topic_of(CONFIG, key), found)
-            self._note(caller, "read-secret", key, [])
-        return version_from_wire(found)
+        return version_from_wire(await self._for(caller).version(key, number, reveal=True))
 
     async def history(self, caller: Caller, key: ServiceKey) -> list[ConfigVersion]:
         """Return the kept versions without their contents, newest first."""
-        self._access.check(caller.principal, READ, *key)
-        configuration = await self.configuration(key.namespace)
+        configuration = await self._for(caller).configuration(key.namespace)
         try:
-            return await configuration.history(key.service, group=key.group, timeout=_TIMEOUT_S)
+            return await configuration.history(key.service, group=key.group)
         except NotFoundError:
             return []
 
     async def trial(self, caller: Caller, key: ServiceKey) -> ConfigVersion | None:
         """Return the version on trial with its content, if there is one."""
-        self._access.check(caller.principal, READ, *key)
-        number = (await self._latest(key)).trial
+        number = (await self._for(caller).latest(key)).trial
         return await self.read(caller, key, number) if number else None
 
     # --- changing --------------------------------------------------------------------------
 
-    async def publish(self, caller: Caller, key: ServiceKey, wanted: Publication) -> int:
-        """Publish a version; return its revision, or 0 if nothing changed."""
-        self._access.check(caller.principal, PUBLISH, *key)
-        latest = await self._latest(key)
+    async def publish(self, caller: Caller, key: ServiceKey, wanted: Publication) -> None:
+        """Publish a version."""
+        latest = await self._for(caller).reading_with(PUBLISH).latest(key)
         before = latest.versions[0] if latest.present else pb.ConfigVersion()
-        request = pb.PublishConfigRequest(item=key_to_wire(key))
+        if_version = None
         if wanted.if_md5:
-            request.if_version = before.version
+            if_version = before.version
             if latest.present:
                 # `casMd5` is the hash of the content that the client expects to replace. For a beta
                 # release, compare it with the newest version, even one on trial. For other
                 # releases, compare it with the version that is published to all clients.
                 number = before.version if wanted.addresses else latest.present
                 await self._compare(caller, key, number, wanted.if_md5)
-        version = request.version
-        version.content = wanted.content
+        version = pb.ConfigVersion(content=wanted.content)
         version.type = wanted.type if wanted.type != _TEXT else before.type or type_of(key.service)
         version.description = wanted.description or before.description
         # Drop the old encryption data key, which is valid only for the old content.
@@ -157,41 +167,30 @@ class NacosItems:
         version.labels.update({**kept, **wanted.labels})
         if wanted.addresses:
             version.audience.names.extend(wanted.addresses)
-        if latest.versions and latest.versions[0].secret:
-            self._context.backend.services[CONFIG].keys.seal(topic_of(CONFIG, key), version)
+        was_secret = bool(latest.versions) and latest.versions[0].secret
         try:
-            return await self._change(caller, key, request)
+            await self._change(caller, key, version, if_version, was_secret=was_secret)
         except InvalidArgumentError as error:
-            if not error.message.startswith(f"not valid {version.type}"):
+            if not is_syntax_error(error):
                 raise
             if wanted.type != _TEXT or latest.present:
                 raise _invalid_syntax(key, error, exists=latest.present > 0) from None
-        # The content is invalid for the type that was guessed from the name, so publish it as text.
-        version.type = _TEXT
-        return await self._change(caller, key, request)
+            # The content is invalid for the type that was guessed from the name.
+            version.type = _TEXT
+            await self._change(caller, key, version, if_version, was_secret=was_secret)
 
-    async def delete(self, caller: Caller, key: ServiceKey) -> int:
-        """Delete an item; return the revision, or 0 if there is no such item."""
-        self._access.check(caller.principal, PUBLISH, *key)
-        version = pb.ConfigVersion(deleted=True)
-        try:
-            request = pb.PublishConfigRequest(item=key_to_wire(key), version=version)
-            return await self._change(caller, key, request)
-        except NotFoundError:
-            return 0
+    async def delete(self, caller: Caller, key: ServiceKey) -> None:
+        """Delete an item, if it exists."""
+        with suppress(NotFoundError):
+            await self._change(caller, key, pb.ConfigVersion(deleted=True), None)
 
-    async def abandon_trial(self, caller: Caller, key: ServiceKey) -> int:
-        """End an item's trial; return the revision, or 0 if there is no trial."""
-        self._access.check(caller.principal, PUBLISH, *key)
-        latest = await self._latest(key)
-        if not latest.trial:
-            return 0
-        comment = f"abandoned version {latest.trial}"
-        version = pb.ConfigVersion(restores=latest.present, comment=comment)
-        request = pb.PublishConfigRequest(
-            item=key_to_wire(key), version=version, if_version=latest.trial
-        )
-        return await self._change(caller, key, request)
+    async def abandon_trial(self, caller: Caller, key: ServiceKey) -> None:
+        """End an item's trial, if there is one."""
+        latest = await self._for(caller).reading_with(PUBLISH).latest(key)
+        if latest.trial:
+            comment = f"abandoned version {latest.trial}"
+            version = pb.ConfigVersion(restores=latest.present, comment=comment)
+            await self._change(caller, key, version, latest.trial)
 
     async def _compare(self, caller: Caller, key: ServiceKey, number: int, md5: str) -> None:
         if md5_of((await self.read(caller, key, number)).content or b"") != md5:
@@ -200,25 +199,17 @@ class NacosItems:
             )
 
     async def _change(
-        self, caller: Caller, key: ServiceKey, request: pb.PublishConfigRequest
-    ) -> int:
-        request.version.author = "" if caller.principal is None else caller.principal.name
-        client = await self._client()
-        # Safe to retry: publishing the same content creates no new version.
-        response = await client.ask(
-            "publish",
-            request,
-            pb.PublishConfigResponse,
-            key=key,
-            repeatable=True,
-            timeout=_TIMEOUT_S,
-        )
-        is_proposal = not response.version.version
-        if not response.unchanged:
-            action = "delete" if request.version.deleted else "publish"
-            changes = [(each.name, each.before, each.after) for each in response.changes]
-            self._note(caller, "propose" if is_proposal else action, key, changes)
-        if is_proposal:
+        self,
+        caller: Caller,
+        key: ServiceKey,
+        version: pb.ConfigVersion,
+        if_version: int | None,
+        *,
+        was_secret: bool | None = None,
+    ) -> None:
+        items = self._for(caller)
+        response = await items.publish(key, version, if_version=if_version, was_secret=was_secret)
+        if not response.version.version:
             # If the version was only proposed for approval, report an error. Success would make the
             # client believe that the version is live.
             number = response.version.proposal
@@ -227,34 +218,6 @@ class NacosItems:
                 f"another person runs `ss-govern config approve {key.service} {number}`",
                 proposal=number,
             )
-        return 0 if response.unchanged else response.revision
-
-    async def _latest(self, key: ServiceKey) -> pb.ReadConfigResponse:
-        """Return an item's newest versions without contents; empty if it never existed."""
-        try:
-            return await self._read(key, before=_NEWEST)
-        except NotFoundError:
-            return pb.ReadConfigResponse()
-
-    async def _read(
-        self, key: ServiceKey, *, version: int = 0, before: int = 0
-    ) -> pb.ReadConfigResponse:
-        request = pb.ReadConfigRequest(item=key_to_wire(key), version=version, before=before)
-        client = await self._client()
-        return await client.ask(
-            "read", request, pb.ReadConfigResponse, key=key, repeatable=True, timeout=_TIMEOUT_S
-        )
-
-    async def _client(self) -> CapabilityClient:
-        return CapabilityClient(CONFIG, await self._context.backend.gateway.registry())
-
-    def _note(
-        self, caller: Caller, action: str, key: ServiceKey, changes: list[tuple[str, str, str]]
-    ) -> None:
-        way = self._context.name
-        self._context.audit.note(
-            caller.principal, caller.address, way, action, str(key), changes=changes
-        )
 
 
 def _invalid_syntax(

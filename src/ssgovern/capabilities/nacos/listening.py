@@ -10,27 +10,28 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from ssgovern.api.foreign.callers import Caller
+from ssgovern.capabilities.configuration.cached_items import CachedItem
 from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity
-from ssgovern.capabilities.nacos.copies import ItemCopies, ItemCopy
+from ssgovern.capabilities.nacos.items import NacosItems
 from ssgovern.capabilities.nacos.names import Spelled
 from ssgovern.errors import PermissionDeniedError
 
 
 async def open_readable(
-    copies: ItemCopies,
+    items: NacosItems,
     caller: Caller,
     known: Mapping[Spelled, str],
-    listen: Callable[[Spelled, ItemCopy], None],
-) -> dict[Spelled, ItemCopy]:
+    listen: Callable[[Spelled, CachedItem], None],
+) -> dict[Spelled, CachedItem]:
     """Open the copy of each item that the caller may read, and pass it to `listen`.
 
     Raises PermissionDeniedError if the caller may read none of the items.
     """
-    found: dict[Spelled, ItemCopy] = {}
+    found: dict[Spelled, CachedItem] = {}
     denied = None
     for item in known:
         try:
-            found[item] = await copies.open(caller, item.key)
+            found[item] = await items.cached.open(caller, item.key)
         except PermissionDeniedError as error:
             denied = error
         else:
@@ -41,17 +42,17 @@ async def open_readable(
 
 
 async def changed_items(
-    copies: ItemCopies,
+    items: NacosItems,
     caller: Caller,
     identity: AudienceIdentity,
     known: Mapping[Spelled, str],
-    opened: Mapping[Spelled, ItemCopy],
+    opened: Mapping[Spelled, CachedItem],
 ) -> list[Spelled]:
     """Return the opened items whose MD5 differs from the one that the client knows."""
     changed = []
     for item, copy in opened.items():
         try:
-            if await copies.md5(caller, copy, identity) != known[item]:
+            if await items.md5(caller, copy, identity) != known[item]:
                 changed.append(item)
         except PermissionDeniedError:
             # Skip a secret item that the client may not read. The client gets this error when it

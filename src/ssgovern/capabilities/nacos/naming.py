@@ -13,10 +13,10 @@ from typing import NamedTuple
 
 from ssgovern import limits
 from ssgovern.api.foreign.callers import Caller
-from ssgovern.api.foreign.catalogue import ServiceCopy
 from ssgovern.api.foreign.context import ProtocolContext
 from ssgovern.api.foreign.http import json_bytes
 from ssgovern.api.foreign.instance_writer import LeaseName, Lifetime
+from ssgovern.api.foreign.topic_cache import TopicCopy
 from ssgovern.capabilities.nacos import document
 from ssgovern.capabilities.nacos import limits as nacos_limits
 from ssgovern.capabilities.nacos.fields import Fields
@@ -43,7 +43,7 @@ class ServiceSelection(NamedTuple):
     """Cluster names separated by commas; empty for all clusters."""
     healthy_only: bool = False
 
-    def hosts(self, copy: ServiceCopy) -> bytes:
+    def hosts(self, copy: TopicCopy[model_pb2.Instance]) -> bytes:
         """Return the selected instances as a JSON array, encoded once per change."""
         variant = document.PROTOCOL, self.service.group, self.clusters, self.healthy_only
         found: bytes | None = copy.rendered.get(variant)
@@ -62,7 +62,9 @@ class ServiceSelection(NamedTuple):
                 copy.rendered[variant] = found
         return found
 
-    def service_info(self, copy: ServiceCopy, changed_at: int, *, is_http: bool = False) -> bytes:
+    def service_info(
+        self, copy: TopicCopy[model_pb2.Instance], changed_at: int, *, is_http: bool = False
+    ) -> bytes:
         """Return Nacos's ServiceInfo. `changed_at` is a timestamp from the `ChangeClock`."""
         service = self.service
         head = {
@@ -97,17 +99,19 @@ class Naming:
 
     # --- reading ---------------------------------------------------------------------------
 
-    async def copy_of(self, caller: Caller, key: ServiceKey) -> ServiceCopy:
+    async def copy_of(self, caller: Caller, key: ServiceKey) -> TopicCopy[model_pb2.Instance]:
         """Return the node's copy of a service's instances. It may change at the next `await`."""
         self._context.check_read(caller, key)
-        return await self._context.catalogue.service(key)
+        return await self._context.service_cache.read(key)
 
     async def service_info(
         self, caller: Caller, selection: ServiceSelection, *, is_http: bool
     ) -> bytes:
         """Return the current ServiceInfo of a selection."""
         copy = await self.copy_of(caller, selection.service.key)
-        return selection.service_info(copy, self._context.catalogue.clock.now(), is_http=is_http)
+        return selection.service_info(
+            copy, self._context.service_cache.clock.now(), is_http=is_http
+        )
 
     async def services(
         self, caller: Caller, namespace: str, fields: Fields
@@ -130,7 +134,7 @@ class Naming:
     ) -> list[model_pb2.Instance]:
         """Check the caller's right `action`, then return a service's instances at an address."""
         self._context.access.check(caller.principal, action, *key)
-        copy = await self._context.catalogue.service(key)
+        copy = await self._context.service_cache.read(key)
         return [each for each in copy.messages() if document.is_at(each, *address)]
 
     # --- as the owner ----------------------------------------------------------------------

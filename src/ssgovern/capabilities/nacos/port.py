@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from ssgovern.capabilities.nacos.copies import ItemCopies
 from ssgovern.capabilities.nacos.grpc.server import GrpcPort
 from ssgovern.capabilities.nacos.http.routes import dialect_of
 from ssgovern.capabilities.nacos.items import NacosItems
@@ -21,9 +20,7 @@ async def run(node: RunContext[None, NacosSettings]) -> AsyncIterator[None]:
     """Serve Nacos clients during the block."""
     context, settings = await node.protocol(), node.settings
     items = NacosItems(context)
-    copies = ItemCopies(context, items)
-    parts = NacosParts(context, NacosNames(settings.namespace), Naming(context), items, copies)
-    context.start(copies.run(), "nacos items")
+    parts = NacosParts(context, NacosNames(settings.namespace), Naming(context), items)
     async with (
         context.serving_http(settings.host, settings.port, dialect_of(parts)),
         GrpcPort(parts).serving(settings.host, settings.port + GRPC_PORT_OFFSET),

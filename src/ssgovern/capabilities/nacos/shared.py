@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from ssgovern.api.foreign.context import ProtocolContext
-from ssgovern.capabilities.nacos.copies import ItemCopies
 from ssgovern.capabilities.nacos.items import NacosItems
 from ssgovern.capabilities.nacos.names import NacosNames
 from ssgovern.capabilities.nacos.naming import Naming
@@ -18,4 +17,3 @@ class NacosParts(NamedTuple):
     names: NacosNames
     naming: Naming
     items: NacosItems
-    copies: ItemCopies

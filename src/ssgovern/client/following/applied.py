@@ -12,9 +12,10 @@ requested them in the hello response.
 from __future__ import annotations
 
 from itertools import islice
+from typing import Any
 
 from ssgovern import limits
-from ssgovern.client.following.view import ServiceView
+from ssgovern.client.following.view import TopicView
 from ssgovern.model import ORIGIN
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import Kind, MessageType, encode_frame
@@ -30,7 +31,7 @@ class Applied:
 
     def __init__(self) -> None:
         self.is_wanted = False
-        self._pending: dict[ServiceView, float] = {}
+        self._pending: dict[TopicView[Any], float] = {}
         """The views that have a position to report, each with the time it was updated."""
 
     def __repr__(self) -> str:
@@ -50,7 +51,7 @@ class Applied:
         self._pending.clear()
         self.is_wanted = False
 
-    def note(self, view: ServiceView, now_s: float) -> None:
+    def note(self, view: TopicView[Any], now_s: float) -> None:
         """Queue a report for a view that has just processed an update from the node."""
         self._pending[view] = now_s
 

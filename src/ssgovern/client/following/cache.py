@@ -22,10 +22,11 @@ import zlib
 from collections import Counter
 from collections.abc import Container, Iterator
 from dataclasses import dataclass
+from typing import Any
 
 from ssgovern import limits
-from ssgovern.client.following.documents import read_documents, write_document
-from ssgovern.client.following.view import ServiceView
+from ssgovern.client.following.documents import ReceivedDocument, write_document
+from ssgovern.client.following.view import TopicView, view_of
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Instance, LogPosition, Pattern, ServiceKey
 from ssgovern.model.topics import home_of, is_service
@@ -66,7 +67,7 @@ class CachedList:
     key: ServiceKey
     cluster_id: bytes
     position: LogPosition
-    instances: tuple[Instance, ...]
+    documents: tuple[Instance | ReceivedDocument, ...]
     written_at_ms: int
 
 
@@ -85,7 +86,7 @@ class Cache:
         self._runtime = runtime
         self._sizes: dict[str, int] = {}
         self._bytes = 0
-        self._dirty: dict[ServiceKey, tuple[ServiceView, bytes] | None] = {}
+        self._dirty: dict[ServiceKey, tuple[TopicView[Any], bytes] | None] = {}
         """Views to write, each with its cluster id. None means that the file is to be deleted."""
         self._holds: Counter[ServiceKey] = Counter()
         """For each service, the number of `hold` calls that have not been released yet."""
@@ -144,7 +145,7 @@ class Cache:
 
     # --- writing ---------------------------------------------------------------------------
 
-    def mark(self, view: ServiceView, cluster_id: bytes) -> None:
+    def mark(self, view: TopicView[Any], cluster_id: bytes) -> None:
         """Schedule a view's list to be written."""
         self._note(view.key, (view, cluster_id))
 
@@ -177,7 +178,7 @@ class Cache:
         """Schedule a service's cached list to be deleted."""
         self._note(key, None)
 
-    def _note(self, key: ServiceKey, listed: tuple[ServiceView, bytes] | None) -> None:
+    def _note(self, key: ServiceKey, listed: tuple[TopicView[Any], bytes] | None) -> None:
         if not self._read_only:
             self._dirty[key] = listed
             self._wakeup.set()
@@ -340,9 +341,9 @@ class Cache:
         await self._disk.sync_directory()
         self._failing = False
 
-    def _copy_of(self, view: ServiceView, cluster_id: bytes) -> CachedList:
+    def _copy_of(self, view: TopicView[Any], cluster_id: bytes) -> CachedList:
         now_ms = self._runtime.wall_ms()
-        return CachedList(view.key, cluster_id, view.position, view.instances, now_ms)
+        return CachedList(view.key, cluster_id, view.position, view.documents, now_ms)
 
     def _warn_once(self, message: str, *args: object) -> None:
         if not self._failing:
@@ -413,8 +414,8 @@ def _encoded_parts(kept: CachedList) -> Iterator[bytes]:
             revision=kept.position.revision,
         )
     )
-    for start in range(0, len(kept.instances), _ENCODE_SLICE):
-        some = kept.instances[start : start + _ENCODE_SLICE]
+    for start in range(0, len(kept.documents), _ENCODE_SLICE):
+        some = kept.documents[start : start + _ENCODE_SLICE]
         yield encode(raw_pb2.RawSnapshot(instances=map(write_document, some)))
 
 
@@ -439,7 +440,7 @@ def parse_list(content: bytes) -> CachedList:
         key,
         cluster_id,
         LogPosition(snapshot.epoch, snapshot.revision),
-        tuple(read_documents(key, snapshot.instances)),
+        tuple(view_of(key).read(snapshot.instances, 0)),
         written_at_ms,
     )
 

@@ -1,16 +1,11 @@
-"""Decodes the contents of topics: instances, or the documents of other capabilities.
-
-Documents are cast to the type `Instance`. This is safe because a view only compares them and
-indexes them by `id`.
-"""
+"""Decodes the contents of topics: instances, or the documents of other capabilities."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import NamedTuple, cast
+from typing import NamedTuple
 
-from ssgovern.model import Instance, ServiceKey
-from ssgovern.model.topics import is_service
+from ssgovern.model import Instance
 from ssgovern.wire.codec import decode, encode, instance_from_wire, instance_to_wire
 from ssgovern.wire.pb import model_pb2
 
@@ -22,16 +17,18 @@ class ReceivedDocument(NamedTuple):
     encoded: bytes
 
 
-def read_documents(topic: ServiceKey, encoded: Iterable[bytes]) -> Iterator[Instance]:
-    """Decode the documents of a topic. Raises InvalidArgumentError if one is malformed."""
-    if is_service(topic.group):
-        return (instance_from_wire(decode(model_pb2.Instance, each)) for each in encoded)
-    found = (ReceivedDocument(decode(model_pb2.Document, each).id, each) for each in encoded)
-    return cast("Iterator[Instance]", found)
+def read_instances(encoded: Iterable[bytes]) -> Iterator[Instance]:
+    """Decode instances. Raises InvalidArgumentError if one is malformed."""
+    return (instance_from_wire(decode(model_pb2.Instance, each)) for each in encoded)
+
+
+def read_documents(encoded: Iterable[bytes]) -> Iterator[ReceivedDocument]:
+    """Decode only the id of each document or instance: all keep it in the same protobuf field."""
+    return (ReceivedDocument(decode(model_pb2.Document, each).id, each) for each in encoded)
 
 
 def write_document(document: Instance | ReceivedDocument) -> bytes:
-    """Encode a document for `read_documents`."""
+    """Encode a document for `read_instances` or `read_documents`."""
     if isinstance(document, ReceivedDocument):
         return document.encoded
     return encode(instance_to_wire(document))

@@ -201,7 +201,7 @@ class Subscription(_Following[ServiceKey]):
 
         The same tuple object is returned until the list changes.
         """
-        return () if self._watch is None else self._watch.views[self._target].instances
+        return () if self._watch is None else self._watch.views[self._target].documents
 
     @property
     def position(self) -> LogPosition:
@@ -258,10 +258,10 @@ class PrefixSubscription(_Following[Pattern]):
     def services(self) -> tuple[str, ...]:
         """Names of the services that have instances, sorted."""
         views = {} if self._watch is None else self._watch.views
-        return tuple(sorted(key.service for key, view in views.items() if view.instances))
+        return tuple(sorted(key.service for key, view in views.items() if view.documents))
 
     def instances(self, service: str) -> tuple[Instance, ...]:
         """Return the last good list of a service; empty if none is known."""
         key = ServiceKey(self._target.namespace, self._target.group, service)
         view = None if self._watch is None else self._watch.views.get(key)
-        return () if view is None else view.instances
+        return () if view is None else view.documents

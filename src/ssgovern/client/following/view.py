@@ -1,4 +1,4 @@
-"""A client's view of one service: its last good list and that list's log position.
+"""A client's view of one topic, such as a service: its last good list and its log position.
 
 The view is pure: it applies pushes, and returns the changes that the caller sees.
 
@@ -19,14 +19,15 @@ view to that position.
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping
 from enum import Enum
-from typing import NamedTuple, cast
+from typing import Generic, NamedTuple
 
-from ssgovern.client.following.documents import ReceivedDocument, read_documents
-from ssgovern.client.values import Change
+from ssgovern.client.following.documents import ReceivedDocument, read_documents, read_instances
+from ssgovern.client.values import Change, D, TopicDocument
 from ssgovern.model import ORIGIN, Instance, LogPosition, ServiceKey
-from ssgovern.model.topics import UNVERSIONED, Usage
+from ssgovern.model.topics import UNVERSIONED, Usage, is_service
 
 
 class Gap(Enum):
@@ -47,8 +48,8 @@ class CompanionRevisions(NamedTuple):
     """The lowest revision that the client needs of each companion topic, by the topic's name."""
 
 
-class ServiceView:
-    """The list of one service. `loaded` is False until the first list arrives."""
+class TopicView(ABC, Generic[D]):
+    """The list of one topic's documents. `loaded` is False until the first list arrives."""
 
     __slots__ = (
         "_by_id",
@@ -73,18 +74,18 @@ class ServiceView:
         Given the topic's name, the callback returns the version that its reader uses. See `usage`.
         """
         self.companions: CompanionRevisions | None = None
-        self._by_id: dict[str, Instance] = {}
-        self._ordered: tuple[Instance, ...] | None = ()
+        self._by_id: dict[str, D] = {}
+        self._ordered: tuple[D, ...] | None = ()
         self._gap = False
 
     def __repr__(self) -> str:
         return (
-            f"<ServiceView {self.key} position={self.position!r} instances={len(self._by_id)}"
-            f"{' gap' if self._gap else ''}>"
+            f"<{type(self).__name__} {self.key} position={self.position!r} "
+            f"documents={len(self._by_id)}{' gap' if self._gap else ''}>"
         )
 
     @property
-    def instances(self) -> tuple[Instance, ...]:
+    def documents(self) -> tuple[D, ...]:
         """The list, in the order of ids. The same object until it changes."""
         if self._ordered is None:
             # Keep the dict sorted as well. It is then nearly sorted after the next change, which
@@ -96,7 +97,7 @@ class ServiceView:
 
     @property
     def is_empty(self) -> bool:
-        """Whether there is no instance in the list."""
+        """Whether there is no document in the list."""
         return not self._by_id
 
     @property
@@ -126,12 +127,12 @@ class ServiceView:
 
     # --- pushes ----------------------------------------------------------------------------
 
-    def read(self, encoded: Iterable[bytes], service_revision: int) -> Iterable[Instance]:
-        """Decode the instances in a push.
+    @abstractmethod
+    def read(self, encoded: Iterable[bytes], service_revision: int) -> Iterable[D]:
+        """Decode the documents in a push.
 
-        `service_revision` is the revision of the service's last change. Only subclasses use it.
+        `service_revision` is the revision of the topic's last change.
         """
-        return read_documents(self.key, encoded)
 
     def on_companions(self, position: LogPosition, changed_at: Iterable[tuple[str, int]]) -> None:
         """Record which revisions of its companion topics, such as rules, the list depends on.
@@ -145,7 +146,7 @@ class ServiceView:
             needed = {name: min(revision, position.revision) for name, revision in changed_at}
             self.companions = CompanionRevisions(position.revision, needed)
 
-    def on_snapshot(self, position: LogPosition, instances: Iterable[Instance]) -> Change | None:
+    def on_snapshot(self, position: LogPosition, documents: Iterable[D]) -> Change[D] | None:
         """Replace the list and return the difference. An older snapshot is ignored."""
         if self.loaded and position < self.position:
             # The snapshot is older than our list because the node lags, so keep our list. Also stop
@@ -153,7 +154,7 @@ class ServiceView:
             # gap again.
             self._gap = False
             return None
-        fresh = {instance.id: instance for instance in instances}
+        fresh = {document.id: document for document in documents}
         old = self._by_id
         added = [new for new in fresh.values() if new.id not in old]
         changed = [new for new in fresh.values() if new.id in old and old[new.id] != new]
@@ -166,9 +167,9 @@ class ServiceView:
         self,
         since: int,
         position: LogPosition,
-        upserted: Iterable[Instance],
+        upserted: Iterable[D],
         removed_ids: Iterable[str],
-    ) -> Change | Gap | None:
+    ) -> Change[D] | Gap | None:
         """Apply a delta; return the difference, or GAP if an earlier change is missing."""
         if self._gap or (self.loaded and self.position != ORIGIN and not position > self.position):
             # Ignore the delta. Either it has been applied already, or we are waiting for a snapshot
@@ -184,7 +185,7 @@ class ServiceView:
             return GAP
 
         by_id = self._by_id
-        fresh = {instance.id: instance for instance in upserted}
+        fresh = {document.id: document for document in upserted}
         added, changed = [], []
         for name, new in fresh.items():
             old = by_id.get(name)
@@ -213,22 +214,22 @@ class ServiceView:
 
     # --- local changes ---------------------------------------------------------------------
 
-    def restore(self, position: LogPosition, instances: Iterable[Instance]) -> None:
+    def restore(self, position: LogPosition, documents: Iterable[D]) -> None:
         """Start from a list that was kept on disk."""
         assert not self.loaded, f"{self!r}: a cached list must not replace a received one"
-        self._by_id = {instance.id: instance for instance in instances}
+        self._by_id = {document.id: document for document in documents}
         self._ordered = None
         self.position = position
         self.loaded = True
 
-    def complete(self, received: ReceivedDocument, whole: ReceivedDocument) -> bool:
-        """Replace a partial instance document with the complete one, without notifying readers.
+    def complete(self, received: D, whole: D) -> bool:
+        """Replace a partial document with the complete one, without notifying readers.
 
         Return False and change nothing if the partial document has been superseded meanwhile.
         """
-        if self._by_id.get(received.id) != cast("Instance", received):
+        if self._by_id.get(received.id) != received:
             return False
-        self._by_id[received.id] = cast("Instance", whole)
+        self._by_id[received.id] = whole
         self._ordered = None
         return True
 
@@ -241,10 +242,10 @@ class ServiceView:
     def _moved(
         self,
         position: LogPosition,
-        added: list[Instance],
-        changed: list[Instance],
-        removed: list[Instance],
-    ) -> Change | None:
+        added: list[D],
+        changed: list[D],
+        removed: list[D],
+    ) -> Change[D] | None:
         self.position = position
         self.loaded = True
         if not (added or changed or removed):
@@ -253,8 +254,33 @@ class ServiceView:
         return Change(self.key, _by_id(added), _by_id(changed), _by_id(removed), position.revision)
 
 
-class PositionView(ServiceView):
-    """A view that tracks only the position, not the instances. Its changes are always empty."""
+class ServiceView(TopicView[Instance]):
+    """The instances of a service."""
+
+    __slots__ = ()
+
+    def read(self, encoded: Iterable[bytes], service_revision: int) -> Iterable[Instance]:
+        """Decode the instances in a push."""
+        return read_instances(encoded)
+
+
+class DocumentView(TopicView[ReceivedDocument]):
+    """The documents of a topic, which stay encoded."""
+
+    __slots__ = ()
+
+    def read(self, encoded: Iterable[bytes], service_revision: int) -> Iterable[ReceivedDocument]:
+        """Pair each document in a push with its id."""
+        return read_documents(encoded)
+
+
+def view_of(key: ServiceKey) -> ServiceView | DocumentView:
+    """Return an empty view of the kind that an SDK keeps of a topic."""
+    return ServiceView(key) if is_service(key.group) else DocumentView(key)
+
+
+class PositionView(DocumentView):
+    """A view that tracks only the position, not the documents. Its changes are always empty."""
 
     __slots__ = ("_is_empty",)
 
@@ -264,23 +290,25 @@ class PositionView(ServiceView):
 
     @property
     def is_empty(self) -> bool:
-        """Whether there is no instance in the list."""
+        """Whether there is no document in the list."""
         return self._is_empty
 
-    def on_snapshot(self, position: LogPosition, instances: Iterable[Instance]) -> Change | None:
-        """Record the snapshot's position and whether it is empty, but not its instances."""
+    def on_snapshot(
+        self, position: LogPosition, documents: Iterable[ReceivedDocument]
+    ) -> Change[ReceivedDocument] | None:
+        """Record the snapshot's position and whether it is empty, but not its documents."""
         change = super().on_snapshot(position, ())
         if change is not None:
-            self._is_empty = next(iter(instances), None) is None
+            self._is_empty = next(iter(documents), None) is None
         return change
 
     def on_delta(
         self,
         since: int,
         position: LogPosition,
-        upserted: Iterable[Instance],
+        upserted: Iterable[ReceivedDocument],
         removed_ids: Iterable[str],
-    ) -> Change | Gap | None:
+    ) -> Change[ReceivedDocument] | Gap | None:
         """Advance the position, and mark the list as not empty.
 
         A delta never empties a list, because nodes send an empty list as a snapshot.
@@ -293,18 +321,18 @@ class PositionView(ServiceView):
     def _moved(
         self,
         position: LogPosition,
-        added: list[Instance],
-        changed: list[Instance],
-        removed: list[Instance],
-    ) -> Change:
+        added: list[ReceivedDocument],
+        changed: list[ReceivedDocument],
+        removed: list[ReceivedDocument],
+    ) -> Change[ReceivedDocument]:
         self.position = position
         self.loaded = True
         return Change(self.key, (), (), (), position.revision)
 
 
-def _by_id(instances: list[Instance]) -> tuple[Instance, ...]:
-    return tuple(sorted(instances, key=_id_of) if len(instances) > 1 else instances)
+def _by_id(documents: list[D]) -> tuple[D, ...]:
+    return tuple(sorted(documents, key=_id_of) if len(documents) > 1 else documents)
 
 
-def _id_of(instance: Instance) -> str:
-    return instance.id
+def _id_of(document: TopicDocument) -> str:
+    return document.id

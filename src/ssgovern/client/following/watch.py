@@ -9,11 +9,11 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import dataclass
-from typing import Protocol, TypeAlias
+from typing import Any, Generic, Protocol, TypeAlias
 
 from ssgovern.client.following.applied import Applied
-from ssgovern.client.following.view import ServiceView
-from ssgovern.client.values import Change
+from ssgovern.client.following.view import TopicView
+from ssgovern.client.values import Change, D
 from ssgovern.errors import SsGovernError
 from ssgovern.model import (
     ORIGIN,
@@ -45,17 +45,17 @@ def _shards_of(target: Target) -> list[ShardId]:
     return [shard_of(*target)]
 
 
-class Reader(Protocol):
+class Reader(Protocol[D]):
     """A consumer of the changes of a watch."""
 
-    def on_change(self, change: Change) -> None:
+    def on_change(self, change: Change[D]) -> None:
         """Handle one change; changes arrive in order."""
 
     def on_ended(self) -> None:
         """Handle the end of the watch, because it failed or the client was closed."""
 
 
-class Watch:
+class Watch(Generic[D]):
     """The client's subscription to one service or pattern, shared by all that read it."""
 
     __slots__ = (
@@ -74,13 +74,13 @@ class Watch:
 
     def __init__(self, target: Target, now_ms: int) -> None:
         self.target = target
-        self.views: dict[ServiceKey, ServiceView] = {}
+        self.views: dict[ServiceKey, TopicView[D]] = {}
         self.shards = _shards_of(target)
         self.serving: dict[ShardId, Feed] = {}
         """Per shard, the feed that currently supplies its updates."""
         self.coming: dict[ShardId, Feed] = {}
         """Per shard, a new feed that will replace the serving one once it has caught up."""
-        self.readers: list[Reader] = []
+        self.readers: list[Reader[D]] = []
         self.refused_by: dict[NodeId, None] = {}
         """Nodes that denied permission since the watch was last fully current."""
         self.stale_since_ms: int | None = now_ms
@@ -184,7 +184,7 @@ class Feed:
         "watch",
     )
 
-    def __init__(self, watch: Watch, feeder: FeedSource, shards: list[ShardId]) -> None:
+    def __init__(self, watch: Watch[Any], feeder: FeedSource, shards: list[ShardId]) -> None:
         self.watch = watch
         self.feeder = feeder
         self.shards = dict.fromkeys(shards)

@@ -5,7 +5,7 @@ feed is a subscription at one node that supplies a watch with updates; it is cur
 caught up. Dialling and the session are handled elsewhere.
 
 Invariants:
-- A view outlives every connection and never goes back (`ServiceView`).
+- A view outlives every connection and never goes back (`TopicView`).
 - A shard's feed is replaced only by a current one, so readers do not notice a move.
 - Feeds leave a node immediately if it is lost, drops the shard or falls out of sync; to save
   connections or balance load they move only after a random delay.
@@ -18,7 +18,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Collection, Container, Iterable, Iterator
-from typing import Protocol
+from typing import Any, Protocol
 
 from ssgovern.client.connecting.shard_map import ClientMap
 from ssgovern.client.connecting.spread import Spread
@@ -26,9 +26,9 @@ from ssgovern.client.following.acknowledged import Acknowledged
 from ssgovern.client.following.cache import Cache, CachedList
 from ssgovern.client.following.documents import ReceivedDocument
 from ssgovern.client.following.feeds import Feeder
-from ssgovern.client.following.view import GAP, Gap, ServiceView
+from ssgovern.client.following.view import GAP, Gap, TopicView, view_of
 from ssgovern.client.following.watch import Feed, Reader, ShardPattern, Target, Watch
-from ssgovern.client.values import Change, ConnectionState
+from ssgovern.client.values import Change, ConnectionState, D
 from ssgovern.errors import ClosedError, ErrorCode, SsGovernError
 from ssgovern.model import (
     ORIGIN,
@@ -97,11 +97,11 @@ class _Entry:
 
     __slots__ = ("cluster_id", "kept", "shard", "view", "watches")
 
-    def __init__(self, view: ServiceView, cluster_id: bytes) -> None:
+    def __init__(self, view: TopicView[Any], cluster_id: bytes) -> None:
         self.view = view
         self.shard = shard_of(*view.key)
         self.cluster_id = cluster_id
-        self.watches: list[Watch] = []
+        self.watches: list[Watch[Any]] = []
         self.kept = False
         """Whether some version of the list is cached on disk, or scheduled to be written."""
 
@@ -112,11 +112,11 @@ class Watches:
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
         self.cache: Cache | None = None
-        self.view_of: Callable[[ServiceKey], ServiceView] = ServiceView
+        self.view_of: Callable[[ServiceKey], TopicView[Any]] = view_of
         """The factory of views. Set it before the first watch opens."""
         self._host: FeederHost | None = None
-        self._watches: dict[Target, Watch] = {}
-        self._patterns: dict[Pattern, Watch] = {}
+        self._watches: dict[Target, Watch[Any]] = {}
+        self._patterns: dict[Pattern, Watch[Any]] = {}
         self._entries: dict[ServiceKey, _Entry] = {}
         self._empty: dict[ServiceKey, float] = {}
         """Empty services, with the time each was last reported empty; oldest first."""
@@ -141,8 +141,11 @@ class Watches:
 
     # --- readers ---------------------------------------------------------------------------
 
-    def open(self, target: Target, reader: Reader) -> Watch:
-        """Add a reader to the watch of a target, and return the watch."""
+    def open(self, target: Target, reader: Reader[D]) -> Watch[D]:
+        """Add a reader to the watch of a target, and return the watch.
+
+        The reader's type of document must be that of the target's views (`view_of`).
+        """
         if self._closed is not None:
             raise ClosedError(self._closed.message)
         watch = self._watches.get(target)
@@ -164,11 +167,11 @@ class Watches:
         watch.readers.append(reader)
         return watch
 
-    def is_outdated(self, watch: Watch) -> bool:
+    def is_outdated(self, watch: Watch[Any]) -> bool:
         """Return whether any list of a watch lacks one of this client's acknowledged writes."""
         return any(True for _ in self._outdated(watch))
 
-    def _outdated(self, watch: Watch) -> Iterator[_Entry]:
+    def _outdated(self, watch: Watch[Any]) -> Iterator[_Entry]:
         target, acknowledged = watch.target, self._acknowledged
         for key in acknowledged.within(target) if isinstance(target, Pattern) else [target]:
             # Create the entry now instead of waiting for a push to create it. A lagging node may
@@ -177,14 +180,14 @@ class Watches:
             if entry.view.position < acknowledged.of(key):
                 yield entry
 
-    def _expect_acknowledged(self, watch: Watch) -> None:
+    def _expect_acknowledged(self, watch: Watch[Any]) -> None:
         """Mark a watch as stale until its lists include this client's acknowledged writes."""
         for entry in self._outdated(watch):
             for feed in watch.feeds_of(entry.shard):
                 feed.expect(entry.view.key)
                 watch.became_stale(self._runtime.wall_ms())
 
-    def release(self, watch: Watch, reader: Reader) -> None:
+    def release(self, watch: Watch[D], reader: Reader[D]) -> None:
         """Remove a reader; removing the last one ends the watch."""
         watch.readers.remove(reader)
         if watch.readers or self._closed is not None or watch.error is not None:
@@ -233,11 +236,11 @@ class Watches:
                     self._cover(entry, watch)
         return entry
 
-    def _cover(self, entry: _Entry, watch: Watch) -> None:
+    def _cover(self, entry: _Entry, watch: Watch[Any]) -> None:
         entry.watches.append(watch)
         watch.views[entry.view.key] = entry.view
 
-    def _drop(self, watch: Watch) -> None:
+    def _drop(self, watch: Watch[Any]) -> None:
         for feed in watch.feeds():
             feed.feeder.remove(feed)
         if self._watches.get(watch.target) is not watch:
@@ -251,7 +254,7 @@ class Watches:
             if not entry.watches:
                 del self._entries[key]
 
-    def _load(self, watch: Watch) -> None:
+    def _load(self, watch: Watch[Any]) -> None:
         if self.cache is None:
             return
         if isinstance(watch.target, ShardPattern):
@@ -269,11 +272,11 @@ class Watches:
             if kept_one is not None:
                 self._restore(kept_one, watch)
 
-    def _restore(self, kept: CachedList, watch: Watch) -> None:
+    def _restore(self, kept: CachedList, watch: Watch[Any]) -> None:
         entry = self._entry(kept.key)
         if not entry.view.loaded:
             same = not self._cluster_id or kept.cluster_id == self._cluster_id
-            entry.view.restore(kept.position if same else ORIGIN, kept.instances)
+            entry.view.restore(kept.position if same else ORIGIN, kept.documents)
             entry.cluster_id = kept.cluster_id
             entry.kept = True
             watch.stale_since_ms = min(kept.written_at_ms, watch.stale_since_ms or 0)
@@ -341,7 +344,7 @@ class Watches:
             pause_s = self._runtime.rng.uniform(REBALANCE_FIRST_S, REBALANCE_LAST_S)
             self._rebalancing = asyncio.get_running_loop().call_later(pause_s, self.rebalance)
 
-    def _place(self, watches: Iterable[Watch], only: Collection[NodeId] | None = None) -> None:
+    def _place(self, watches: Iterable[Watch[Any]], only: Collection[NodeId] | None = None) -> None:
         """Choose a node for each shard of these watches that has no usable feed. If `only` is
         given, also move the shards that are fed by a node outside of it.
 
@@ -368,7 +371,7 @@ class Watches:
             return
         shards = {shard: None for _, shard in unplaced}
         assigned = host.spread.assign(shards, host.feeding() if only is None else only, now_s)
-        moves: dict[tuple[Watch, NodeId], list[ShardId]] = {}
+        moves: dict[tuple[Watch[Any], NodeId], list[ShardId]] = {}
         for watch, shard in unplaced:
             node, feed = assigned[shard], watch.latest_feed(shard)
             if node and (feed is None or feed.feeder.node_id != node):
@@ -376,7 +379,7 @@ class Watches:
         for (watch, node), moved in moves.items():
             self._move(watch, host.feeder_of(node), moved)
 
-    def _move(self, watch: Watch, feeder: Feeder, shards: list[ShardId]) -> None:
+    def _move(self, watch: Watch[Any], feeder: Feeder, shards: list[ShardId]) -> None:
         moved: list[ShardId] = []
         for shard in shards:
             self._relieve(watch.coming.pop(shard, None), shard)
@@ -396,7 +399,7 @@ class Watches:
             if not feed.shards:
                 feed.feeder.remove(feed)
 
-    def _narrow(self, watch: Watch) -> None:
+    def _narrow(self, watch: Watch[Any]) -> None:
         """Recheck a watch's feeds after shards were taken away from them. A feed that was waiting
         only for those shards is now up to date, and is marked as current.
         """
@@ -404,7 +407,7 @@ class Watches:
             if feed.narrow():
                 self.on_settled(feed)
 
-    def _refresh(self, watch: Watch, now_ms: int) -> None:
+    def _refresh(self, watch: Watch[Any], now_ms: int) -> None:
         if watch.is_fed:
             watch.became_current()
             if self.cache is not None and isinstance(watch.target, Pattern):
@@ -591,7 +594,11 @@ class Watches:
         return entry
 
     def _after_update(
-        self, feeder: Feeder, entry: _Entry, outcome: Change | Gap | None, position: LogPosition
+        self,
+        feeder: Feeder,
+        entry: _Entry,
+        outcome: Change[Any] | Gap | None,
+        position: LogPosition,
     ) -> None:
         view = entry.view
         if feeder.applied.is_wanted:
@@ -651,7 +658,7 @@ class Watches:
             watch.became_stale(now_ms)
 
 
-def _note_companions(view: ServiceView, at: LogPosition, sent: native_pb2.Companions) -> None:
+def _note_companions(view: TopicView[Any], at: LogPosition, sent: native_pb2.Companions) -> None:
     view.on_companions(at, ((each.name, each.revision) for each in sent.topics))
 
 

@@ -137,5 +137,5 @@ def views_of(
     watch = subscription._watch
     assert watch is not None, "the subscription must be open"
     return {
-        key: (view.position, view.instances) for key, view in watch.views.items() if view.loaded
+        key: (view.position, view.documents) for key, view in watch.views.items() if view.loaded
     }

@@ -14,9 +14,13 @@ from hypothesis import strategies as st
 
 from ssgovern import limits
 from ssgovern.api.foreign.callers import Callers
-from ssgovern.api.foreign.catalogue import Catalogue, ChangeClock
 from ssgovern.api.foreign.http import Router, json_bytes, parse_json, parse_pairs
 from ssgovern.api.foreign.tickets import Tickets
+from ssgovern.api.foreign.topic_cache import (
+    ChangeClock,
+    ServiceCopy,
+    TopicCache,
+)
 from ssgovern.api.http.port.auth import PasswordVerifier
 from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.errors import (
@@ -166,15 +170,15 @@ def test_the_copy_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setattr(limits, "FOREIGN_FOLLOWED_MAX", 2)
 
     async def body(served: Served) -> None:
-        catalogue = Catalogue(served.node.gateway, RealRuntime().wall_ms)
+        cache = TopicCache(served.node.gateway, ServiceCopy, RealRuntime().wall_ms)
         a, b, c, d = (ServiceKey("default", "default", name) for name in "abcd")
         for key in (a, b, a, c):
-            await catalogue.service(key)
-        assert [catalogue.peek(key) is not None for key in (a, b, c)] == [True, False, True]
+            await cache.read(key)
+        assert [cache.peek(key) is not None for key in (a, b, c)] == [True, False, True]
         for key in (a, c):
-            (await catalogue.follow(key)).listeners[print] = None
+            (await cache.follow(key)).listeners[print] = None
         with pytest.raises(OverloadedError):
-            await catalogue.service(d)
+            await cache.read(d)
 
     with_protocols(tmp_path, "", body)
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from typing import NamedTuple, cast
+from typing import NamedTuple
 
 from ssgovern.capabilities.configuration.sdk.atomicity import ItemState, missing_members, usable
 from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity, is_in
@@ -21,7 +21,7 @@ from ssgovern.capabilities.configuration.sdk.documents import (
 )
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.client.following.documents import ReceivedDocument
-from ssgovern.client.following.view import ServiceView
+from ssgovern.client.following.view import TopicView
 from ssgovern.client.following.watch import Target, Watch
 from ssgovern.client.following.watches import Watches
 from ssgovern.client.values import Change
@@ -92,7 +92,7 @@ class ItemFollower:
         self._on_failed = on_failed
         self._usage_of = usage_of
         self._on_closed = on_closed
-        self._opened: list[Watch] = []
+        self._opened: list[Watch[ReceivedDocument]] = []
         self._is_open = False
         self._used: dict[str, ItemState] = {}
         self._absent: dict[str, None] = {}
@@ -103,7 +103,7 @@ class ItemFollower:
         """
         self._pending: dict[str, ItemState] = {}
         """Item updates that are held back until the other items of their release arrive."""
-        self._unfetched: dict[str, ServiceView] = {}
+        self._unfetched: dict[str, TopicView[ReceivedDocument]] = {}
         """Items whose newest version was pushed without its content."""
         self._fetching: asyncio.Task[None] | None = None
         self._completing: asyncio.Task[None] | None = None
@@ -154,7 +154,7 @@ class ItemFollower:
                 self._watches.report_again(view.key)
 
     @property
-    def views(self) -> list[ServiceView]:
+    def views(self) -> list[TopicView[ReceivedDocument]]:
         """The state that the nodes have pushed for each item. It may be newer than `versions`."""
         return [view for watch in self._opened for view in watch.views.values()]
 
@@ -198,7 +198,7 @@ class ItemFollower:
             reason = f"version {received.version}: see the program's log"
         return Usage(usage.version, reason, received.revision)
 
-    async def _wait_loaded(self, watch: Watch, deadline: float) -> None:
+    async def _wait_loaded(self, watch: Watch[ReceivedDocument], deadline: float) -> None:
         loop = asyncio.get_running_loop()
         if watch.is_loaded and not self._watches.is_outdated(watch):
             deadline = min(loop.time() + _CACHE_GRACE_S, deadline)
@@ -217,7 +217,7 @@ class ItemFollower:
 
     # --- Reader ----------------------------------------------------------------------------
 
-    def on_change(self, change: Change) -> None:
+    def on_change(self, change: Change[ReceivedDocument]) -> None:
         """Handle a change from a watch."""
         for watch in self._opened:
             view = watch.views.get(change.key)
@@ -236,12 +236,14 @@ class ItemFollower:
 
     # --- versions --------------------------------------------------------------------------
 
-    def _receive(self, view: ServiceView, fetched: ConfigVersion | None = None) -> None:
+    def _receive(
+        self, view: TopicView[ReceivedDocument], fetched: ConfigVersion | None = None
+    ) -> None:
         """Queue an item's pushed state. `fetched` supplies content that was not pushed."""
         if self._usage not in view.users:
             view.users += (self._usage,)
         name = view.key.service
-        documents = cast("tuple[ReceivedDocument, ...]", view.instances)
+        documents = view.documents
         pushed = self._select(name, documents)
         self._unfetched.pop(name, None)
         version = None if pushed is None else pushed.version
@@ -364,7 +366,7 @@ class ItemFollower:
                 # answer.
                 self._pending.setdefault(name, found)
 
-    def _view_of(self, name: str) -> ServiceView | None:
+    def _view_of(self, name: str) -> TopicView[ReceivedDocument] | None:
         target = self._targets[0]
         key = ServiceKey(target.namespace, target.group, name)
         return next((each.views[key] for each in self._opened if key in each.views), None)
@@ -389,7 +391,7 @@ class ItemFollower:
     async def _fetch_one(self, name: str) -> None:
         """Fetch the content of an item's newest version, which was pushed without its content."""
         view = self._unfetched[name]
-        pushed = self._select(name, cast("tuple[ReceivedDocument, ...]", view.instances))
+        pushed = self._select(name, view.documents)
         assert pushed is not None, "a deleted item is removed from _unfetched"
         try:
             version = await self._fetch(name, pushed.version.version)

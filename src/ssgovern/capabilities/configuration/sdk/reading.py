@@ -17,7 +17,7 @@ from ssgovern.capabilities.configuration.sdk.binding import Binder
 from ssgovern.capabilities.configuration.sdk.fields import kind_of
 from ssgovern.capabilities.configuration.sdk.model import Converter
 from ssgovern.capabilities.configuration.sdk.placeholders import Placeholders
-from ssgovern.capabilities.configuration.sdk.syntax import parse_documents
+from ssgovern.capabilities.configuration.sdk.syntax import is_syntax_error, parse_documents
 from ssgovern.capabilities.configuration.sdk.tree import EMPTY, ParseError, merged
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.errors import InvalidArgumentError
@@ -86,7 +86,7 @@ class Reader(Generic[T]):
         except UnicodeDecodeError:
             problem = "the content is not UTF-8: read it as `bytes`"
         except InvalidArgumentError as error:
-            if not version.secret or not error.message.startswith("not valid"):
+            if not version.secret or not is_syntax_error(error):
                 raise
             line = f": line {error.fields['line']}" if "line" in error.fields else ""
             problem = f"not valid {version.type}{line} (the text is not shown: it is secret)"

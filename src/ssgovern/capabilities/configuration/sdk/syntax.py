@@ -87,6 +87,7 @@ def check_syntax(content: bytes, type_: str) -> None:
             f"not valid {type_}: byte {error.start + 1} is not UTF-8, this looks like"
             f" {looks_like(content)}: save it as UTF-8",
             field="content",
+            syntax=type_,
         ) from None
     if type_ != "xml":
         parse_documents(text, type_, _raise)
@@ -99,13 +100,21 @@ def check_syntax(content: bytes, type_: str) -> None:
         _refuse(text, type_, ParseError(str(error)))
 
 
+def is_syntax_error(error: InvalidArgumentError) -> bool:
+    """Whether content was rejected because it is malformed for its type, named in `syntax`."""
+    # Nodes of version 0.2 send no such field.
+    return "syntax" in error.fields or error.message.startswith("not valid ")
+
+
 def _raise(fault: ParseError) -> NoReturn:
     raise fault
 
 
 def _refuse(text: str, type_: str, fault: ParseError) -> NoReturn:
     if not fault.line:
-        raise InvalidArgumentError(f"not valid {type_}: {fault}", field="content") from fault
+        raise InvalidArgumentError(
+            f"not valid {type_}: {fault}", field="content", syntax=type_
+        ) from fault
     lines = text.split("\n", fault.line)
     line = lines[fault.line - 1] if fault.line <= len(lines) else ""
     begin = max(0, min(fault.column - 1, len(line)) - _SHOWN_CHARS // 2)
@@ -115,6 +124,7 @@ def _refuse(text: str, type_: str, fault: ParseError) -> NoReturn:
         f"not valid {type_}: line {fault.line}, column {fault.column}: {fault}"
         + (f": {shown}" if shown else ""),
         field="content",
+        syntax=type_,
         line=fault.line,
         column=fault.column,
     ) from fault

@@ -195,7 +195,7 @@ class GrpcRequests:
     async def _read(self, request: _GrpcRequest) -> bytes:
         session, caller, body = request
         key = self._item(body).key
-        version, content = await self._parts.copies.read(caller, key, session.identity)
+        version, content = await self._parts.items.used(caller, key, session.identity)
         return _members(
             {
                 "content": content.decode(errors="replace"),
@@ -211,8 +211,7 @@ class GrpcRequests:
         _, caller, body = request
         key = self._item(body).key
         wanted = read_publication(Fields({**body.inner("additionMap").values, **_given(body)}))
-        revision = await self._parts.items.publish(caller, key, wanted)
-        await self._parts.copies.note_write(key, revision)
+        await self._parts.items.publish(caller, key, wanted)
         return b""
 
     async def _remove(self, request: _GrpcRequest) -> bytes:
@@ -220,7 +219,7 @@ class GrpcRequests:
         key = self._item(body).key
         if body.text("tag"):
             raise InvalidArgumentError("releases by tag are not supported", field="tag")
-        await self._parts.copies.note_write(key, await self._parts.items.delete(caller, key))
+        await self._parts.items.delete(caller, key)
         return b""
 
     async def _listen(self, request: _GrpcRequest) -> bytes:

@@ -18,7 +18,6 @@ from functools import partial
 from ssgovern import limits
 from ssgovern.api.foreign.tcp import TcpConnection, TcpPort
 from ssgovern.capabilities.nacos import limits as nacos_limits
-from ssgovern.capabilities.nacos.copies import identity_of
 from ssgovern.capabilities.nacos.grpc.holdings import NacosHoldings
 from ssgovern.capabilities.nacos.grpc.http2 import CallStatus, GrpcCall, Http2Server
 from ssgovern.capabilities.nacos.grpc.payload import Payload, read_payload
@@ -26,6 +25,7 @@ from ssgovern.capabilities.nacos.grpc.requests import GrpcRequests
 from ssgovern.capabilities.nacos.grpc.session import NacosSession
 from ssgovern.capabilities.nacos.grpc.subscriptions import NacosSubscriptions
 from ssgovern.capabilities.nacos.grpc.tls import listener_for
+from ssgovern.capabilities.nacos.items import identity_of
 from ssgovern.capabilities.nacos.shared import NacosParts
 from ssgovern.errors import InvalidArgumentError, RemoteProtocolError
 

@@ -15,26 +15,27 @@ from functools import partial
 from typing import NamedTuple
 
 from ssgovern.api.foreign.callers import Caller
-from ssgovern.api.foreign.catalogue import Followed, OnChange
 from ssgovern.api.foreign.http import json_bytes
+from ssgovern.api.foreign.topic_cache import CachedServices, OnChange
+from ssgovern.capabilities.configuration.cached_items import CachedItem
+from ssgovern.capabilities.configuration.items_for import READ
 from ssgovern.capabilities.nacos import limits
-from ssgovern.capabilities.nacos.copies import ItemCopy
 from ssgovern.capabilities.nacos.grpc.payload import write_payload
 from ssgovern.capabilities.nacos.grpc.session import NacosPush, NacosSession
-from ssgovern.capabilities.nacos.items import READ
 from ssgovern.capabilities.nacos.listening import changed_items, open_readable
 from ssgovern.capabilities.nacos.names import Spelled
 from ssgovern.capabilities.nacos.naming import ServiceSelection
 from ssgovern.capabilities.nacos.shared import NacosParts
 from ssgovern.errors import LimitExceededError
+from ssgovern.wire.pb import model_pb2
 
 
 @dataclass(slots=True)
 class _Selected:
     """The clients that subscribe to the same `ServiceSelection`, and so get the same pushes."""
 
-    followed: Followed
-    listener: OnChange
+    followed: CachedServices
+    listener: OnChange[model_pb2.Instance]
     sessions: dict[NacosSession, None] = field(default_factory=dict)
     newcomers: dict[NacosSession, None] = field(default_factory=dict)
     """The subscribers that have had no push yet."""
@@ -43,7 +44,7 @@ class _Selected:
 
 class _Listened(NamedTuple):
     caller: Caller
-    copy: ItemCopy
+    copy: CachedItem
     listener: Callable[[], None]
 
 
@@ -58,7 +59,7 @@ class NacosSubscriptions:
 
     def __init__(self, parts: NacosParts) -> None:
         self._context = parts.context
-        self._copies = parts.copies
+        self._stored = parts.items
         self._loop = asyncio.get_running_loop()
         self._ids = itertools.count(1)
         self._selected: dict[ServiceSelection, _Selected] = {}
@@ -82,9 +83,9 @@ class NacosSubscriptions:
         self, session: NacosSession, caller: Caller, selection: ServiceSelection
     ) -> bytes:
         """Subscribe to a selection and return its ServiceInfo."""
-        key, catalogue = selection.service.key, self._context.catalogue
+        key, cache = selection.service.key, self._context.service_cache
         self._context.check_read(caller, key)
-        followed = await catalogue.follow(key)
+        followed = await cache.follow(key)
         # Check again, because the right may have been revoked during the wait.
         self._context.check_read(caller, key)
         if session.is_open:
@@ -100,7 +101,7 @@ class NacosSubscriptions:
             # ignores the response.
             selected.sessions[session] = selected.newcomers[session] = None
             self._make_due(selection)
-        return selection.service_info(followed.copy_of(key), catalogue.clock.now())
+        return selection.service_info(followed.copy_of(key), cache.clock.now())
 
     def unsubscribe(self, session: NacosSession, selection: ServiceSelection) -> None:
         """End a subscription, if it exists."""
@@ -138,7 +139,7 @@ class NacosSubscriptions:
         receivers = list(selected.sessions if selected.has_changed else selected.newcomers)
         selected.has_changed, selected.newcomers = False, {}
         copy = selected.followed.copy_of(service.key)
-        info = selection.service_info(copy, self._context.catalogue.clock.tick())
+        info = selection.service_info(copy, self._context.service_cache.clock.tick())
         names = {
             "namespace": service.namespace,
             "groupName": service.group,
@@ -156,24 +157,24 @@ class NacosSubscriptions:
     ) -> list[Spelled]:
         """Listen to items; return those whose MD5 differs from the client's MD5 in `known`."""
 
-        def add(item: Spelled, copy: ItemCopy) -> None:
+        def add(item: Spelled, copy: CachedItem) -> None:
             if session.is_open:
                 mine = self._items.setdefault(session, {})
                 _check_room(mine, item)
                 if (earlier := mine.get(item)) is not None:
-                    del earlier.copy.listeners[earlier.listener]
+                    del earlier.copy.topic.observers[earlier.listener]
                 mine[item] = _Listened(caller, copy, partial(self._notify, session, item))
-                copy.listeners[mine[item].listener] = None
+                copy.topic.observers[mine[item].listener] = None
 
-        opened = await open_readable(self._copies, caller, known, add)
-        return await changed_items(self._copies, caller, session.identity, known, opened)
+        opened = await open_readable(self._stored, caller, known, add)
+        return await changed_items(self._stored, caller, session.identity, known, opened)
 
     def stop_listening(self, session: NacosSession, items: Iterable[Spelled]) -> None:
         """Stop listening to items."""
         mine = self._items.get(session, {})
         for item in items:
             if (listened := mine.pop(item, None)) is not None:
-                del listened.copy.listeners[listened.listener]
+                del listened.copy.topic.observers[listened.listener]
                 session.forget(item)
 
     def _notify(self, session: NacosSession, item: Spelled) -> None:

@@ -11,10 +11,11 @@ from typing import TypeVar
 
 from ssgovern import limits
 from ssgovern.api.foreign.http import Response
+from ssgovern.capabilities.configuration.items_for import ItemsFor
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capabilities.nacos import limits as nacos_limits
 from ssgovern.capabilities.nacos.http.call import NacosCall
-from ssgovern.capabilities.nacos.items import APP_LABEL, KEY_LABEL, READ, TAGS_LABEL, md5_of
+from ssgovern.capabilities.nacos.items import APP_LABEL, KEY_LABEL, TAGS_LABEL, md5_of
 from ssgovern.capabilities.nacos.names import Spelled, our_group, their_group
 from ssgovern.errors import LimitExceededError, NotFoundError
 from ssgovern.model import ServiceKey
@@ -70,9 +71,8 @@ def _page_of(call: NacosCall, rows: Sequence[T]) -> tuple[dict[str, object], Seq
 async def _listed(call: NacosCall) -> list[tuple[Spelled, ConfigVersion]]:
     """Return the readable items that match the request's dataId, group and appName."""
     namespace, fields = call.namespace, call.fields
-    reach = call.parts.context.access.reach(call.caller.principal, READ, namespace=namespace)
     pattern, groups = fields.text("dataId") or "*", fields.text("group") or "*"
-    configuration = await call.parts.items.configuration(namespace)
+    configuration = await ItemsFor.client(call.parts.context, call.caller).configuration(namespace)
     named = [our_group(groups)]
     if "*" in groups:
         existing = await configuration.groups(timeout=_TIMEOUT_S)
@@ -83,7 +83,7 @@ async def _listed(call: NacosCall) -> list[tuple[Spelled, ConfigVersion]]:
         for each in await configuration.items(prefix, group=group, timeout=_TIMEOUT_S):
             key = ServiceKey(namespace, group, each.name)
             is_of_app = fields.text("appName") in ("", each.version.labels.get(APP_LABEL))
-            if is_of_app and matches(pattern, each.name) and (reach is None or reach.matches(key)):
+            if is_of_app and matches(pattern, each.name):
                 item = Spelled(key, call.written_namespace, their_group(group))
                 found.append((item, each.version))
     return found

@@ -9,16 +9,16 @@ from urllib.parse import quote
 
 from ssgovern import limits
 from ssgovern.api.foreign.http import TEXT, Response, text_response
+from ssgovern.capabilities.configuration.cached_items import CachedItem
+from ssgovern.capabilities.configuration.items_for import READ
 from ssgovern.capabilities.nacos import limits as nacos_limits
-from ssgovern.capabilities.nacos.copies import ItemCopy, identity_of
 from ssgovern.capabilities.nacos.fields import Fields
 from ssgovern.capabilities.nacos.http import browsing
 from ssgovern.capabilities.nacos.http.call import NO_RESOURCE, NacosCall, coded
-from ssgovern.capabilities.nacos.items import KEY_LABEL, READ, md5_of, read_publication
+from ssgovern.capabilities.nacos.items import KEY_LABEL, identity_of, md5_of, read_publication
 from ssgovern.capabilities.nacos.listening import changed_items, open_readable
 from ssgovern.capabilities.nacos.names import NacosNames, Spelled
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, NotFoundError
-from ssgovern.model import ServiceKey
 
 _WORD, _LINE = "\x02", "\x01"
 _EARLY_MS = 500
@@ -40,7 +40,7 @@ async def read(call: NacosCall) -> Response:
         return await browsing.beta(call)
     identity = identity_of(call.caller.address)
     try:
-        version, content = await call.parts.copies.read(call.caller, call.item().key, identity)
+        version, content = await call.parts.items.used(call.caller, call.item().key, identity)
     except NotFoundError as error:
         if call.version < 3:
             raise
@@ -74,7 +74,8 @@ async def publish(call: NacosCall) -> Response:
     key, headers = call.item().key, call.request.headers
     in_headers = {name: headers.get(name.lower()) for name in ("casMd5", "betaIps")}
     wanted = read_publication(Fields({**in_headers, **call.fields.values}))
-    return await _changed(call, key, await call.parts.items.publish(call.caller, key, wanted))
+    await call.parts.items.publish(call.caller, key, wanted)
+    return call.json(value=True)
 
 
 async def delete(call: NacosCall) -> Response:
@@ -83,14 +84,10 @@ async def delete(call: NacosCall) -> Response:
     if call.fields.has("tag"):
         raise InvalidArgumentError("releases by tag are not supported", field="tag")
     if not call.fields.flag("beta", default=False):
-        return await _changed(call, key, await items.delete(call.caller, key))
-    await call.parts.copies.note_write(key, await items.abandon_trial(call.caller, key))
+        await items.delete(call.caller, key)
+        return call.json(value=True)
+    await items.abandon_trial(call.caller, key)
     return call._replace(version=1).json({"code": 200, "message": "stop beta ok", "data": True})
-
-
-async def _changed(call: NacosCall, key: ServiceKey, revision: int) -> Response:
-    await call.parts.copies.note_write(key, revision)
-    return call.json(value=True)
 
 
 # --- long polling -------------------------------------------------------------------------
@@ -125,20 +122,20 @@ async def listen(call: NacosCall) -> Response:
     if headers.flag("long-pulling-timeout-no-hangup", default=False):
         wait_ms = 0
     until_s = asyncio.get_running_loop().time() + wait_ms / 1000.0
-    compare = partial(changed_items, parts.copies, caller, identity_of(caller.address), known)
+    compare = partial(changed_items, parts.items, caller, identity_of(caller.address), known)
     woken = asyncio.Event()
-    opened: dict[Spelled, ItemCopy] = {}
+    opened: dict[Spelled, CachedItem] = {}
 
-    def add(item: Spelled, copy: ItemCopy) -> None:
+    def add(item: Spelled, copy: CachedItem) -> None:
         opened[item] = copy
-        copy.listeners[woken.set] = None
+        copy.topic.observers[woken.set] = None
 
     def check() -> None:
         for item in opened:
             parts.context.access.check(caller.principal, READ, *item.key)
 
     try:
-        await open_readable(parts.copies, caller, known, add)
+        await open_readable(parts.items, caller, known, add)
         changed = await compare(opened)
         if not changed and wait_ms > 0:
             async with call.request.waiting(wait_ms, check):
@@ -150,7 +147,7 @@ async def listen(call: NacosCall) -> Response:
                             changed = await compare(opened)
     finally:
         for copy in opened.values():
-            copy.listeners.pop(woken.set, None)
+            copy.topic.observers.pop(woken.set, None)
     lines = (
         _WORD.join(filter(None, (each.key.service, each.group, each.namespace))) + _LINE
         for each in changed

@@ -87,7 +87,7 @@ async def change_metadata(call: NacosCall) -> Response:
         change = native_pb2.InstanceChange(metadata_remove=list(pairs))
     parts.context.access.check(call.caller.principal, "write", *key)
     updated = []
-    for each in (await parts.context.catalogue.service(key)).messages():
+    for each in (await parts.context.service_cache.read(key)).messages():
         if not addresses or (each.host, each.port) in addresses:
             await parts.naming.change_one(call.caller, key, each, lambda _: change)
             kind = "ephemeral" if document.is_ephemeral(each) else "persist"
@@ -180,7 +180,7 @@ async def delete_service(call: NacosCall) -> Response:
     """Succeed if the service has no instances; there is nothing else to delete."""
     named, context = call.service(), call.parts.context
     context.access.check(call.caller.principal, "register", *named.key)
-    if not (await context.catalogue.service(named.key)).is_empty:
+    if not (await context.service_cache.read(named.key)).is_empty:
         raise InvalidArgumentError(
             f"service {named.grouped} is not empty: deregister its instances", field="serviceName"
         )

@@ -16,29 +16,18 @@ from ssgovern.api.foreign.derived import DerivedContent
 from ssgovern.capabilities.rules.java import dubbo
 from ssgovern.capabilities.rules.java.items import JavaName
 from ssgovern.capabilities.rules.java.sources import StoredItems
-from ssgovern.client.following.view import ServiceView
 from ssgovern.client.following.watch import Target
 from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.model import DEFAULT_GROUP, Pattern, ServiceKey
-from ssgovern.model.topics import topic_of
 
 _logger = logging.getLogger("ssgovern.rules")
 
-_CONFIG = "config"
 _RETRY_S = 1.0
 _CLOCK_CHECK_S = 60.0
 """The longest that a timer waits for a rule's end time before the clock is checked again.
 
 End times refer to the wall clock, which may be adjusted while the timer runs.
 """
-
-
-class _SourceView(ServiceView):
-    """A subclass that adds nothing, and only gives this module's subscriptions a client of their
-    own. That works because the gateway keeps a separate client for each view class.
-    """
-
-    __slots__ = ()
 
 
 class JavaItem:
@@ -92,6 +81,7 @@ class JavaItems:
 
     def __init__(self, context: ProtocolContext) -> None:
         self._gateway = context.backend.gateway
+        self._cache = context.item_cache
         self._wall_ms = context.backend.runtime.wall_ms
         self._sources: dict[Target, StoredItems] = {}
         self._stale: dict[JavaItem, None] = {}
@@ -121,7 +111,7 @@ class JavaItems:
     async def compute(self, item: JavaItem) -> DerivedContent | None:
         """Return an item's present content. Raises `SsGovernError`s."""
         name, application = item.name, item.name.subject
-        rules = Pattern(*topic_of(_CONFIG, ServiceKey(item.namespace, DEFAULT_GROUP, "@")))
+        rules = Pattern(item.namespace, DEFAULT_GROUP, "@")
         book = await (await self._source(item, rules)).book(self._gateway, self._wall_ms() / 1000.0)
         if book.ends_s is not None:
             self._woken.set()
@@ -129,20 +119,19 @@ class JavaItems:
             return None
         if name.is_of_interface:
             key = ServiceKey(item.namespace, dubbo.MAPPING_GROUP, name.interface)
-            mapping = (await self._source(item, topic_of(_CONFIG, key))).present(bool)
+            mapping = (await self._source(item, key)).present(bool)
             application = dubbo.sole_application(b"".join(v.content or b"" for _, v in mapping))
         content = book.content(name, application) if application else None
         return None if content is None else DerivedContent(name.type, content, self._wall_ms())
 
     async def _source(self, item: JavaItem, target: Target) -> StoredItems:
-        watches = await self._gateway.watches(_SourceView)
-        if item.is_closed:
-            raise UnavailableError("this node has stopped following the item: read it again")
+        _check_open(item)
         source = self._sources.get(target)
         if source is None:
-            source = self._sources[target] = StoredItems(watches, target)
+            source = self._sources[target] = StoredItems(self._cache, target)
         source.listeners[item.invalidate] = item.targets[target] = None
         await source.load()
+        _check_open(item)
         return source
 
     async def _update_stale(self) -> None:
@@ -178,3 +167,8 @@ class JavaItems:
                     source.invalidate()
                 waits.append(min(ends_s - now_s + 0.001, _CLOCK_CHECK_S))
         return min(waits, default=None)
+
+
+def _check_open(item: JavaItem) -> None:
+    if item.is_closed:
+        raise UnavailableError("this node has stopped following the item: read it again")

@@ -1,4 +1,4 @@
-"""A node's subscriptions to the stored rules, from which it derives the items for Java.
+"""The stored rules in a node's cache of items, from which it derives the items for Java.
 
 The items are derived from present versions only, never from trials, so every node computes the same
 content.
@@ -8,10 +8,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterator
-from contextlib import suppress
-from typing import cast
 
 from ssgovern import limits
+from ssgovern.api.foreign.topic_cache import CachedTopic, ItemCache
 from ssgovern.api.gateway import Gateway
 from ssgovern.capabilities.configuration.sdk.documents import versions_in
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
@@ -19,11 +18,8 @@ from ssgovern.capabilities.rules.java.items import RuleBook
 from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.capabilities.rules.language.model import RuleDocument
 from ssgovern.capabilities.rules.language.parsing import read_canonical
-from ssgovern.client.following.documents import ReceivedDocument
 from ssgovern.client.following.watch import Target
-from ssgovern.client.following.watches import Watches
-from ssgovern.client.values import Change
-from ssgovern.errors import UnavailableError
+from ssgovern.wire.pb import configuration_pb2 as pb
 
 _LOAD_S = limits.FOREIGN_LOAD_MS / 1000.0
 
@@ -31,12 +27,12 @@ _LOAD_S = limits.FOREIGN_LOAD_MS / 1000.0
 class StoredItems:
     """A subscription to one item, or to the items of a namespace that may hold rules."""
 
-    def __init__(self, watches: Watches, target: Target) -> None:
+    def __init__(self, cache: ItemCache, target: Target) -> None:
         self.listeners: dict[Callable[[], None], None] = {}
         """Called after every change, and when the subscription fails."""
-        self._watches = watches
+        self._cache = cache
         self._target = target
-        self._watch = watches.open(target, self)
+        self._topic: CachedTopic[pb.ConfigVersion] | None = None
         self._changes = 0
         self._book: RuleBook | None = None
         self._book_changes = 0
@@ -51,14 +47,6 @@ class StoredItems:
             return None
         return self._book.ends_s
 
-    def on_change(self, _change: Change) -> None:
-        """Handle a change from the watch."""
-        self.invalidate()
-
-    def on_ended(self) -> None:
-        """Handle a failed watch. The next `load` subscribes again."""
-        self.invalidate()
-
     def invalidate(self) -> None:
         """Mark the cached `RuleBook` as outdated, and notify the listeners."""
         self._changes += 1
@@ -66,29 +54,26 @@ class StoredItems:
             listener()
 
     def close(self) -> None:
-        """End the subscription."""
-        self._watches.release(self._watch, self)
+        """Stop following the items."""
+        if self._topic is not None:
+            del self._topic.observers[self.invalidate]
+            self._topic = None
 
     async def load(self) -> None:
-        """Wait for the first versions. Raises `SsGovernError`s."""
-        if self._watch.error is not None:
-            failed, self._watch = self._watch, self._watches.open(self._target, self)
-            self._watches.release(failed, self)
-        watch = self._watch
-        if not watch.is_loaded:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(_LOAD_S):
-                    await watch.settled.wait()
-        if watch.error is not None or not watch.is_loaded:
-            raise watch.error or UnavailableError("no copy of the rules is reachable")
+        """Wait for the first versions, subscribing again after a failure. Raises its errors."""
+        topic = await self._cache.open(self._target)
+        if topic is not self._topic and self.listeners:
+            self.close()
+            self._topic, topic.observers[self.invalidate] = topic, None
+        await topic.load()
 
     def present(self, is_wanted: Callable[[str], object]) -> Iterator[tuple[str, ConfigVersion]]:
         """Yield the names and present versions of the wanted items."""
-        for key, view in self._watch.views.items():
-            if is_wanted(key.service):
-                for _, version in versions_in(cast("tuple[ReceivedDocument, ...]", view.instances)):
+        for copy in () if self._topic is None else self._topic.copies():
+            if is_wanted(copy.key.service):
+                for _, version in versions_in(copy.documents):
                     if version.audience is None:
-                        yield key.service, version
+                        yield copy.key.service, version
 
     async def book(self, gateway: Gateway, now_s: float) -> RuleBook:
         """Return the rules in these items. Raises if a long document cannot be fetched."""

@@ -182,7 +182,7 @@ class ServiceFollower:
         is_host = target.form != "label"
         watch = self._subscribe(target, feed)
         await self._await_first_list(watch, is_host)
-        if not watch.views[self.key].instances:
+        if not watch.views[self.key].documents:
             if not watch.is_current and not (is_host and self._is_on_disk(feed)):
                 self._set_ready()
                 if is_host:
@@ -190,11 +190,11 @@ class ServiceFollower:
                     await watch.settled.wait()
                     while watch.error is not None:
                         watch = await self._next_change(watch, target, feed)
-            if is_host and not watch.views[self.key].instances:
+            if is_host and not watch.views[self.key].documents:
                 self._keep_off_disk(feed, watch)
         await feed.start()
         self._step()
-        if self._pairing is not None and watch.views[self.key].instances:
+        if self._pairing is not None and watch.views[self.key].documents:
             # The name has instances, so mark it as a service without waiting for its rules. Until
             # the rules arrive, calls should fail rather than go to an external host of the same
             # name.
@@ -202,7 +202,7 @@ class ServiceFollower:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(FIRST_RULES_S):
                     await self._pairing.has_passed.wait()
-        while not watch.views[self.key].instances:
+        while not watch.views[self.key].documents:
             self._set_ready()
             watch = await self._next_change(watch, target, feed)
         self._keep_on_disk(is_complete=watch.is_current)

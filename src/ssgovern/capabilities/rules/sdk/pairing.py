@@ -16,7 +16,7 @@ import logging
 from collections.abc import Callable
 
 from ssgovern.capabilities.rules.sdk.following import RuleFeed
-from ssgovern.client.following.view import ServiceView
+from ssgovern.client.following.view import TopicView
 from ssgovern.client.following.watches import Watches
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Instance
@@ -35,7 +35,7 @@ class RulePairing:
     def __init__(
         self,
         watches: Watches,
-        view: ServiceView,
+        view: TopicView[Instance],
         feed: RuleFeed,
         on_list: Callable[[tuple[Instance, ...]], object],
     ) -> None:
@@ -100,15 +100,15 @@ class RulePairing:
     def pass_list(self) -> None:
         """Put the received instance list into effect, except for changes that await rules."""
         view = self._view
-        if not view.loaded or view.instances is self._passed or self._feed.has_unapplied:
+        if not view.loaded or view.documents is self._passed or self._feed.has_unapplied:
             return
         if self._missing():
             if self._is_overdue and self._in_force:
-                self._in_force = _without_departed(self._in_force, view.instances)
+                self._in_force = _without_departed(self._in_force, view.documents)
                 self._on_list(self._in_force)
         elif self._is_overdue or not self._lacks_instances():
-            self._passed = self._in_force = view.instances
-            self._on_list(view.instances)
+            self._passed = self._in_force = view.documents
+            self._on_list(view.documents)
             self.has_passed.set()
 
     def _lacks_instances(self) -> bool:
@@ -118,7 +118,7 @@ class RulePairing:
 
     def _missing(self) -> list[str]:
         view = self._view
-        if view.companions is None or view.instances is self._passed:
+        if view.companions is None or view.documents is self._passed:
             return []
         return self._feed.missing(view.companions)
 

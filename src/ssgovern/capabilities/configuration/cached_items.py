@@ -1,0 +1,122 @@
+"""Serves single items from a node's cache to the clients of other registries.
+
+Reads continue while an item's primary is down. Long and secret contents are not in the cache: they
+are read from the primary.
+
+Invariants: the caller's right is checked for every item that it opens. A client in a trial's
+audience gets the trial version. If a stored item and a derived (computed) item have the same name,
+the stored one is served.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+
+from ssgovern.api.foreign.callers import Caller
+from ssgovern.api.foreign.context import ProtocolContext
+from ssgovern.api.foreign.derived import DerivedItem, DerivedItems
+from ssgovern.api.foreign.topic_cache import CachedTopic
+from ssgovern.capabilities.configuration.items_for import READ, ItemsFor
+from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity, is_in
+from ssgovern.capabilities.configuration.sdk.documents import version_from_wire, versions_in
+from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
+from ssgovern.capability import with_component
+from ssgovern.model import ServiceKey
+from ssgovern.wire.pb import configuration_pb2 as pb
+
+
+class CachedItem:
+    """One subscribed item. It stays subscribed while its topic has observers."""
+
+    def __init__(
+        self, key: ServiceKey, topic: CachedTopic[pb.ConfigVersion], derived: DerivedItem | None
+    ) -> None:
+        self.key = key
+        self.topic = topic
+        """Its observers are also called when the derived item changes."""
+        self.derived = derived
+        """The item that another capability computes under this name."""
+        self.rendered = topic.copy_of(key).rendered
+        """A cache that is cleared whenever the stored item changes."""
+        self.fetching = asyncio.Lock()
+        """For a protocol that fetches a long content once, to put its digest into `rendered`."""
+
+    def version_for(self, identity: AudienceIdentity) -> ConfigVersion | None:
+        """Return the stored version that a client uses, or None if there is none."""
+        versions: list[ConfigVersion] | None = self.rendered.get(ConfigVersion)
+        if versions is None:
+            found = versions_in(self.topic.copy_of(self.key).documents)
+            versions = self.rendered[ConfigVersion] = [version for _, version in found]
+        present = None
+        for each in versions:
+            if each.audience is None:
+                present = each
+            elif is_in(each.audience, identity, self.key.service):
+                return each
+        return present
+
+
+class CachedItems:
+    """The items that one protocol's clients read. Methods raise `SsGovernError`s."""
+
+    def __init__(self, context: ProtocolContext) -> None:
+        self._context = context
+        self._items: dict[ServiceKey, CachedItem] = {}
+        self._derived: list[DerivedItems] = [
+            derived_items(context)
+            for _, derived_items in with_component(lambda each: each.derived_items)
+        ]
+
+    async def open(self, caller: Caller, key: ServiceKey) -> CachedItem:
+        """Subscribe to an item without waiting for it, so that many can load at once."""
+        self._context.access.check(caller.principal, READ, *key)
+        topic = await self._context.item_cache.open(key)
+        item = self._items.get(key)
+        if item is None:
+            offers = (each.open(key, topic.notify) for each in self._derived)
+            item = self._items[key] = CachedItem(key, topic, next(filter(None, offers), None))
+            topic.on_dropped.append(lambda: self._drop(key))
+        return item
+
+    async def stored(self, item: CachedItem, identity: AudienceIdentity) -> ConfigVersion | None:
+        """Like `CachedItem.version_for`, once the item has loaded and has this node's writes."""
+        await self._context.item_cache.ready(item.topic)
+        return item.version_for(identity)
+
+    async def read(
+        self, caller: Caller, key: ServiceKey, identity: AudienceIdentity
+    ) -> ConfigVersion | None:
+        """Return the version that a client uses, with its content; None if there is none."""
+        item = await self.open(caller, key)
+        version = await self.stored(item, identity) or await _derived_version(item)
+        if version is not None and (version.content is None or version.secret):
+            items = ItemsFor.client(self._context, caller)
+            return version_from_wire(await items.version(key, version.version, reveal=True))
+        return version
+
+    def _drop(self, key: ServiceKey) -> None:
+        if (derived := self._items.pop(key).derived) is not None:
+            derived.close()
+
+
+async def _derived_version(item: CachedItem) -> ConfigVersion | None:
+    """Return a derived item's content as a version. It has no history, and so no number."""
+    derived = None if item.derived is None else await item.derived.read()
+    if derived is None:
+        return None
+    return ConfigVersion(
+        version=0,
+        type=derived.type,
+        content=derived.content,
+        size_bytes=len(derived.content),
+        checksum=hashlib.sha256(derived.content).hexdigest(),
+        published_at_ms=derived.changed_at_ms,
+        author="",
+        comment="",
+        description="",
+        labels={},
+        deleted=False,
+        restores=0,
+        revision=0,
+    )

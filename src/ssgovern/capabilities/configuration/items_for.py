@@ -1,0 +1,439 @@
+"""Reads and changes configuration items on behalf of a caller of a node's ports.
+
+The node's gateway has all rights, so HTTP, the console and the protocols of other registries reach
+items only through `ItemsFor`.
+
+Invariants: each request is checked against the caller's present rights. A change names the caller
+as its author, and is audited. Secret content crosses the network encrypted, and is returned only
+when asked for, to a caller with `config-read-secret`, with an audit entry.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Protocol, TypeAlias, TypeVar
+
+from google.protobuf.message import Message
+from starlette.types import Scope
+
+from ssgovern.api.http.backend import Backend
+from ssgovern.api.http.endpoints.listing import Primaries
+from ssgovern.api.http.request import WHO, note_changed
+from ssgovern.capabilities.configuration.content.audit_diff import purge_changes
+from ssgovern.capabilities.configuration.item import CONFIG, without_content
+from ssgovern.capabilities.configuration.sdk.configuration import Configuration
+from ssgovern.capabilities.configuration.sdk.content import check_size
+from ssgovern.capabilities.configuration.sdk.release_publisher import ToRelease
+from ssgovern.capabilities.configuration.sdk.releases import rolled_back
+from ssgovern.capabilities.configuration.sdk.values import ConfigRelease
+from ssgovern.capabilities.configuration.secrets import Keys
+from ssgovern.capabilities.configuration.validating.formats import claim_on
+from ssgovern.client.base import RegistryBase
+from ssgovern.client.capability import CapabilityClient
+from ssgovern.client.operating.subscribers import ServiceSubscribers
+from ssgovern.errors import NotFoundError
+from ssgovern.model import Reach, ServiceKey
+from ssgovern.model.topics import topic_of
+from ssgovern.service.access import Access, Principal, person_of
+from ssgovern.service.audit import Changed
+from ssgovern.wire.capability import request_to
+from ssgovern.wire.codec import key_to_wire, reach_to_wire
+from ssgovern.wire.frames import MessageType
+from ssgovern.wire.pb import configuration_pb2 as pb
+
+if TYPE_CHECKING:
+    from ssgovern.api.foreign.callers import Caller
+    from ssgovern.api.foreign.context import ProtocolContext
+
+M = TypeVar("M", bound=Message)
+L = TypeVar("L")
+
+READ, READ_SECRET, PUBLISH = "config-read", "config-read-secret", "config-publish"
+APPROVE = "config-approve"
+NEWEST = (1 << 64) - 1
+"""A version number higher than any real one."""
+
+_Listing: TypeAlias = pb.ListConfigRequest | pb.ListConfigGroupsRequest | pb.ConfigProposalsRequest
+
+
+class HttpPort(Protocol):
+    """The shared state of the HTTP API's or the console's handlers."""
+
+    @property
+    def backend(self) -> Backend:
+        """The node."""
+
+    @property
+    def access(self) -> Access | None:
+        """None if the port has no access control."""
+
+
+@dataclass(frozen=True, slots=True)
+class ItemsFor:
+    """The items as one caller may use them. Methods raise `SsGovernError`s."""
+
+    _backend: Backend
+    _access: Access | None
+    _principal: Principal | None
+    _note: Callable[[str, ServiceKey, Sequence[Changed]], None]
+    """Audits an action."""
+    _on_written: Callable[[ServiceKey, int], None] | None = None
+    _to_read: str = READ
+
+    @classmethod
+    def request(cls, port: HttpPort, scope: Scope) -> ItemsFor:
+        """Act for the caller of the HTTP API or the console. Its port audits the request."""
+
+        def note(action: str, _key: ServiceKey, changes: Sequence[Changed]) -> None:
+            if action != "read-secret":
+                note_changed(scope, changes)
+
+        return cls(port.backend, port.access, scope.get(WHO), note)
+
+    @classmethod
+    def client(cls, context: ProtocolContext, caller: Caller) -> ItemsFor:
+        """Act for a client of another registry. Reads of the node's cache include its writes."""
+
+        def note(action: str, key: ServiceKey, changes: Sequence[Changed]) -> None:
+            context.audit.note(*caller, context.name, action, str(key), changes=changes)
+
+        on_written = context.item_cache.note_write
+        return cls(context.backend, context.access, caller.principal, note, on_written)
+
+    def reading_with(self, action: str) -> ItemsFor:
+        """Read with another right than `config-read`, such as a publisher's look at an item."""
+        return replace(self, _to_read=action)
+
+    def unrestricted(self) -> ItemsFor:
+        """Act with the node's rights, for a result that callers share. Reads are not audited.
+
+        Apply each caller's rights before showing it the result.
+        """
+        return replace(self, _access=None)
+
+    # --- rights ----------------------------------------------------------------------------
+
+    def check(self, action: str, key: ServiceKey) -> None:
+        """Raise unless the caller has a right to an item."""
+        if self._access is not None:
+            self._access.check(self._principal, action, *key)
+
+    def check_read(self, key: ServiceKey) -> None:
+        """Raise unless the caller may read an item."""
+        self.check(self._to_read, key)
+
+    def allows(self, action: str, key: ServiceKey) -> bool:
+        """Whether the caller has a right to an item."""
+        return self._access is None or self._access.allows(self._principal, action, key)
+
+    def reach(self, namespace: str) -> Reach | None:
+        """Return the items that the caller may list, or None for all. Raises if there are none."""
+        if self._access is None:
+            return None
+        return self._access.reach(self._principal, self._to_read, namespace=namespace)
+
+    def admit_to_secret(self, key: ServiceKey) -> None:
+        """Raise unless the caller may read a secret item's content, and audit that it does."""
+        if self._access is not None:
+            self.check(READ_SECRET, key)
+            self._note("read-secret", key, ())
+
+    def restrict(self, request: _Listing) -> None:
+        """Make the primaries leave out of a listing the items that the caller may not read."""
+        if isinstance(request, pb.ListConfigRequest) and claim_on(request.prefix) is not None:
+            # The right to a service can imply the right to such items, for example to its rules.
+            first = ServiceKey(request.namespace, request.group, request.prefix)
+            if self._access is None or self._access.implies(self._principal, self._to_read, first):
+                return
+        if (reach := self.reach(request.namespace)) is not None:
+            topics = Reach(topic_of(CONFIG, pattern) for pattern in reach.patterns)
+            del request.reach[:]
+            request.reach.extend(reach_to_wire(topics))
+
+    # --- reading ---------------------------------------------------------------------------
+
+    async def read(
+        self, key: ServiceKey, number: int = 0, *, before: int = 0, reveal: bool = False
+    ) -> pb.ReadConfigResponse:
+        """Read version `number`, by default the present one. Raises NotFoundError.
+
+        With `before`, list the versions older than that instead, without their contents. Secret
+        content is left out unless `reveal` is set.
+        """
+        request = pb.ReadConfigRequest(item=key_to_wire(key), version=number, before=before)
+        response = await self._ask(self._to_read, key, "read", request, pb.ReadConfigResponse)
+        for each in response.versions:
+            if each.secret and reveal and not (each.deleted or before):
+                self.check(READ_SECRET, key)
+                self._keys.open(topic_of(CONFIG, key), each)
+                self.admit_to_secret(key)
+            elif each.secret:
+                each.CopyFrom(without_content(each))
+        return response
+
+    async def version(
+        self, key: ServiceKey, number: int = 0, *, reveal: bool = False
+    ) -> pb.ConfigVersion:
+        """Like `read`, but return only the version."""
+        [found] = (await self.read(key, number, reveal=reveal)).versions
+        return found
+
+    async def latest(self, key: ServiceKey) -> pb.ReadConfigResponse:
+        """Return an item's newest versions without contents; empty if it never existed."""
+        try:
+            return await self.read(key, before=NEWEST)
+        except NotFoundError:
+            return pb.ReadConfigResponse()
+
+    async def proposal(self, key: ServiceKey, number: int) -> pb.ConfigProposal:
+        """Return a proposal with its content, if that is not secret. Raises NotFoundError."""
+        request = pb.ReadConfigProposalRequest(item=key_to_wire(key), proposal=number)
+        found = await self._ask(self._to_read, key, "proposal", request, pb.ConfigProposal)
+        if found.version.secret:
+            found.version.CopyFrom(without_content(found.version))
+        return found
+
+    async def released(self, key: ServiceKey) -> ConfigRelease:
+        """Return a release. Raises NotFoundError."""
+        self.check_read(key)
+        return await (await self._raw(key.namespace)).released(key.service, group=key.group)
+
+    async def pages(
+        self,
+        operation: str,
+        request: pb.ListConfigRequest | pb.ConfigProposalsRequest,
+        answer: type[M],
+    ) -> list[M]:
+        """Return one page of a listing from each primary."""
+        self.restrict(request)
+
+        def of_shards(shards: bytes) -> Message:
+            request.shards = shards
+            return request_to(CONFIG, operation, request)
+
+        asking = Primaries(self._backend.gateway, MessageType.CAPABILITY, answer)
+        return await asking.pages(of_shards)
+
+    async def configuration(self, namespace: str) -> Configuration:
+        """Return the SDK's interface, with the caller's rights. It never returns secret content.
+
+        It can list, read, check and publish items, and list their followers.
+        """
+        return Configuration(_CallerClient(self, await self._backend.gateway.registry(namespace)))
+
+    # --- changing --------------------------------------------------------------------------
+
+    async def publish(
+        self,
+        key: ServiceKey,
+        version: pb.ConfigVersion,
+        *,
+        if_version: int | None = None,
+        secret: bool | None = None,
+        was_secret: bool | None = None,
+        force: bool = False,
+        repeatable: bool = True,
+    ) -> pb.PublishConfigResponse:
+        """Publish, restore or delete. If the item needs approval, the result has version 0.
+
+        `secret` sets whether the item is secret; None leaves that unchanged. `was_secret` saves a
+        read, if the calling code has just seen the newest version. Repeating a request is harmless,
+        but its result then says `unchanged`; turn `repeatable` off if that must mean a lost race.
+        """
+        request = await self._request(key, version, secret, was_secret, force=force)
+        if if_version is not None:
+            request.if_version = if_version
+        response = await self._ask(
+            PUBLISH, key, "publish", request, pb.PublishConfigResponse, repeatable=repeatable
+        )
+        if not response.unchanged:
+            action = "delete" if version.deleted else "publish"
+            self._on_changed(action if response.version.version else "propose", key, response)
+        return response
+
+    async def validate(
+        self,
+        key: ServiceKey,
+        version: pb.ConfigVersion,
+        *,
+        secret: bool | None = None,
+        force: bool = False,
+    ) -> pb.PublishConfigResponse:
+        """Raise InvalidArgumentError if `publish` would reject a version."""
+        request = await self._request(key, version, secret, None, force=force)
+        return await self._ask(PUBLISH, key, "check", request, pb.PublishConfigResponse)
+
+    async def decide(
+        self, key: ServiceKey, number: int, *, approve: bool, comment: str = ""
+    ) -> pb.PublishConfigResponse:
+        """Approve or refuse another person's proposal, or withdraw the caller's own."""
+        right = APPROVE
+        if not approve and not self.allows(APPROVE, key) and self.allows(READ, key):
+            proposed = (await self.proposal(key, number)).version
+            right = READ if person_of(proposed.author) == person_of(self._author) else APPROVE
+        request = pb.DecideConfigRequest(
+            item=key_to_wire(key),
+            proposal=number,
+            refused=not approve,
+            comment=comment,
+            author=self._author,
+        )
+        response = await self._ask(
+            right, key, "decide", request, pb.PublishConfigResponse, repeatable=approve
+        )
+        self._on_changed("approve" if approve else "refuse", key, response)
+        return response
+
+    async def purge(self, key: ServiceKey, before: int) -> pb.PurgeConfigResponse:
+        """Drop an item's old versions, as `Configuration.purge` does."""
+        request = pb.ConfigPurged(item=key_to_wire(key), before=before)
+        response = await self._ask("admin", key, "purge", request, pb.PurgeConfigResponse)
+        self._note("purge", key, purge_changes(response))
+        return response
+
+    async def release(self, key: ServiceKey, wanted: Mapping[str, ToRelease]) -> ConfigRelease:
+        """Publish items atomically, as the release `key`. This seals the versions in `wanted`."""
+        for name in (key.service, *wanted):
+            self.check(PUBLISH, key._replace(service=name))
+        for name, each in wanted.items():
+            await self._maybe_seal(key._replace(service=name), each.version, None)
+        raw = await self._raw(key.namespace)
+        made = await raw.release_versions(key.service, wanted, group=key.group, author=self._author)
+        changes = [(each.item, str(each.before), str(each.version)) for each in made.members]
+        self._note("release", key, changes)
+        return made
+
+    async def roll_back(self, key: ServiceKey, release: str, comment: str) -> ConfigRelease:
+        """Undo a release, as the new release `key`."""
+        self.check(PUBLISH, key)
+        before = await self.unrestricted().released(key._replace(service=release))
+        return await self.release(key, rolled_back(before, comment))
+
+    async def _request(
+        self,
+        key: ServiceKey,
+        version: pb.ConfigVersion,
+        secret: bool | None,
+        was_secret: bool | None,
+        *,
+        force: bool,
+    ) -> pb.PublishConfigRequest:
+        self.check(PUBLISH, key)
+        check_size(version.content)
+        request = pb.PublishConfigRequest(
+            item=key_to_wire(key), version=version, secret=secret, force=force
+        )
+        request.version.author = self._author
+        await self._maybe_seal(key, request.version, was_secret if secret is None else secret)
+        return request
+
+    async def _maybe_seal(
+        self, key: ServiceKey, version: pb.ConfigVersion, secret: bool | None
+    ) -> None:
+        """Encrypt content that is secret. With None, it is if the item's newest version is."""
+        if version.deleted or version.restores:
+            return
+        if secret is None:
+            newest = (await self.reading_with(PUBLISH).latest(key)).versions
+            secret = bool(newest) and newest[0].secret
+        if secret:
+            self._keys.seal(topic_of(CONFIG, key), version)
+
+    def _on_changed(self, action: str, key: ServiceKey, response: pb.PublishConfigResponse) -> None:
+        self._note(action, key, [(each.name, each.before, each.after) for each in response.changes])
+        if self._on_written is not None and response.version.version and not response.unchanged:
+            self._on_written(key, response.revision)
+
+    # --- the node --------------------------------------------------------------------------
+
+    @property
+    def _author(self) -> str:
+        return "" if self._principal is None else self._principal.name
+
+    @property
+    def _keys(self) -> Keys:
+        keys: Keys = self._backend.services[CONFIG].keys
+        return keys
+
+    async def _raw(self, namespace: str) -> Configuration:
+        return (await self._backend.gateway.registry(namespace)).configuration
+
+    async def _ask(
+        self,
+        right: str,
+        key: ServiceKey,
+        operation: str,
+        request: Message,
+        answer: type[M],
+        *,
+        repeatable: bool = True,
+    ) -> M:
+        self.check(right, key)
+        return await self._backend.gateway.call(
+            MessageType.CAPABILITY,
+            request_to(CONFIG, operation, request),
+            answer,
+            repeatable=repeatable,
+            key=topic_of(CONFIG, key),
+        )
+
+
+class _CallerClient(CapabilityClient):
+    """Passes the requests of a `Configuration` through `ItemsFor`."""
+
+    def __init__(self, items: ItemsFor, registry: RegistryBase) -> None:
+        super().__init__(CONFIG, registry)
+        self._items = items
+
+    async def ask(
+        self,
+        operation: str,
+        request: Message,
+        answer: type[M],
+        *,
+        key: ServiceKey | None = None,
+        repeatable: bool = False,
+        timeout: float | None = None,
+    ) -> M:
+        assert key is not None, "only `ask_for_all` has no key"
+        items = self._items
+        response: Message
+        if isinstance(request, pb.ReadConfigRequest):
+            response = await items.read(key, request.version, before=request.before)
+        else:
+            assert isinstance(request, pb.PublishConfigRequest), f"ask `ItemsFor` to {operation}"
+            version, force = request.version, request.force
+            secret = request.secret if request.HasField("secret") else None
+            if_version = request.if_version if request.HasField("if_version") else None
+            response = await (
+                items.validate(key, version, secret=secret, force=force)
+                if operation == "check"
+                else items.publish(key, version, if_version=if_version, secret=secret, force=force)
+            )
+        assert isinstance(response, answer), "the operation determines the type"
+        return response
+
+    async def ask_for_all(
+        self,
+        operation: str,
+        request: Callable[[str, bytes], Message],
+        answer: type[M],
+        lines: Callable[[M], Iterable[L]],
+        key: Callable[[L], ServiceKey],
+        *,
+        timeout: float | None = None,
+    ) -> list[L]:
+        def restricted(token: str, shards: bytes) -> Message:
+            listing = request(token, shards)
+            assert isinstance(listing, _Listing), f"no caller may {operation} through a port"
+            self._items.restrict(listing)
+            return listing
+
+        return await super().ask_for_all(operation, restricted, answer, lines, key, timeout=timeout)
+
+    async def followers(
+        self, key: ServiceKey, *, timeout: float | None = None
+    ) -> ServiceSubscribers:
+        self._items.check_read(key)
+        return await super().followers(key, timeout=timeout)
