@@ -450,5 +450,5 @@ def test_overview_pages_show_only_readable_services(page: str) -> None:
 
 def test_capabilities_replace_no_text() -> None:
     """Capabilities reuse no text key, since all pages share one table."""
-    keys = [*OWN_TEXTS, *(key for _, each in extensions() for key in each.texts)]
+    keys = [*OWN_TEXTS, *(key for each in extensions() for key in each.texts)]
     assert sorted(keys) == sorted(TEXTS)

@@ -552,7 +552,7 @@ class ConfigKey:
 
 
 def config_keys() -> tuple[ConfigKey, ...]:
-    """Return all keys, in the order of the example file."""
+    """Return all keys: the node's own first, then those of each capability."""
     return tuple(_keys_of(with_all_sections(), ""))
 
 
