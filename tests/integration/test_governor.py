@@ -128,7 +128,7 @@ def test_unknown_hosts_are_external_until_they_appear(
             state = governor.state()
             assert state.services == ("late", "late", "late.v1", "ruled")
             assert len(state.external_hosts) == 8
-            await until(lambda: len(own._companions) == 12)
+            await until(lambda: len(own._capability_tasks) == 12)
             await own.close()
 
     asyncio.run(program())

@@ -5,6 +5,7 @@ Open clients are closed at exit, so that their ephemeral instances are removed i
 
 from __future__ import annotations
 
+import asyncio
 import atexit
 import contextlib
 import os
@@ -145,6 +146,21 @@ class Registry(BlockingConfigCalls):
     cluster_unclean = waits(client.Registry.cluster_unclean)
     cluster_settings = waits(client.Registry.cluster_settings)
     cluster_candidates = waits(client.Registry.cluster_candidates)
+
+
+def usable_here(registry: Registry) -> Registry:
+    """Return a client; or a new, unopened one like it, if it was opened before a fork."""
+    thread = registry._thread
+    is_inherited = thread is not None and thread._process != os.getpid()
+    return Registry(registry._make) if is_inherited else registry
+
+
+def asynchronous(registry: Registry) -> tuple[client.Registry, asyncio.AbstractEventLoop]:
+    """Open a client if necessary; return the asynchronous client inside it, and its loop."""
+    if registry._thread is None:
+        registry.open()
+    thread, inner = registry._opened()
+    return inner, thread._loop
 
 
 def connect(

@@ -37,6 +37,10 @@ class RegistryBase:
         self._client_name = client_name
         self._zone = zone
         self._timeout_s = timeout_s
+        self._capability_tasks: dict[asyncio.Task[None], None] = {}
+        """Tasks of capabilities that run until the client is closed."""
+        self._upkeep: asyncio.Task[None] | None = None
+        self._closed: asyncio.Event | None = None
 
     def _key(self, service: str, group: str) -> ServiceKey:
         if type(service) is not str or type(group) is not str:

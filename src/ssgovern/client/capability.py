@@ -1,6 +1,7 @@
 """Gives a capability's SDK code access to the client's session, watches and deadlines.
 
 Builds requests and topic keys for any capability. Created by `Registry.capability`.
+Capabilities use no private attribute of a client: what they need is added here.
 """
 
 from __future__ import annotations
@@ -13,21 +14,27 @@ from google.protobuf.message import Message
 
 from ssgovern.client import arguments
 from ssgovern.client.base import RegistryBase
+from ssgovern.client.connecting.credentials import Credential
 from ssgovern.client.connecting.retries import RetrySchedule
 from ssgovern.client.following.documents import ReceivedDocument
 from ssgovern.client.following.watches import Watches
 from ssgovern.client.operating.delivery import OnDelivery, subscribers_of, wait_for_delivery
 from ssgovern.client.operating.listing import Listed, list_all
+from ssgovern.client.operating.observing import ActivityCalls
 from ssgovern.client.operating.subscribers import Delivery, ServiceSubscribers
 from ssgovern.client.values import Change
 from ssgovern.errors import UnavailableError
 from ssgovern.model import DEFAULT_GROUP, LogPosition, ServiceKey, check_name
 from ssgovern.model.topics import topic_of
+from ssgovern.runtime import Runtime
+from ssgovern.transport.tls import TlsDialler
 from ssgovern.wire.capability import request_to
 from ssgovern.wire.frames import MessageType
 
 M = TypeVar("M", bound=Message)
 L = TypeVar("L")
+T = TypeVar("T")
+R = TypeVar("R", bound=ActivityCalls)
 
 
 class CapabilityClient:
@@ -61,6 +68,11 @@ class CapabilityClient:
         self._client._session.check_started()
         return self._client._watches
 
+    @property
+    def runtime(self) -> Runtime:
+        """The client's source of time and randomness."""
+        return self._client._runtime
+
     def key(self, name: str, group: str = DEFAULT_GROUP) -> ServiceKey:
         """Return the full key of a name. Raises InvalidArgumentError for an invalid name."""
         check_name("name", arguments.text("name", name))
@@ -78,6 +90,43 @@ class CapabilityClient:
     def tries(self, deadline: float) -> RetrySchedule:
         """Return the retry schedule for an operation that spans several requests."""
         return self._client._session.tries(deadline)
+
+    # --- the connection --------------------------------------------------------------------
+
+    @property
+    def loop(self) -> asyncio.AbstractEventLoop | None:
+        """The client's event loop; None until the client is opened."""
+        upkeep = self._client._upkeep
+        return None if upkeep is None else upkeep.get_loop()
+
+    @property
+    def is_closed(self) -> bool:
+        """Whether the client has begun to close."""
+        return self._client._closed is not None
+
+    def check_open(self) -> None:
+        """Raise ClosedError unless the client was opened on the caller's event loop."""
+        self._client._session.check_started()
+
+    def cancel_on_close(self, task: asyncio.Task[None]) -> None:
+        """Let the client cancel a task, and wait for it, when it closes."""
+        tasks = self._client._capability_tasks
+        tasks[task] = None
+        task.add_done_callback(tasks.pop)
+
+    async def local_host(self, *, timeout: float | None = None) -> str:
+        """Wait for a connection to a node; return its local address. Raises UnavailableError."""
+        return (await self._client._session.connected(self._client._deadline(timeout))).local_host
+
+    @property
+    def tls(self) -> TlsDialler | None:
+        """The client's TLS settings, for connections to other servers of the cluster."""
+        return self._client._session.tls
+
+    @property
+    def credential(self) -> Credential:
+        """The client's credential, for requests to other servers of the cluster."""
+        return self._client._session.credential
 
     # --- requests --------------------------------------------------------------------------
 
@@ -179,6 +228,21 @@ class CapabilityClient:
         return await wait_for_delivery(
             self._client._session, self.topic(key), position, deadline, on_progress
         )
+
+
+def in_namespace(registry: R, namespace: str) -> R:
+    """Return a client for another namespace that shares this one's session. Do not close it."""
+    return registry._scoped(namespace, None)
+
+
+def kept_with(registry: object, name: str, make: Callable[[], T]) -> T:
+    """Return a capability's object for a client, asynchronous or blocking; make it on first use.
+
+    The object is stored on the client, so that the two are garbage-collected together. Threads may
+    call `make` at the same time, but all receive the same object.
+    """
+    kept, key = vars(registry), f"_kept_{name}"
+    return cast("T", kept[key] if key in kept else kept.setdefault(key, make()))
 
 
 class _Reader:

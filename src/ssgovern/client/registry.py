@@ -132,11 +132,7 @@ class Registry(ClusterCalls, ConfigCalls, DiscoveryCalls, ActivityCalls):
             timeout_s=timeout_s,
         )
         self._pending: dict[Pending, None] = {}
-        self._companions: dict[asyncio.Task[None], None] = {}
-        """Tasks of capabilities that run until the client is closed."""
-        self._upkeep: asyncio.Task[None] | None = None
         self._keeping: asyncio.Task[None] | None = None
-        self._closed: asyncio.Event | None = None
 
     def __repr__(self) -> str:
         return f"<Registry namespace={self.namespace} {self._session!r}>"
@@ -188,7 +184,7 @@ class Registry(ClusterCalls, ConfigCalls, DiscoveryCalls, ActivityCalls):
                 self._closed.set()
 
     async def _end_tasks(self) -> None:
-        for task in list(self._companions):
+        for task in list(self._capability_tasks):
             task.cancel()
             await _ended(task)
         if self._own_host.task is not None:

@@ -389,22 +389,6 @@ class Configuration(Approving, ReleaseCalls):
             key, position, timeout=timeout, on_progress=on_progress
         )
 
-    async def _find(self, key: ServiceKey, timeout: float | None) -> ItemState | None:
-        """Ask the primary whether an item is deleted, or whether this client may not read it.
-
-        If either is the case, return an `ItemState` without a version. Otherwise return None.
-        """
-        request = pb.ReadConfigRequest(item=key_to_wire(key), before=1)
-        try:
-            found = await self._read(key, request, timeout)
-        except PermissionDeniedError:
-            return ItemState(None, _UNREADABLE)
-        except NotFoundError:
-            return None
-        if found.present or found.prepared:
-            return None
-        return ItemState(None, LogPosition(found.epoch, found.revision))
-
     async def _read(
         self, key: ServiceKey, request: pb.ReadConfigRequest, timeout: float | None
     ) -> pb.ReadConfigResponse:
@@ -525,7 +509,7 @@ class ConfigCalls(RegistryBase):
         selects among an item's documents, in place of `spring.profiles.active`.
         """
         client = CapabilityClient(_CAPABILITY, self)
-        source = self._source(client, group, labels, key, timeout)
+        source = item_source(client, group, labels, key, timeout)
         topic = client.topic(client.key(name, group))
         config = Config(source, topic, Reader(model, variables, profiles), cast("Any", default))
         await config.open(client.seconds(timeout))
@@ -556,7 +540,7 @@ class ConfigCalls(RegistryBase):
         client = CapabilityClient(_CAPABILITY, self)
 
         def source_of(in_group: str) -> ItemSource:
-            return self._source(client, in_group, labels, key, timeout)
+            return item_source(client, in_group, labels, key, timeout)
 
         items = [("", group, arguments.text("name", name)) for name in names]
         if arguments.text("service", service):
@@ -618,37 +602,57 @@ class ConfigCalls(RegistryBase):
         check_prefix("prefix", arguments.text("prefix", prefix))
         check_name("group", arguments.text("group", group))
         client = CapabilityClient(_CAPABILITY, self)
-        source = self._source(client, group, labels, key, timeout)
+        source = item_source(client, group, labels, key, timeout)
         pattern = Pattern(*client.topic(ServiceKey(client.namespace, group, prefix)))
         found = ConfigPrefix(source, pattern, Reader(model, variables, profiles))
         await found.open(client.seconds(timeout))
         return found
 
-    def _source(
-        self,
-        client: CapabilityClient,
-        group: str,
-        labels: Mapping[str, str] | None,
-        key: str,
-        timeout: float | None,
-    ) -> ItemSource:
-        """Build the `ItemSource` for a group.
 
-        `labels` and `key` describe this program, and decide whether it receives a trial version.
-        """
-        host = socket.gethostname()
-        identity = AudienceIdentity(
-            arguments.text("key", key) or host,
-            (host, client.client_name),
-            client.zone,
-            arguments.pairs("labels", labels),
+def item_source(
+    client: CapabilityClient,
+    group: str,
+    labels: Mapping[str, str] | None,
+    key: str = "",
+    timeout: float | None = None,
+) -> ItemSource:
+    """Build the `ItemSource` for a group.
+
+    `labels` and `key` describe this program, and decide whether it receives a trial version.
+    """
+    host = socket.gethostname()
+    identity = AudienceIdentity(
+        arguments.text("key", key) or host,
+        (host, client.client_name),
+        client.zone,
+        arguments.pairs("labels", labels),
+    )
+
+    async def fetch(name: str, version: int) -> ConfigVersion:
+        return await Configuration(client).get(name, version, group=group, timeout=timeout)
+
+    async def find(name: str) -> ItemState | None:
+        return await _find_absent(client, client.key(name, group), timeout)
+
+    return ItemSource(client.watches, identity, fetch, find)
+
+
+async def _find_absent(
+    client: CapabilityClient, key: ServiceKey, timeout: float | None
+) -> ItemState | None:
+    """Ask the primary whether an item is deleted, or whether this client may not read it.
+
+    If either is the case, return an `ItemState` without a version. Otherwise return None.
+    """
+    request = pb.ReadConfigRequest(item=key_to_wire(key), before=1)
+    try:
+        found = await client.ask(
+            "read", request, pb.ReadConfigResponse, key=key, repeatable=True, timeout=timeout
         )
-
-        async def fetch(name: str, version: int) -> ConfigVersion:
-            return await self.configuration.get(name, version, group=group, timeout=timeout)
-
-        async def find(name: str) -> ItemState | None:
-            item = client.key(name, group)
-            return await self.configuration._find(item, timeout)
-
-        return ItemSource(client.watches, identity, fetch, find)
+    except PermissionDeniedError:
+        return ItemState(None, _UNREADABLE)
+    except NotFoundError:
+        return None
+    if found.present or found.prepared:
+        return None
+    return ItemState(None, LogPosition(found.epoch, found.revision))

@@ -219,7 +219,7 @@ def _forget_inherited() -> None:
     # After a fork, drop the parent's connections. If both processes used a connection, they would
     # receive each other's responses.
     for pools in _all:
-        pools._forget()
+        pools._forget()  # noqa: SLF001
 
 
 os.register_at_fork(after_in_child=_forget_inherited)

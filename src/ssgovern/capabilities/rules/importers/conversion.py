@@ -77,7 +77,7 @@ class ForeignFields:
         """Mark the named fields (by default, all) as read, including their nested fields."""
         names = names or tuple(self.raw)
         paths = {_plain(f"{self._path}{name}.") for name in names}
-        self._children = [each for each in self._children if _plain(each._path) not in paths]
+        self._children = [each for each in self._children if _plain(each._path) not in paths]  # noqa: SLF001
         for name in names:
             self.take(name)
 

@@ -29,6 +29,7 @@ from ssgovern.capabilities.rules.sdk.shared_limits import SharedLimits
 from ssgovern.capabilities.rules.sdk.target import CallTarget
 from ssgovern.client.following.subscription import CACHE_GRACE_S
 from ssgovern.client.following.watch import ShardPattern, Watch
+from ssgovern.client.following.watches import Watches
 from ssgovern.client.registry import Registry
 from ssgovern.client.values import Change
 from ssgovern.errors import ClosedError
@@ -79,6 +80,7 @@ class ServiceFollower:
         self._link = link
         self._registry = registry
         self._labels = labels
+        self._watches: Watches
         self._task: asyncio.Task[None] | None = None
         self._probes: dict[Circuit, asyncio.Task[None]] = {}
         self._watch: Watch | None = None
@@ -109,13 +111,14 @@ class ServiceFollower:
 
     async def _run(self) -> None:
         subject = self.subject
+        self._watches = self._registry.capability("rules").watches
         feed = RuleFeed(self._registry, self.key, self._on_rules, labels=self._labels)
         try:
             if isinstance(subject, CallTarget) and subject.form != "block":
                 subject.on_opened = partial(self._link.soon, self._probe, subject)
                 await self._follow_instances(subject, feed)
             else:
-                if self._registry._watches.obstacle and not self._is_on_disk(feed):
+                if self._watches.obstacle and not self._is_on_disk(feed):
                     self._set_ready()
                 await feed.start()
                 self._set_ready()
@@ -145,19 +148,19 @@ class ServiceFollower:
             self._keep_on_disk(is_complete=True)
 
     def _is_on_disk(self, feed: RuleFeed) -> bool:
-        cache = self._registry._watches.cache
+        cache = self._watches.cache
         return cache is not None and cache.has_all(feed.pattern_of(self.key.service))
 
     def _keep_off_disk(self, feed: RuleFeed, watch: Watch) -> None:
         """Keep no file for a host without rules: a crawler would fill the directory."""
-        if (cache := self._registry._watches.cache) is not None:
+        if (cache := self._watches.cache) is not None:
             self._unmarked = feed.pattern_of(self.key.service)
             cache.skip_marker(self._unmarked, is_skipped=True)
             if len(watch.readers) == 1:
                 cache.forget(self.key)
 
     def _keep_on_disk(self, *, is_complete: bool) -> None:
-        cache, pattern, self._unmarked = self._registry._watches.cache, self._unmarked, None
+        cache, pattern, self._unmarked = self._watches.cache, self._unmarked, None
         if cache is not None and pattern is not None:
             cache.skip_marker(pattern, is_skipped=False)
             if is_complete:
@@ -226,7 +229,7 @@ class ServiceFollower:
             if not answered.is_set() and started_s - abandoned_s < SILENCE_S:
                 return
         while not watch.settled.is_set():
-            if self._registry._watches.obstacle:
+            if self._watches.obstacle:
                 # Connecting to a node has failed. A host name without a dot is probably a service,
                 # so unless its list is already loaded, wait a little while the client tries its
                 # next node.
@@ -267,7 +270,7 @@ class ServiceFollower:
         return watch
 
     def _subscribe(self, target: CallTarget, feed: RuleFeed) -> Watch:
-        watches = self._registry._watches
+        watches = self._watches
         watch = self._watch = watches.open(self.key, self)
         self._pairing = RulePairing(watches, watch.views[self.key], feed, target.set_instances)
         return watch
@@ -278,7 +281,7 @@ class ServiceFollower:
         if pairing is not None:
             pairing.close()
         if watch is not None:
-            self._registry._watches.release(watch, self)
+            self._watches.release(watch, self)
 
     def _step(self) -> None:
         if self._pairing is not None:

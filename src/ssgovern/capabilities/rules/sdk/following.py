@@ -13,7 +13,7 @@ import logging
 from collections.abc import Callable, Mapping
 from functools import partial
 
-from ssgovern.capabilities.configuration.sdk.configuration import ConfigCalls
+from ssgovern.capabilities.configuration.sdk.configuration import ConfigCalls, item_source
 from ssgovern.capabilities.configuration.sdk.following import ItemFollower
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capabilities.rules.language.features import KNOWN_FEATURES
@@ -67,7 +67,6 @@ class RuleFeed:
         A replacement for this callback must make sure that `apply` is called eventually.
         """
         self.has_unapplied = False
-        self._registry = registry
         self._client = CapabilityClient("config", registry)
         self._on_rules = on_rules
         self._labels = labels
@@ -90,7 +89,7 @@ class RuleFeed:
         If neither a node nor the disk supplies the rules in time, that first call passes an empty
         rule set, and `on_rules` is called again when the rules arrive. Raises only ClosedError.
         """
-        self._registry._session.check_started()
+        self._client.check_open()
         self._task = asyncio.create_task(self._follow_all(), name=f"ssgovern {self!r}")
         try:
             async with asyncio.timeout(timeout_s):
@@ -148,7 +147,7 @@ class RuleFeed:
         """Follow a service's rules until the subscription fails, and return why it failed."""
         failures: asyncio.Queue[str] = asyncio.Queue(1)
         follower = ItemFollower(
-            self._registry._source(self._client, group, self._labels, "", None),
+            item_source(self._client, group, self._labels),
             [pattern],
             lambda _versions: self._on_versions(),
             partial(_offer, failures),
@@ -240,7 +239,7 @@ class RuleFeed:
             follower.report([*before, *self.versions])
 
     def _rebuild(self) -> None:
-        now_s = self._registry._runtime.wall_ms() / 1000.0
+        now_s = self._client.runtime.wall_ms() / 1000.0
         rules = RuleSet.of(filter(None, (each.document for each in self._read.values())), now_s)
         if self._ending is not None:
             self._ending.cancel()

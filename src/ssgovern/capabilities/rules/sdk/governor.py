@@ -33,6 +33,7 @@ from ssgovern.capabilities.rules.sdk.surroundings import Surroundings
 from ssgovern.capabilities.rules.sdk.target import CallTarget
 from ssgovern.capabilities.rules.sdk.unknown import UnknownNames
 from ssgovern.capability import built_in_by_package
+from ssgovern.client.capability import kept_with
 from ssgovern.client.registry import Registry
 from ssgovern.errors import ClosedError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey, check_name
@@ -118,8 +119,8 @@ class Governor:
         self._adopt(identity)
         if self is _default:
             for other in list(_governors):
-                if not other._identities:
-                    other._adopt(identity)
+                if not other._identities:  # noqa: SLF001
+                    other._adopt(identity)  # noqa: SLF001
 
     def _adopt(self, identity: CallerIdentity) -> None:
         surroundings = self._surroundings
@@ -280,8 +281,9 @@ class Governor:
             return None
         registry = self.unknown.registry = link.open()
         surroundings = self._surroundings
-        surroundings.zone = surroundings.zone or registry._zone
-        name = registry._client_name
+        client = registry.capability("rules")
+        surroundings.zone = surroundings.zone or client.zone
+        name = client.client_name
         if not surroundings.identity.name and not name.startswith(_DEFAULT_CLIENT_NAME):
             surroundings.identity = CallerIdentity(name)
         for observe in _OBSERVERS:
@@ -296,7 +298,8 @@ class Governor:
             )
         concurrent.futures.wait([follower.ready], READY_S)
 
-    def _restart_in_child(self) -> None:
+    def restart_in_child(self) -> None:
+        """Drop the state that a forked child has inherited."""
         self.counts.restart_in_child()
         self._surroundings.lock = self.counts.lock
         # Reseed after the fork. Otherwise all worker processes would make the same random choices
@@ -338,18 +341,18 @@ def governor_of(registry: Registry | blocking.Registry | None = None) -> Governo
     """Return the governor of a client, or the default one. It stays valid in a forked child."""
     if registry is None:
         return _default
-    # Store the governor on the client, so that the two are garbage-collected together.
-    governor: Governor | None = vars(registry).get("_governor")
-    if governor is None:
+
+    def make() -> Governor:
         governor = Governor(registry)
-        governor._adopt(_default._surroundings.identity)
-        governor = vars(registry).setdefault("_governor", governor)
-    return governor
+        governor._adopt(_default.identity())  # noqa: SLF001
+        return governor
+
+    return kept_with(registry, "governor", make)
 
 
 def _restart_all_in_child() -> None:
     for governor in _governors:
-        governor._restart_in_child()
+        governor.restart_in_child()
 
 
 os.register_at_fork(after_in_child=_restart_all_in_child)

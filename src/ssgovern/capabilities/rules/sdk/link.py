@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import os
 import threading
 from collections.abc import Callable, Coroutine, Mapping
 from contextvars import Context
@@ -46,7 +45,7 @@ class RegistryLink:
 
     def note_fork(self) -> None:
         """Record that this process has just been forked."""
-        self._is_inherited = isinstance(self._given, Registry) and self._given._upkeep is not None
+        self._is_inherited = isinstance(self._given, Registry) and _loop_of(self._given) is not None
 
     def open(self) -> Registry:
         """Return the client, and start to open it if necessary. Does not wait for a node."""
@@ -59,7 +58,7 @@ class RegistryLink:
                     else self._attach_blocking(given)
                 )
         registry, loop = self._opened
-        if registry._closed is not None or loop.is_closed():
+        if _is_closed(registry) or loop.is_closed():
             raise ClosedError("the client was closed, so it cannot look up services")
         return registry
 
@@ -74,7 +73,7 @@ class RegistryLink:
         """Whether this link, its client or the client's loop was closed after being opened."""
         if self._opened is None:
             return False
-        return self._is_left or self._opened[0]._closed is not None or self._opened[1].is_closed()
+        return self._is_left or _is_closed(self._opened[0]) or self._opened[1].is_closed()
 
     @property
     def is_own_thread(self) -> bool:
@@ -100,17 +99,16 @@ class RegistryLink:
         async def run() -> None:
             if self._opening is not None:
                 await asyncio.shield(self._opening)
-            if registry._closed is None:
+            if not _is_closed(registry):
                 with contextlib.suppress(ClosedError):
                     await work()
 
         def on_ended(task: asyncio.Task[None]) -> None:
-            del registry._companions[task]
             if not task.cancelled() and (failure := task.exception()) is not None:
                 _logger.critical("%s stopped", name, exc_info=failure)
 
         task = asyncio.create_task(run(), name=f"ssgovern {name}")
-        registry._companions[task] = None
+        registry.capability("rules").cancel_on_close(task)
         task.add_done_callback(on_ended)
         return task
 
@@ -119,8 +117,8 @@ class RegistryLink:
             raise ClosedError(
                 "the client belongs to the process this one was forked from; connect again here"
             )
-        if registry._upkeep is not None:
-            return registry, registry._upkeep.get_loop()
+        if (loop := _loop_of(registry)) is not None:
+            return registry, loop
         loop = asyncio._get_running_loop()
         if loop is None:
             raise ClosedError(
@@ -135,9 +133,14 @@ class RegistryLink:
     ) -> tuple[Registry, asyncio.AbstractEventLoop]:
         if client is None:
             client = self._owned = blocking.connect(**self._options)
-        elif client._thread is not None and client._thread._process != os.getpid():
-            client = self._owned = blocking.Registry(client._make)
-        if client._thread is None:
-            client.open()
-        thread, registry = client._opened()
-        return registry, thread._loop
+        elif (usable := blocking.usable_here(client)) is not client:
+            client = self._owned = usable
+        return blocking.asynchronous(client)
+
+
+def _loop_of(registry: Registry) -> asyncio.AbstractEventLoop | None:
+    return registry.capability("rules").loop
+
+
+def _is_closed(registry: Registry) -> bool:
+    return registry.capability("rules").is_closed

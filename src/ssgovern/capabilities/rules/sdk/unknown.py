@@ -83,7 +83,7 @@ class UnknownNames:
     async def _answer(self, registry: Registry, name: CalledName, answer: Future[str]) -> None:
         text = ""
         try:
-            if obstacle := registry._watches.obstacle:
+            if obstacle := registry.capability("rules").watches.obstacle:
                 text = _unanswered(name, obstacle)
             else:
                 listed = await registry.services(timeout=PATIENCE_S)

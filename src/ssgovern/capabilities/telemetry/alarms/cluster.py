@@ -20,6 +20,7 @@ from ssgovern.capabilities.telemetry.alarms.ledger import (
 from ssgovern.capabilities.telemetry.alarms.measuring import AskCollectors, measure
 from ssgovern.capabilities.telemetry.alarms.watching import AlarmRules, PlacedSwitch, RuleKey
 from ssgovern.capabilities.telemetry.sdk.collectors import find_collectors
+from ssgovern.client.capability import in_namespace
 from ssgovern.client.registry import Registry
 from ssgovern.errors import NotFoundError
 from ssgovern.model import ServiceKey
@@ -66,9 +67,7 @@ class RealAlarmCluster:
         return await measure(self._ask, lambda name: self._in(name).services(), rules, starts_ms)
 
     def _in(self, namespace: str) -> Registry:
-        # The clients for other namespaces share this client's session, as they do in a node's
-        # gateway.
-        return self._registry._scoped(namespace, None)
+        return in_namespace(self._registry, namespace)
 
     # --- rules -----------------------------------------------------------------------------
 

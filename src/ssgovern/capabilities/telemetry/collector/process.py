@@ -229,8 +229,7 @@ class Collector:
         plan, membership = self._plan, self.membership
         host = plan.settings.advertise or next((h for h in self._hosts if not is_any(h)), "")
         if not host:
-            deadline = membership.registry._deadline(None)
-            host = (await membership.registry._session.connected(deadline)).local_host
+            host = await membership.registry.capability("telemetry").local_host()
         reached = next((each for each in self._hosts if not is_loopback(each)), "")
         id_ = child_id(plan.node_id) if plan.node_id else own_id
         store = "" if self._shared is None else store_id(self._shared, host)

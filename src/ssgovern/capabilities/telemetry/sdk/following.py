@@ -13,6 +13,7 @@ import logging
 import threading
 from collections.abc import Mapping
 
+from ssgovern.capabilities.configuration.sdk.configuration import item_source
 from ssgovern.capabilities.configuration.sdk.following import ItemFollower
 from ssgovern.capabilities.configuration.sdk.reading import Reader
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
@@ -77,18 +78,18 @@ class CollectorFinder:
                 pause_s = min(1.5 * pause_s, _REFRESH_S_MAX)
 
     async def _refresh(self, registry: Registry) -> None:
-        session = registry._session
-        channel = await session.connected(asyncio.get_running_loop().time() + _ASK_S)
-        self.local_host = self.local_host or channel.local_host
-        found = await find_collectors(registry.capability("telemetry"), timeout=_ASK_S)
+        client = registry.capability("telemetry")
+        local_host = await client.local_host(timeout=_ASK_S)
+        self.local_host = self.local_host or local_host
+        found = await find_collectors(client, timeout=_ASK_S)
         up: list[CollectorEndpoint] = []
         down: list[CollectorEndpoint] = []
         for each in found:
             host = each.host
             if each.is_at_node:
                 [(host, _)] = parse_addresses(registry.connection.address)
-            trust = None if session.tls is None else session.tls.trust(host, each.port)
-            endpoint = CollectorEndpoint(each.id, host, each.port, trust, session.credential.token)
+            trust = None if client.tls is None else client.tls.trust(host, each.port)
+            endpoint = CollectorEndpoint(each.id, host, each.port, trust, client.credential.token)
             (up if each.is_available else down).append(endpoint)
         self.endpoints, self.down = tuple(up), tuple(down)
 
@@ -122,7 +123,7 @@ class SettingsFeed:
     async def _follow(self, registry: Registry) -> None:
         client, failed = CapabilityClient("config", registry), asyncio.Event()
         follower = ItemFollower(
-            registry._source(client, DEFAULT_GROUP, self._labels, "", None),
+            item_source(client, DEFAULT_GROUP, self._labels),
             [client.topic(client.key(name)) for name in self._read],
             self.on_versions,
             lambda _reason: failed.set(),
