@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable
-from typing import TypeVar
+from typing import TypeVar, cast
 
 from google.protobuf.message import Message
 
