@@ -535,3 +535,58 @@ def test_no_fault_quotes_a_variable(model: Any, key: str) -> None:
 )
 def test_awkward_properties_are_read_as_java_reads_them(text: str, wanted: dict[str, str]) -> None:
     assert read(text, None, "properties") == wanted
+
+
+def test_a_check_that_exits_is_a_fault() -> None:
+    """`sys.exit` in a model's check must not end a program that is already running."""
+
+    @dataclass
+    class Exiting:
+        def __post_init__(self) -> None:
+            raise SystemExit("no workers")
+
+    class Outer(pydantic.BaseModel):
+        inner: Exiting
+
+    assert fault_of("{}", Exiting) == "Exiting rejects it: no workers"
+    assert fault_of("inner: {}", Outer) == "Outer rejects it: no workers"
+
+
+@pytest.mark.parametrize(
+    ("hint", "wanted"),
+    [
+        (Literal["dev"], None),
+        (enum.StrEnum("Mode", ["dev"]), None),
+        (int | Literal["auto"], None),
+        (Literal["dev", ""], ""),
+        (int | str, ""),
+    ],
+)
+def test_empty_text_is_none_unless_it_is_a_value(record: Any, hint: Any, wanted: Any) -> None:
+    assert read("a: ${A:}", record(a=hint | None), variables={}).a == wanted
+
+
+def test_empty_text_is_none_if_a_type_of_pydantic_rejects_it() -> None:
+    class Settings(pydantic.BaseModel):
+        dsn: pydantic.HttpUrl | None
+        token: pydantic.SecretStr | None
+
+    got = read("dsn=\ntoken=", Settings, "properties")
+    assert (got.dsn, got.token) == (None, pydantic.SecretStr(""))
+
+
+def test_a_dash_stands_for_an_underscore_among_similar_fields(record: Any) -> None:
+    model = record(user_name=str, username=str)
+    assert read("user-name: a\nusername: b", model) == model(user_name="a", username="b")
+
+
+def test_a_number_combines_flags(record: Any) -> None:
+    rights = enum.Flag("rights", ["READ", "WRITE"])
+    assert read("a: 3", record(a=rights)).a == rights.READ | rights.WRITE
+
+
+def test_a_fault_says_where_and_what_to_do(record: Any) -> None:
+    model = record(password=(str, ""), pool=(record(size=int) | None, None))
+    assert 'no value: remove the key, or write ""' in fault_of("password:", model)
+    assert "publish it with `--type yaml`" in fault_of("password: a", model, "text")
+    assert fault_of("pool.size: hunter2", model, secret=True).startswith("pool.size: ")

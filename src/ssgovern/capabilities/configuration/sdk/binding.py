@@ -142,6 +142,8 @@ def _names_of(kind: Kind) -> dict[str, str]:
     """Map each spelling to its field. An exact name wins over an alias or a relaxed name."""
     exact = {alias: name for name, field in kind.fields.items() for alias in field.aliases}
     exact |= {name: name for name in kind.fields}
+    # `user-name` means `user_name`, even if there is also a field `username`.
+    exact = {spelling.replace("_", "-"): name for spelling, name in exact.items()} | exact
     return {relaxed(spelling): name for spelling, name in exact.items()} | exact
 
 

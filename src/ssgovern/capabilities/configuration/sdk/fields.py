@@ -15,6 +15,7 @@ from collections import abc
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Literal, NamedTuple, TypeVar, get_args, get_origin, get_type_hints
 
+from ssgovern.capabilities.configuration.sdk.tree import Unconverted
 from ssgovern.errors import InvalidArgumentError
 
 _WRAPPERS = (typing.Annotated, typing.Final, typing.Required, typing.NotRequired)
@@ -119,6 +120,8 @@ def _has_reader(metadata: abc.Iterable[Any]) -> bool:
 def _of_class(class_: Any) -> Kind:
     if class_ in (Any, object):
         return Kind("any", is_optional=True)
+    if class_ is Unconverted:
+        return Kind("any", Unconverted)
     if class_ in _LISTS:
         return Kind("list", _LISTS[class_], (Any,))
     if class_ in _MAPPINGS:

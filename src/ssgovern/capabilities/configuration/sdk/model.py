@@ -9,6 +9,7 @@ or is chained to an error that does.
 from __future__ import annotations
 
 import enum
+import re
 from collections.abc import Callable
 from typing import Any, TypeVar, cast
 
@@ -25,6 +26,7 @@ from ssgovern.capabilities.configuration.sdk.tree import (
     Bare,
     Private,
     Tagged,
+    Unconverted,
     is_null,
     plain,
     walk,
@@ -36,6 +38,7 @@ T = TypeVar("T")
 _SECTIONS = ("record", "mapping", "list")
 _ERRORS_SHOWN = 3
 _CHECK_CHARS_MAX = 300
+_MSGSPEC_PLACE = re.compile(r" - at `\$\.?([^`]+)`\Z")
 
 
 class _Mode(enum.Enum):
@@ -71,14 +74,16 @@ class Converter:
         try:
             return self._value(tree, kind, path, mode)
         except MismatchError as error:
-            if mode is _Mode.BUILD or isinstance(error, AmbiguityError):
+            # A library would report a null, which nobody typed.
+            is_blank = tree is EMPTY and mode is _Mode.PREPARE and kind.type in (str, int, float)
+            if mode is _Mode.BUILD or is_blank or isinstance(error, AmbiguityError):
                 raise fault_at(path, f"{error} is needed{self._instead(tree)}") from None
         # Libraries read True as the number 1.
         value = plain(tree)
         return str(tree) if type(value) is bool else value
 
     def _value(self, tree: Any, kind: Kind, path: str, mode: _Mode) -> Any:
-        if kind.is_optional and (is_null(tree) or (tree == "" and _has_no_empty_value(kind))):
+        if kind.is_optional and (is_null(tree) or (tree == "" and not self._can_be_empty(kind))):
             return None
         if kind.library and mode is _Mode.BUILD:
             inner = kind._replace(library="")
@@ -95,7 +100,7 @@ class Converter:
             raise AmbiguityError("a value without a tag (put text that starts with ! in quotes)")
         match kind.form:
             case "any":
-                return plain(tree)
+                return tree if kind.type is Unconverted else plain(tree)
             case "scalar" | "literal":
                 return self._scalar(tree, kind, mode)
             case "union":
@@ -115,7 +120,28 @@ class Converter:
                 # Raises AmbiguityError if the library would guess.
                 scalar(tree, kind.type)
             return plain(tree)
-        return choice(tree, kind.args) if kind.form == "literal" else scalar(tree, kind.type)
+        value = choice(tree, kind.args) if kind.form == "literal" else scalar(tree, kind.type)
+        # msgspec accepts a combination of flags only as its number.
+        is_flag = kind.form == "scalar" and isinstance(value, enum.Flag)
+        return value.value if is_flag and mode is not _Mode.BUILD else value
+
+    def _can_be_empty(self, kind: Kind) -> bool:
+        """Whether empty text is a value of a type. If not, it means None, as in `timeout=`."""
+        if kind.form == "union":
+            return any(self._can_be_empty(kind_of(each)) for each in kind.args)
+        if kind.form == "literal":
+            return "" in kind.args
+        if kind.form != "scalar":
+            return True
+        if kind.library:
+            try:
+                validator_of(kind, self.convert)("")
+            except ValueError:
+                return False
+            return True
+        if issubclass(kind.type, enum.Enum):
+            return any(each.value == "" for each in kind.type)
+        return issubclass(kind.type, (str, bytes))
 
     def _list(self, tree: Any, kind: Kind, path: str, mode: _Mode) -> Any:
         if isinstance(tree, str) and path and self._is_typed and mode is not _Mode.PASS:
@@ -207,16 +233,16 @@ class Converter:
         if self._is_hidden(tree):
             return " (the value is not shown: it may be secret)"
         if tree is EMPTY:
-            return ', but the key has no value (write "" for empty text)'
+            return ', but the key has no value: remove the key, or write "" for empty text'
         shown = f"{tree!s:.80}" if isinstance(tree, (Bare, Tagged)) else f"{plain(tree)!r:.80}"
         is_placeholder = self._is_typed and isinstance(tree, str) and "${" in tree
         return f", not {shown}" + (" (pass `variables=` to resolve it)" if is_placeholder else "")
 
     def _checked(self, build: Callable[[], Any], tree: Any, kind: Kind, path: str) -> Any:
-        """Run the model's own code, and turn any exception into a fault of this version."""
+        """Run the model's own code, and turn its exception or exit into a fault of this version."""
         try:
             return build()
-        except Exception as error:  # noqa: BLE001 (the program's code may raise anything)
+        except (Exception, SystemExit) as error:  # noqa: BLE001 (the program's code may raise anything)
             hidden = self._is_hidden(tree)
             if type(error).__module__.startswith("pydantic_core") and hasattr(error, "errors"):
                 problems = [self._of_pydantic(each, path, hidden=hidden) for each in error.errors()]
@@ -225,9 +251,18 @@ class Converter:
                 name = getattr(kind.model or kind.type, "__name__", "the model")
                 why = f"{error!s:.{_CHECK_CHARS_MAX}}"
                 if hidden:
+                    path = self._place_of_msgspec(error, path)
                     why = f"{type(error).__name__} (its text is not shown: it may quote a secret)"
                 fault = fault_at(path, f"{name} rejects it: {why or type(error).__name__}")
         raise fault
+
+    def _place_of_msgspec(self, error: BaseException, path: str) -> str:
+        """Extend a path by the declared fields that the end of msgspec's message names."""
+        found = _MSGSPEC_PLACE.search(str(error)) if type(error).__module__ == "msgspec" else None
+        names = [each.partition("[")[0] for each in found[1].split(".")] if found else []
+        for name in filter(self._declared.__contains__, names):
+            path = child_path(path, name)
+        return path
 
     def _of_pydantic(self, error: dict[str, Any], path: str, *, hidden: bool) -> str:
         for step in error["loc"]:
@@ -250,11 +285,6 @@ def _is_section(kind: Kind) -> bool:
     if kind.form == "union":
         return any(_is_section(kind_of(each)) for each in kind.args)
     return kind.form in _SECTIONS
-
-
-def _has_no_empty_value(kind: Kind) -> bool:
-    """Whether empty text can only mean None, as in `timeout=`."""
-    return kind.form == "scalar" and not (kind.library or issubclass(kind.type, (str, bytes)))
 
 
 def _is_library_text(kind: Kind) -> bool:

@@ -167,6 +167,12 @@ class Reader(Generic[T]):
 
     def _bound(self, layer: Parsed, documents: list[Any]) -> Any:
         """Return the one tree of a version's documents, and warn about its undeclared keys."""
+        needs_keys = self._kind.form in ("record", "mapping") and not self._kind.has_reader
+        if needs_keys and layer.version.type == "text":
+            raise InvalidArgumentError(
+                "the item has the type text, which has no keys: publish it with `--type yaml`,"
+                " json, toml or properties"
+            )
         binder = Binder(secret=layer.version.secret)
         wants_series = self._kind.form == "list" and layer.version.type == "yaml"
         if spring.is_series(documents) or (

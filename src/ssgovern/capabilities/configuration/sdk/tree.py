@@ -47,6 +47,10 @@ class Tagged:
         return f"{self.tag} {self.value}"
 
 
+class Unconverted:
+    """The model of a reader that needs the tree itself, with the text that was typed."""
+
+
 def plain(tree: Any) -> Any:
     """Return the value that a tree has without a model."""
     if isinstance(tree, str):
