@@ -15,7 +15,7 @@ from nodes import config_of, run_world, serving
 
 import ssgovern
 from ssgovern.capabilities.configuration.commands.files import ConfigFile, ConfigFiles, write_file
-from ssgovern.capabilities.configuration.commands.render import Output
+from ssgovern.capabilities.configuration.commands.render import Output, Sources
 from ssgovern.capabilities.configuration.commands.templating import describe_failure, load_template
 from ssgovern.sim.world.runtime import SimRuntime
 
@@ -172,3 +172,29 @@ def test_a_name_that_comes_from_a_secret_is_not_quoted(tmp_path: Path) -> None:
             assert "hush" not in f"{caught.value.message} {caught.value.fields}"
 
     with_commands(body)
+
+
+def test_a_template_prints_what_was_typed(tmp_path: Path) -> None:
+    """`on` and `1.10` keep their spelling, and remain a boolean and a number in expressions."""
+    wanted = {
+        "{% for k, v in c.http.items() %}{{ k }} {{ v }};{% endfor %}": "gzip on;etag OFF;",
+        "{{ c.lands[0] }} {{ c.lands[0]|default('x') }} {{ c.debug }}": "NO NO True",
+        "{{ c.tag }} {{ 'app:' ~ c.tag }} {{ c.tag * 2 }}": "1.10 app:1.10 2.2",
+        "{{ c.tiny }}": "0.00001",
+        "{{ 1 if c.http.etag else 2 }} {{ c.http.gzip == true }}": "2 True",
+        "{{ c.http.gzip is true }} {{ c.http.etag is sameas false }}": "True True",
+        "{{ c.http|tojson }} {{ c.http.gzip|lower }}": '{"etag": false, "gzip": true} true',
+    }
+    template = template_of(tmp_path, "{% set c = config('web.yaml') %}" + "\n".join(wanted))
+    item = "http: {gzip: on, etag: OFF}\nlands: [NO]\ndebug: true\ntag: 1.10\ntiny: 0.00001"
+
+    async def life(runtime: SimRuntime) -> None:
+        async with (
+            serving(config_of(), runtime) as stage,
+            ssgovern.connect(f"127.0.0.1:{stage.ready.port}") as registry,
+        ):
+            await registry.configuration.publish("web.yaml", item)
+            rendered = await Sources(registry, "default").render(template)
+            assert rendered.decode().splitlines() == list(wanted.values())
+
+    run_world(0, life)

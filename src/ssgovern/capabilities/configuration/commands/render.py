@@ -8,7 +8,6 @@ no published value ends the command.
 from __future__ import annotations
 
 import asyncio
-import copy
 import functools
 import os
 import signal
@@ -24,6 +23,7 @@ import click
 
 from ssgovern.capabilities.configuration.commands.files import item_warnings, unwritable, write_file
 from ssgovern.capabilities.configuration.sdk.config import Config
+from ssgovern.capabilities.configuration.sdk.tree import Unconverted
 from ssgovern.cli.connection import ConnectionReport, connected
 from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.interrupt import until_stopped
@@ -78,7 +78,9 @@ class Sources:
 
     def config(self, name: str) -> Any:
         """Return a copy of an item's parsed value, because a template may modify it."""
-        return copy.deepcopy(self._item("config", name))
+        from ssgovern.capabilities.configuration.commands.templating import template_value
+
+        return template_value(self._item("config", name))
 
     def text(self, name: str) -> str:
         """Return the text of an item."""
@@ -141,7 +143,7 @@ class Sources:
             self._services[name] = subscription
             self._followers[name] = asyncio.create_task(self._watch(name, subscription))
             return
-        model = str if kind == "text" else None
+        model = str if kind == "text" else Unconverted
         item = await self._registry.config(name, model, group=self._group, default=_ABSENT)
         item.on_change(lambda _old, _new: self.changed.set())
         self._items[kind, name] = item

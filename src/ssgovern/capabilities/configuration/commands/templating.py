@@ -6,8 +6,11 @@ fails; it never prints `None` or a method in the value's place.
 
 from __future__ import annotations
 
+import copy
+import json
+import re
 import traceback
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -16,7 +19,63 @@ import jinja2
 from jinja2 import nodes
 from jinja2.compiler import CodeGenerator, Frame
 
+from ssgovern.capabilities.configuration.sdk.tree import Bare, plain
+
 _CALLED = "()"
+_DECIMAL = re.compile(r"-?[0-9]+\.[0-9]+")
+_TYPE_TESTS = ("true", "false", "boolean", "integer", "sameas")
+
+
+class _Decimal(float):
+    """A number that keeps its digits, because `1.10` may be a version."""
+
+    typed: str
+
+    def __str__(self) -> str:
+        return self.typed
+
+
+class _Switch(int):
+    """A boolean typed as `on`, `no` or similar, which nginx and Redis need in that spelling.
+
+    `bool` cannot be subclassed, so it is converted for Jinja's type tests and for `tojson`.
+    """
+
+    typed: str
+
+    def __repr__(self) -> str:
+        return repr(bool(self))
+
+
+def template_value(tree: Any) -> Any:
+    """Return a new copy of the value that a tree has without a model, which prints as typed."""
+    if isinstance(tree, dict):
+        keys = plain(dict.fromkeys(tree))
+        return dict(zip(keys, map(template_value, tree.values()), strict=True))
+    if isinstance(tree, list):
+        return [template_value(each) for each in tree]
+    value = plain(tree)
+    spelt: _Decimal | _Switch
+    if isinstance(tree, Bare) and type(value) is float and _DECIMAL.fullmatch(tree):
+        spelt = _Decimal(value)
+    elif isinstance(tree, Bare) and type(value) is bool and tree.lower() not in ("true", "false"):
+        spelt = _Switch(value)
+    else:
+        return copy.deepcopy(value)
+    spelt.typed = str(tree)
+    return spelt
+
+
+def _bools(value: Any) -> Any:
+    if isinstance(value, dict):
+        return {key: _bools(each) for key, each in value.items()}
+    if isinstance(value, (list, tuple)):
+        return [_bools(each) for each in value]
+    return bool(value) if isinstance(value, _Switch) else value
+
+
+def _with_bools(test: Any) -> Callable[..., bool]:
+    return lambda *values: test(*(bool(x) if isinstance(x, _Switch) else x for x in values))
 
 
 class _Generator(CodeGenerator):
@@ -50,7 +109,7 @@ def _printable(value: object) -> object:
         )
     if callable(value) and not isinstance(value, jinja2.Undefined):
         raise jinja2.TemplateRuntimeError("this is a method, not a value: is the section missing?")
-    return value
+    return value.typed if isinstance(value, _Switch) else value
 
 
 def load_template(path: Path) -> jinja2.Template:
@@ -63,6 +122,8 @@ def load_template(path: Path) -> jinja2.Template:
         # Do not escape values: the output may be any kind of file, not just HTML.
         autoescape=False,
     )
+    environment.tests.update({name: _with_bools(environment.tests[name]) for name in _TYPE_TESTS})
+    environment.policies["json.dumps_function"] = lambda x, **how: json.dumps(_bools(x), **how)
     try:
         return environment.get_template(path.name)
     except jinja2.TemplateSyntaxError as error:
