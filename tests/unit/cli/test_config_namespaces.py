@@ -111,3 +111,17 @@ def test_an_import_reports_what_it_did_not_do(
         assert "stopped after the 1 change" in capsys.readouterr().err
 
     with_commands(body)
+
+
+def test_an_import_says_where_nacos_clients_look(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """An import into `DEFAULT_GROUP` names the command that fills the group `default`."""
+
+    async def body(command: Command, configuration: Configuration) -> None:
+        await command("import", zipped(tmp_path, {"shop/a.txt": "a"}))
+        assert "Nacos clients" not in capsys.readouterr().err
+        await command("import", zipped(tmp_path, {"DEFAULT_GROUP/a.txt": "a"}))
+        assert "copy --all -n prod -g DEFAULT_GROUP --to-group default" in capsys.readouterr().err
+
+    with_commands(body)

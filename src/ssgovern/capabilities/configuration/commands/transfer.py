@@ -254,6 +254,12 @@ async def export_items(target: Target, file: Path, prefix: str, all_groups: bool
     return EXIT_OK
 
 
+_NACOS_DEFAULT_GROUP = "DEFAULT_GROUP"
+_NACOS_GROUP_HINT = (
+    "DEFAULT_GROUP: Nacos clients that ask for this group read the group default. For them, run"
+    " `ss-govern config copy --all -n {} -g DEFAULT_GROUP --to-group default` after the import."
+)
+
 _IMPORT_HELP = """\b
 Examples:
   ss-govern config import nacos_config_export.zip -n prod --dry-run
@@ -317,6 +323,8 @@ async def import_items(
             if not plan.wanted:
                 _show_left_out(listing.left_out)
                 raise InvalidArgumentError(f"there are no items in {file}", field="FILE")
+            if _NACOS_DEFAULT_GROUP in plan.wanted:
+                click.echo(_NACOS_GROUP_HINT.format(target.namespace), err=True)
             comment = comment or f"imported from {file.name}"
             sync = ItemSync(target, configuration, "file", dry_run=dry_run, comment=comment)
             return await _make(sync, plan.wanted, list(listing.left_out))
