@@ -148,7 +148,12 @@ class _Instance:
         if scope["type"] == "lifespan":
             self._has_lifespan = True
             self._search.end()
-            return self._live(scope, receive, send)
+            if asyncio._get_running_loop() is not None:
+                return self._live(scope, receive, send)
+            _logger.error(
+                "%s is not registered: the server must use asyncio or uvloop, not trio",
+                self._served.name,
+            )
         if not self._has_had_request:
             self._has_had_request = True
             self._maybe_begin_without_lifespan()

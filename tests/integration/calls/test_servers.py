@@ -244,6 +244,15 @@ def test_a_signal_to_all_of_gunicorn_drains(site: Site) -> None:
     site.stop_under_load(os.killpg)
 
 
+def test_a_worker_that_fails_to_boot_hands_nothing_over(site: Site) -> None:
+    """An error after the governing line leaves no instance behind."""
+    with (site.folder / "flask_site.py").open("a") as source:
+        source.write("raise RuntimeError('a late mistake')\n")
+    site.start(f"gunicorn flask_site:app {BIND}")
+    site.until_gone()
+    assert "a late mistake" in site.log()
+
+
 def test_uwsgi_is_told_what_it_needs(site: Site) -> None:
     """Under uWSGI the log names the missing options and the command that drains."""
     if shutil.which("uwsgi_python3") is None:

@@ -100,3 +100,16 @@ def test_a_server_listens_when_its_socket_does(tmp_path: Path) -> None:
         tcp.listen()
         unix.listen()
         assert (listening_at(port).address, listening_at(path).address) == ("127.0.0.1", path)
+
+
+def test_a_server_without_asyncio_is_told(caplog: pytest.LogCaptureFixture) -> None:
+    """Under trio the application's own lifespan still runs, and the log says what to change."""
+    scopes = []
+
+    async def app(scope: Scope, receive: Any, send: Any) -> None:
+        scopes.append(scope["type"])
+
+    with pytest.raises(StopIteration):
+        asgi.govern(app, service="payments", port=8000)({"type": "lifespan"}, None, None).send(None)
+    assert scopes == ["lifespan"]
+    assert "must use asyncio or uvloop" in caplog.text

@@ -241,7 +241,11 @@ class WsgiPresence:
             if self._signalled_s is None and not self._has_ended.is_set():
                 await woken.wait()
             if self._signalled_s is None:
-                await self._server.on_exit(presence, port)
+                if self.is_settled:
+                    await self._server.on_exit(presence, port)
+                elif self._server.is_gunicorn:
+                    # A worker that exits before any request has failed to boot: gunicorn stops.
+                    await presence.cancel_handover()
                 return
             drained = await self._server.on_stop_request(
                 presence, port, self._drain_s, self._grace_s
