@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import threading
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TypeVar, Unpack, cast
@@ -134,7 +135,8 @@ class _Instance:
         self._drain_s = drain_s
         self._grace_s = grace_s
         self._guarded = _REQUESTS
-        self._has_lifespan = self._has_had_request = False
+        self._has_lifespan = False
+        self._has_served = threading.Event()
         self._without_lifespan: _Lifespan | None = None
         try:
             served.identify(port)
@@ -154,8 +156,8 @@ class _Instance:
                 "%s is not registered: the server must use asyncio or uvloop, not trio",
                 self._served.name,
             )
-        if not self._has_had_request:
-            self._has_had_request = True
+        if not self._has_served.is_set():
+            self._has_served.set()
             self._maybe_begin_without_lifespan()
         if scope["type"] in self._guarded:
             return serve(self._served, self._app, scope, receive, send)
@@ -234,7 +236,9 @@ class _Instance:
             owns_registry=self._registry is None,
             **served.place,
         )
-        lifespan = _Lifespan(presence, served, self._listen, self._drain_s, self._grace_s)
+        lifespan = _Lifespan(
+            presence, served, self._listen, self._drain_s, self._grace_s, self._has_served
+        )
         return lifespan
 
     async def _disconnect(self, *, was_open: bool) -> None:
@@ -258,7 +262,9 @@ class _Lifespan:
         listen: int | str,
         drain_s: float,
         grace_s: float,
+        has_served: threading.Event,
     ) -> None:
+        self._has_served = has_served
         self._presence = presence
         self._served = served
         self._listen = listen
@@ -308,7 +314,7 @@ class _Lifespan:
             presence.want(Status.UP)
             await self._stop_requested.wait()
         except asyncio.CancelledError:
-            await self._server.on_exit(presence, port)
+            await self._server.on_exit(presence, port, has_served=self._has_served.is_set())
             raise
         return await self._server.on_stop_request(presence, port, self._drain_s, self._grace_s)
 

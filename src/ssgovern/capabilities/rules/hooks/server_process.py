@@ -79,18 +79,27 @@ class ServerProcess:
         if presence.registration is None:
             # Another worker on the same port may be registered, so requests may still arrive.
             await asyncio.sleep(grace_s)
+        else:
+            # Another worker may have reached its last request just as the server was stopped.
+            await presence.cancel_handover()
         return True
 
-    async def on_exit(self, presence: Presence, port: ListeningSocket) -> None:
-        """Hand the instance over if the worker exits unasked, as after its last allowed request."""
+    async def on_exit(self, presence: Presence, port: ListeningSocket, *, has_served: bool) -> None:
+        """Hand the instance over if the worker exits unasked, as after its last allowed request.
+
+        A worker that has served no request failed to boot, or was stopped while it started.
+        """
         is_kept = _is_open_in_parent(port)
         if self.is_gunicorn:
             is_replaced = self._arbiter.cfg.max_requests > 0 if is_kept is None else is_kept
+        elif (config := worker_arguments().get("config")) is not None:
+            limits = (getattr(config, name, 0) for name in ("limit_max_requests", "max_requests"))
+            is_replaced = bool(is_kept) and any(limits)
         else:
-            is_replaced = bool(is_kept) and "config" in worker_arguments()
-        if is_replaced:
+            return
+        if is_replaced and has_served:
             await presence.hand_over()
-        elif self.is_gunicorn:
+        else:
             await presence.cancel_handover()
 
     def _may_be_reloading(self, port: ListeningSocket) -> bool:

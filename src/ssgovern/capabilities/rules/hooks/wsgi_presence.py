@@ -241,11 +241,7 @@ class WsgiPresence:
             if self._signalled_s is None and not self._has_ended.is_set():
                 await woken.wait()
             if self._signalled_s is None:
-                if self.is_settled:
-                    await self._server.on_exit(presence, port)
-                elif self._server.is_gunicorn:
-                    # A worker that exits before any request has failed to boot: gunicorn stops.
-                    await presence.cancel_handover()
+                await self._server.on_exit(presence, port, has_served=self.is_settled)
                 return
             drained = await self._server.on_stop_request(
                 presence, port, self._drain_s, self._grace_s
