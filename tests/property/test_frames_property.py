@@ -85,7 +85,8 @@ def test_mutated_bytes_never_break_the_reader(frames: list[Frame], data: st.Data
 def test_garbage(garbage: bytes) -> None:
     """Random bytes yield only frames within the limits or a protocol error."""
     with suppress(RemoteProtocolError):
-        read_all(FrameReader(), garbage)
+        for *_, body in read_all(FrameReader(body_bytes_max=64), garbage):
+            assert len(body) <= 64
 
 
 @given(st.integers(0, 5 * limits.FRAME_CHUNK_BYTES), st.integers(1, 1000))

@@ -93,9 +93,6 @@ def is_of_browser(headers: Mapping[str, str]) -> bool:
     The exception is Node.js, which sends Accept-Language together with Sec-Fetch-Mode. A web page
     cannot use this exception to pass as a program: it cannot set Sec-Fetch-Mode, and browsers send
     that header only together with Sec-Fetch-Site.
-
-    Node.js also sends Accept-Language, but adds Sec-Fetch-Mode. A web page cannot imitate that: it
-    cannot set Sec-Fetch-Mode, and browsers send that header only together with Sec-Fetch-Site.
     """
     return (
         "origin" in headers

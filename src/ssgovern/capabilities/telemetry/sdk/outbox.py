@@ -3,8 +3,6 @@
 Invariants: every item is acknowledged, still buffered, or counted as lost. A report that may have
 arrived is resent only to the same collector, which recognises the duplicate. Memory is bounded.
 
-Invariants: every item is acknowledged, still here, or counted as lost; a report that may have
-arrived is resent only to the same collector, which recognises the duplicate; memory is bounded.
 When the outbox is full, the oldest spans and logs are dropped. Call counts are merged into longer
 intervals instead, and are dropped only if there are too many kinds of calls.
 """
