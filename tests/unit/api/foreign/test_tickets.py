@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 from foreign import GUARDED, Served, with_protocols
+from nacos_clients import nacos_port
 
 from ssgovern.api.foreign.tickets import LIFE_MS, LIFE_MS_MAX, Tickets
 from ssgovern.client.operating.access import AccessAdministration
@@ -211,10 +212,10 @@ def test_what_a_backup_holds_makes_no_ticket(tmp_path: Path) -> None:
         assert await statuses(served, forged(served, LIFE_MS)) == [200, 403]
         assert await statuses(served, forged(served, 2 * LIFE_MS)) == [403, 403]
 
-    with_protocols(tmp_path, "nacos consul", fresh, GUARDED)
+    with_protocols(tmp_path, "nacos consul", fresh, GUARDED | {"nacos.port": str(nacos_port())})
     identity = tmp_path / "data" / "node.json"
     fields = json.loads(identity.read_text())
     assert fields.pop("upgraded_at_ms") == 0
     identity.write_text(json.dumps(fields))
-    with_protocols(tmp_path, "nacos consul", upgraded, GUARDED)
+    with_protocols(tmp_path, "nacos consul", upgraded, GUARDED | {"nacos.port": str(nacos_port())})
     assert json.loads(identity.read_text())["upgraded_at_ms"] > 0
