@@ -220,6 +220,43 @@ def test_programs_report_when_they_end(shop: Reported) -> None:
     shop.until("traces?service=brief", lambda found: len(found["traces"]) >= 5)
 
 
+_ENTRY_POINTS = {
+    "guard": "with ssgovern.guard('mysql'): pass",
+    "api": """
+class Stock(ssgovern.Api, service="stock"):
+    @ssgovern.get("/ok")
+    def ok(self) -> None: ...
+Stock().ok()
+""",
+    "celery": """
+import celery
+app = ssgovern.celery.govern(celery.Celery(broker="memory://"))
+@app.task
+def task():
+    with ssgovern.guard("redis"): pass
+task.apply().get()
+""",
+}
+
+
+def test_entry_points_report_without_importing_the_reporter(shop: Reported) -> None:
+    """A program reports although it uses only one entry point, which knows nothing of telemetry."""
+    shop.registered("stock")
+    environ = {**os.environ, "SS_GOVERN_SERVER": shop.node.address, "SS_GOVERN_REPORT": "on"}
+    for name, code in _ENTRY_POINTS.items():
+        program = f"""
+import sys, ssgovern
+from ssgovern.capabilities.rules.sdk.governor import governor_of
+governor_of().identify("uses-{name}")
+{code}
+sys.stdin.read()
+"""
+        command = [sys.executable, "-c", program]
+        shop.stack.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, env=environ))
+    wanted = {f"uses-{name}" for name in _ENTRY_POINTS}
+    shop.until("topology", lambda found: wanted <= {edge["caller"] for edge in found["edges"]})
+
+
 def test_opentelemetry_adds_nothing_twice(shop: Reported) -> None:
     """With OpenTelemetry in the process, each call is one count and each hop one span."""
     shop.serve("both", "stock", f"http://127.0.0.1:{shop.collector.port}")
