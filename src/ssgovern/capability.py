@@ -50,8 +50,11 @@ Component: TypeAlias = Callable[[], T] | None
 ENTRY_POINTS = "ssgovern.capabilities"
 """The entry point group in which packages register capabilities."""
 _BUILT_IN = "ssgovern.capabilities"
-_LISTED_FIRST = ("registry", "configuration", "telemetry", "rules")
-"""The folders that lead in `--help` and the console's menu. The others follow by name."""
+_LISTED_FIRST = (
+    *("registry", "configuration", "checks", "nacos", "eureka", "consul", "dns"),
+    *("migrate", "telemetry", "rules"),
+)
+"""The order of commands, menus and ports. A folder that is not named here follows, by name."""
 _NAME = re.compile("[a-z][a-z0-9-]{0,31}")
 
 

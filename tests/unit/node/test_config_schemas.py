@@ -13,6 +13,7 @@ from lite import Lites, simulate_lites
 from nodes import config_of, run_world, serving
 
 import ssgovern
+from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.settings import ConfigurationSettings
 from ssgovern.capabilities.configuration.validating.positions import place_of
 from ssgovern.capabilities.configuration.validating.validation import Text, Validation, validate
@@ -313,11 +314,11 @@ def test_a_schema_of_a_group_is_known_to_nodes_that_do_not_have_it() -> None:
             await publish("a.yaml", "b: 1")
             await publish(".schema.json", '{"required": ["pool"]}')
             await publish("a.yaml", "b: 2")
-            await asyncio.sleep(ssgovern.limits.CONFIG_GROUP_SCHEMA_MS / 1000.0)
+            await asyncio.sleep(config_limits.CONFIG_GROUP_SCHEMA_MS / 1000.0)
             for is_idle in (False, True):
                 lites.rows[home].is_idle = is_idle
                 with pytest.raises(InvalidArgumentError, match="does not fit"):
                     await publish("a.yaml", "b: 3")
-                await asyncio.sleep(ssgovern.limits.CONFIG_GROUP_SCHEMA_MS / 1000.0)
+                await asyncio.sleep(config_limits.CONFIG_GROUP_SCHEMA_MS / 1000.0)
 
     simulate_lites(2, body)
