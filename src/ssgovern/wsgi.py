@@ -16,6 +16,7 @@ from ssgovern.capabilities.rules.hooks.app_proxy import AppProxy
 from ssgovern.capabilities.rules.hooks.serving import Options, ServedService
 from ssgovern.capabilities.rules.hooks.wsgi_middleware import serve
 from ssgovern.capabilities.rules.hooks.wsgi_presence import WsgiPresence
+from ssgovern.capabilities.telemetry.sdk.reporter import flush_reports
 from ssgovern.client.registering.listening import place_of
 from ssgovern.client.registering.presence import DRAIN_S, GRACE_S
 from ssgovern.client.registry import connect
@@ -57,7 +58,7 @@ def govern(
             # Each worker registers over a separate connection, which `make` creates after the fork.
             make = (lambda: connect(**served.connecting)) if registry is None else registry._make
             place = place_of(port, listen)
-            presence = WsgiPresence(served, make, port, place, drain_timeout, grace)
+            presence = WsgiPresence(served, make, port, place, drain_timeout, grace, flush_reports)
 
     def governed(inner: WSGIApplication) -> GovernedWsgi:
         def serve_one(environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:

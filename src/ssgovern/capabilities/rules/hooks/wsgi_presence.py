@@ -23,7 +23,6 @@ from typing import Any
 
 from ssgovern.capabilities.rules.hooks.server_process import LOOK_S, NUDGE, ServerProcess
 from ssgovern.capabilities.rules.hooks.serving import LISTENS_WITHIN_S, ServedService
-from ssgovern.capabilities.telemetry.sdk.reporter import flush_reports
 from ssgovern.client.registering.listening import ListeningSocket, is_reached, listening_at
 from ssgovern.client.registering.presence import Presence
 from ssgovern.client.registry import Registry
@@ -55,6 +54,7 @@ class WsgiPresence:
         listen: int | str,
         drain_s: float,
         grace_s: float,
+        flush_reports: Callable[[], None],
     ) -> None:
         self._served = served
         self._connect = connect
@@ -62,6 +62,7 @@ class WsgiPresence:
         self._listen = listen
         self._drain_s = drain_s
         self._grace_s = grace_s
+        self._flush_reports = flush_reports
         self._is_master = False
         self._reset()
         # Build the object that registers the instance, and discard it. This validates the
@@ -225,7 +226,7 @@ class WsgiPresence:
                 runner.run(self._stay_registered(port))
             if self._handler is signal.SIG_DFL:
                 # The signal will end the process without `atexit`.
-                flush_reports()
+                self._flush_reports()
         except Exception:
             # A bug in the SDK must not crash the application.
             _logger.exception("the registration of %s failed", served.name)
