@@ -370,6 +370,9 @@ class FarClient:
     def configuration(self) -> ssgovern.Configuration:
         return ssgovern.Configuration(FarCapability(self._nodes, self._namespace))
 
+    def capability(self, name: str) -> FarCapability:
+        return FarCapability(self._nodes, self._namespace)
+
     async def sessions(self, **query: Any) -> SessionPage:
         return self._nodes.sessions
 

@@ -199,7 +199,12 @@ def test_the_caller_is_the_author_and_is_audited() -> None:
 def test_a_syntax_error_is_rejected_with_its_location(site: Site) -> None:
     refused = put(site, "a: 1\npool: size: 3\n")
     assert refused.status_code == 400
-    assert refused.json()["fields"] == {"field": "content", "line": "2", "column": "11"}
+    assert refused.json()["fields"] == {
+        "field": "content",
+        "syntax": "yaml",
+        "line": "2",
+        "column": "11",
+    }
     assert refused.json()["detail"].endswith(": pool: size: 3")
     assert site.ask(ITEM).status_code == 404
 

@@ -14,14 +14,16 @@ from ssgovern.api.http.watches import WaitingRequests
 from ssgovern.api.remote_changes import RemoteChanges
 from ssgovern.client.following.watch import Target
 from ssgovern.model import ServiceKey
+from ssgovern.service.access import Access
 from ssgovern.transport.worker_queue import WorkerQueue
 
 
 class ApiContext:
     """The shared state passed to every handler."""
 
-    def __init__(self, backend: Backend) -> None:
+    def __init__(self, backend: Backend, access: Access | None) -> None:
         self.backend = backend
+        self.access = access
         self.pages = PageCache()
         self.watches = WaitingRequests()
         self.event_streams = WaitingRequests(limits.HTTP_EVENT_STREAMS_MAX)

@@ -29,9 +29,9 @@ from ssgovern.capabilities.configuration.sdk.releases import rolled_back
 from ssgovern.capabilities.configuration.sdk.values import ConfigRelease
 from ssgovern.capabilities.configuration.secrets import Keys
 from ssgovern.capabilities.configuration.validating.formats import claim_on
-from ssgovern.client.base import RegistryBase
 from ssgovern.client.capability import CapabilityClient
 from ssgovern.client.operating.subscribers import ServiceSubscribers
+from ssgovern.client.registry import Registry
 from ssgovern.errors import NotFoundError
 from ssgovern.model import Reach, ServiceKey
 from ssgovern.model.topics import topic_of
@@ -82,11 +82,14 @@ class ItemsFor:
     _to_read: str = READ
 
     @classmethod
-    def request(cls, port: HttpPort, scope: Scope) -> ItemsFor:
-        """Act for the caller of the HTTP API or the console. Its port audits the request."""
+    def request(cls, port: HttpPort, scope: Scope, *, with_changes: bool = True) -> ItemsFor:
+        """Act for the caller of the HTTP API or the console.
+
+        The port audits every such request. `with_changes` adds the changed fields to that entry.
+        """
 
         def note(action: str, _key: ServiceKey, changes: Sequence[Changed]) -> None:
-            if action != "read-secret":
+            if with_changes and action != "read-secret":
                 note_changed(scope, changes)
 
         return cls(port.backend, port.access, scope.get(WHO), note)
@@ -382,8 +385,9 @@ class ItemsFor:
 class _CallerClient(CapabilityClient):
     """Passes the requests of a `Configuration` through `ItemsFor`."""
 
-    def __init__(self, items: ItemsFor, registry: RegistryBase) -> None:
+    def __init__(self, items: ItemsFor, registry: Registry) -> None:
         super().__init__(CONFIG, registry)
+        self._raw = registry.capability(CONFIG)
         self._items = items
 
     async def ask(
@@ -430,10 +434,12 @@ class _CallerClient(CapabilityClient):
             self._items.restrict(listing)
             return listing
 
-        return await super().ask_for_all(operation, restricted, answer, lines, key, timeout=timeout)
+        return await self._raw.ask_for_all(
+            operation, restricted, answer, lines, key, timeout=timeout
+        )
 
     async def followers(
         self, key: ServiceKey, *, timeout: float | None = None
     ) -> ServiceSubscribers:
         self._items.check_read(key)
-        return await super().followers(key, timeout=timeout)
+        return await self._raw.followers(key, timeout=timeout)

@@ -1,18 +1,17 @@
 """The operations on stored rules that the command line, the HTTP API and the console share.
 
 The operations use the ordinary calls of the configuration centre, so rights, approval and audit
-apply to rules as they do to any item.
-
-These rights do not protect a request that a node makes through its gateway, because the gateway has
-all rights. A handler that uses the gateway must therefore check that its caller may read the
-service, and tell `RuleStore` which items the caller may publish.
+apply to rules as they do to any item. A node's own client has all rights, so a handler must pass
+`RuleStore` the items of its caller (`ItemsFor.configuration`).
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from typing import NamedTuple, TypeVarTuple
 
+from ssgovern.capabilities.configuration.sdk.configuration import Configuration
 from ssgovern.capabilities.configuration.sdk.documents import audience_to_wire
 from ssgovern.capabilities.configuration.sdk.release_publisher import ToRelease
 from ssgovern.capabilities.configuration.sdk.values import Audience, ConfigVersion
@@ -50,7 +49,7 @@ from ssgovern.errors import (
     RevisionConflictError,
     SsGovernError,
 )
-from ssgovern.model import DEFAULT_GROUP, Reach, ServiceKey, check_name
+from ssgovern.model import DEFAULT_GROUP, ServiceKey, check_name
 from ssgovern.transport.worker_queue import WorkerQueue
 from ssgovern.wire.pb import configuration_pb2 as pb
 
@@ -133,19 +132,16 @@ class RuleStore:
         group: str = DEFAULT_GROUP,
         *,
         author: str = "",
-        publishable: Reach | None = None,
+        items: Configuration | None = None,
         worker_queue: WorkerQueue | None = None,
     ) -> None:
-        """The keyword arguments are needed only when a node uses the store for an API caller.
-
-        `publishable` holds the items for which that caller has the right `config-publish`, and
-        `worker_queue` keeps long checks off the node's event loop.
+        """`items` replaces the registry's own, and `worker_queue` keeps long checks off a node's
+        event loop. `author` counts only if the registry has a node's rights.
         """
         check_name("group", group)
-        self._publishable = publishable
         self._worker_queue = worker_queue
         self._registry = registry
-        self._items = registry.configuration
+        self._items = items or registry.configuration
         self._group = group
         self._author = author
 
@@ -242,7 +238,6 @@ class RuleStore:
     async def try_publish(self, checked: CheckedDocument) -> None:
         """Raise if a node would reject the document, alone or together with the other parts."""
         name = checked.name
-        self._check_right(name)
         await self._items.check(name.item, checked.text, group=self.group_of(name))
 
     async def publish(
@@ -290,7 +285,6 @@ class RuleStore:
             )
         wanted = {}
         for document, checked, if_version in changes:
-            self._check_right(document)
             version = pb.ConfigVersion(deleted=True, comment=comment)
             if checked is not None:
                 content = checked.text.encode()
@@ -313,13 +307,15 @@ class RuleStore:
         switches = [
             (stored, rule)
             for stored in await self.stored(service)
-            if stored.document and stored.name.kind == "switch" and self._may_publish(stored.name)
+            if stored.document and stored.name.kind == "switch"
             for rule in stored.document.rules
         ]
         found = [(stored, rule) for stored, rule in switches if switch in (rule.name, rule.id)]
         if not found:
             if not switches:
-                self._check_right(DocumentName(service, "switch"))
+                # The listing hides documents for which the right is missing; a read reports that.
+                with suppress(NotFoundError):
+                    await self.get(DocumentName(service, "switch"))
             names = [rule.name for _, rule in switches]
             hint = suggestion(switch, names) if names else "publish a document of kind switch"
             raise NotFoundError(f"{service} has no switch {switch!r}: {hint}", name=switch)
@@ -362,18 +358,6 @@ class RuleStore:
             return function(text, *more)
         return await self._worker_queue.do(self._author, function, text, *more)
 
-    def _may_publish(self, name: DocumentName) -> bool:
-        key = ServiceKey(self._registry.namespace, self.group_of(name), name.item)
-        return self._publishable is None or self._publishable.matches(key)
-
-    def _check_right(self, name: DocumentName) -> None:
-        if not self._may_publish(name):
-            raise PermissionDeniedError(
-                f"the right 'config-publish' for {self.group_of(name)}/{name.item} is missing: an "
-                "admin can give a role that has it",
-                action="config-publish",
-            )
-
     async def _write(
         self,
         name: DocumentName,
@@ -383,7 +367,6 @@ class RuleStore:
         *,
         force: bool,
     ) -> ConfigVersion:
-        self._check_right(name)
         version.comment, version.author = comment, self._author
         return await self._items.publish_version(
             name.item, version, group=self.group_of(name), if_version=if_version, force=force

@@ -99,7 +99,7 @@ class HttpApp:
         self._hosts = None if hosts is None else (*hosts, self._outside.host)
         self._pages = pages
         self._gate = gate
-        self.context = ApiContext(backend)
+        self.context = ApiContext(backend, None if gate is None else gate.access)
         self._listeners = Listeners()
         if gate is not None:
             gate.listeners.append(self._listeners.recheck)

@@ -15,20 +15,14 @@ from starlette.responses import Response
 from ssgovern import limits
 from ssgovern.api.http.console.calls import ConsoleCall, form_of
 from ssgovern.api.http.console.site import Site, action_response, html
-from ssgovern.api.http.problems import RefusedError
 from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.console.queries import of_versions
 from ssgovern.capabilities.configuration.content.difference import Diff, shown_difference
 from ssgovern.capabilities.configuration.content.left_out import TransferNote
 from ssgovern.capabilities.configuration.content.zips import Unpacked
 from ssgovern.capabilities.configuration.http.bodies import ConfigItem
-from ssgovern.capabilities.configuration.http.items import (
-    Condition,
-    change,
-    check,
-    page_of_items,
-    read_version,
-)
+from ssgovern.capabilities.configuration.http.items import page_of_items
+from ssgovern.capabilities.configuration.items_for import PUBLISH, READ, ItemsFor
 from ssgovern.capabilities.configuration.sdk.drafts import new_version
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey, valid_key
@@ -75,8 +69,6 @@ class Batches:
         self, site: Site, name: str, source: Callable[[ConsoleCall, Form], Awaitable[Batch]]
     ) -> None:
         self._site = site
-        self._backend = site.backend
-        self._access = site.access
         self._name = name
         self._source = source
         site.on("POST", f"/review/config/{name}", self.review)
@@ -88,16 +80,17 @@ class Batches:
         batch = await self._source(call, form)
         changes = await self._changes(call, form, batch.items)
         keys = {each.key for each in changes}
+        stored = ItemsFor.request(self._site, call.scope)
         shown: list[PreviewedChange] = []
         for each in changes:
             fault, compared = each.fault, None
             try:
                 if not keys & {_schema_of(each.key), each.key._replace(service=SCHEMA)}:
-                    await check(self._backend, each.key, _version(each.item))
+                    await stored.validate(each.key, _version(each.item))
             except InvalidArgumentError as error:
                 fault = error.message
             if each.present and not each.is_secret and len(shown) < _COMPARED_MAX:
-                compared = await self._compare(each)
+                compared = await self._compare(stored, each)
             shown.append(each._replace(compared=compared, fault=fault))
         is_wrong = any(each.fault for each in shown)
         seen = "" if is_wrong else _fingerprint(changes)
@@ -111,21 +104,20 @@ class Batches:
         if form.get("seen") != _fingerprint(changes) or any(each.fault for each in changes):
             raise InvalidArgumentError(call.renderer.say("review_again"), field="file")
         schemas = {_schema_of(each.key) for each in changes}
+        stored = ItemsFor.request(self._site, call.scope)
         proposed = 0
         for done, each in enumerate(changes):
             version = _version(each.item, batch.comment)
-            condition = Condition(each.present)
             # A new schema is normally checked against the present version of the item that it
             # describes. Skip that check (`force`) if this batch also replaces the item.
             force = each.key in schemas
             try:
-                answer = await change(
-                    self._backend, call.scope, each.key, version, condition, force=force
+                answer = await stored.publish(
+                    each.key, version, if_version=each.present, force=force
                 )
-            except (RefusedError, SsGovernError) as caught:
-                error = caught.error if isinstance(caught, RefusedError) else caught
+            except SsGovernError as error:
                 if not done:
-                    raise error from None
+                    raise
                 reason = f"{each.key.service}: {call.renderer.fault(error)}"
                 told = call.renderer.say("batch_stopped", n=done, reason=reason)
                 return action_response(told, failed=True)
@@ -152,45 +144,37 @@ class Batches:
         found: dict[ServiceKey, PreviewedChange] = {}
         present: dict[str, dict[str, ConfigItem]] = {}
         keys: set[ServiceKey] = set()
+        stored = ItemsFor.request(self._site, call.scope)
         for each in sorted(items, key=lambda item: not item.name.endswith(SCHEMA)):
             key = valid_key(namespace, into or each.group or DEFAULT_GROUP, each.name)
             if key in keys:
                 twice = call.renderer.say("batch_twice", name=each.name, group=key.group)
                 raise InvalidArgumentError(twice, field="group")
             keys.add(key)
-            if self._access is not None:
-                for action in ("config-read", "config-publish"):
-                    self._access.check(call.who, action, *key)
+            for action in (READ, PUBLISH):
+                stored.check(action, key)
             if key.group not in present:
-                present[key.group] = await readable_items(self._site, call, namespace, key.group)
+                present[key.group] = await readable_items(stored, namespace, key.group)
             existing = present[key.group].get(each.name)
             item = each if existing is None else _completed(each, existing)
             if existing is None or not _equals(item, existing):
                 found[key] = _shown(call, key, item, existing)
         return list(found.values())
 
-    async def _compare(self, change_: PreviewedChange) -> Diff:
-        gateway = self._backend.gateway
-        [present] = (await read_version(gateway, change_.key, change_.present)).versions
+    async def _compare(self, stored: ItemsFor, change_: PreviewedChange) -> Diff:
+        present = await stored.version(change_.key, change_.present)
         old, new = (
             each.decode("utf-8", "replace") for each in (present.content, change_.item.content)
         )
         return await self._site.worker_queue.do(_ASKER, shown_difference, old, new)
 
 
-async def readable_items(
-    site: Site, call: ConsoleCall, namespace: str, group: str
-) -> dict[str, ConfigItem]:
+async def readable_items(stored: ItemsFor, namespace: str, group: str) -> dict[str, ConfigItem]:
     """Return the items of a group that the caller may read."""
-    reach = (
-        None
-        if site.access is None
-        else site.access.reach(call.who, "config-read", namespace=namespace)
-    )
     request = pb.ListConfigRequest(namespace=namespace, group=group, page_size=limits.LIST_PAGE_MAX)
     found: dict[str, ConfigItem] = {}
     while True:
-        page = await page_of_items(site.backend.gateway, request, reach)
+        page = await page_of_items(stored, request)
         found.update((each.name, each) for each in page.items)
         if page.next_page_token is None:
             return found

@@ -1,6 +1,6 @@
 """The configuration pages: item list, versions, diffs and the editor.
 
-Reads and writes go through `configuration.http`. Invariants: the user reviews a diff against the
+Reads and writes go through `ItemsFor`. Invariants: the user reviews a diff against the
 current version before publishing an edit, and the edit is rejected if the item has changed since;
 syntax checks and diffs run outside the event loop.
 """
@@ -18,36 +18,27 @@ from ssgovern import limits
 from ssgovern.api.http.console.calls import ConsoleCall, form_of, key_of
 from ssgovern.api.http.console.rendering import Renderer, View, add_list, dom_id
 from ssgovern.api.http.console.site import Page, Site, action_response, html
-from ssgovern.api.http.problems import RefusedError
 from ssgovern.capabilities.configuration import limits as config_limits
-from ssgovern.capabilities.configuration.console import queries
-from ssgovern.capabilities.configuration.console.proposals import (
-    of_proposals,
-    waiting_for,
-    waiting_in,
-)
+from ssgovern.capabilities.configuration.console.proposals import waiting_for
 from ssgovern.capabilities.configuration.console.queries import (
-    difference_of,
-    followers_of,
+    ItemQueries,
     items_of,
+    of_proposals,
     of_versions,
-    versions_of,
+    waiting_in,
 )
 from ssgovern.capabilities.configuration.console.template_globals import audience_text
 from ssgovern.capabilities.configuration.console.transfer import Transfers
 from ssgovern.capabilities.configuration.content.difference import Diff, shown_difference
 from ssgovern.capabilities.configuration.content.saved_files import read_saved
-from ssgovern.capabilities.configuration.http.items import (
-    Condition,
-    History,
-    change,
-    check,
-    read_version,
-    secret_of,
-    text_of,
-    version_of,
+from ssgovern.capabilities.configuration.http.items import History, text_of
+from ssgovern.capabilities.configuration.items_for import (
+    APPROVE,
+    PUBLISH,
+    READ,
+    READ_SECRET,
+    ItemsFor,
 )
-from ssgovern.capabilities.configuration.http.proposals import decide, proposal_of
 from ssgovern.capabilities.configuration.sdk.content import type_of
 from ssgovern.capabilities.configuration.sdk.syntax import TYPES
 from ssgovern.errors import (
@@ -102,7 +93,6 @@ class ConfigPages:
 
     def __init__(self, site: Site) -> None:
         self._site = site
-        self._backend = site.backend
         self._access = site.access
         self._worker_queue = site.worker_queue
 
@@ -111,9 +101,7 @@ class ConfigPages:
     async def items(self, call: ConsoleCall) -> View:
         """Render one page of a group's item list."""
         renderer, filters = call.renderer, listing_of(call)
-        reach = None
-        if self._access is not None:
-            reach = self._access.reach(call.who, "config-read", namespace=filters.ns)
+        stored = self._stored(call)
         request = pb.ListConfigRequest(
             namespace=filters.ns,
             group=filters.group,
@@ -122,7 +110,7 @@ class ConfigPages:
             page_size=limits.CONSOLE_PAGE,
             page_token=filters.after,
         )
-        found = await items_of(call, request, reach)
+        found = await items_of(call, stored, request)
         view = View()
         fault = renderer.fault(found) if isinstance(found, SsGovernError) else ""
         lines = [] if isinstance(found, SsGovernError) else found.items
@@ -140,7 +128,7 @@ class ConfigPages:
             for each in lines
         )
         add_list(view, "config", rows)
-        waiting = await waiting_in(call, filters.ns, filters.group, reach)
+        waiting = await waiting_in(call, stored, filters.ns, filters.group)
         view.pieces["config-waiting"] = renderer.piece("config_waiting", waiting)
         return view
 
@@ -153,17 +141,17 @@ class ConfigPages:
     async def item(self, call: ConsoleCall) -> View:
         """Render an item's page, with one version or a diff, any trial, and the history."""
         key, renderer, view = key_of(call), call.renderer, View()
-        self._check(call, "config-read", key)
-        may_approve = self._access is None or self._access.allows(call.who, "config-approve", key)
-        waiting = await waiting_for(call, key, self._compare)
+        stored, queries = self._stored(call), ItemQueries(self._site, call, key)
+        may_approve = stored.allows(APPROVE, key)
+        waiting = await waiting_for(call, queries, self._compare)
         me = "" if call.who is None else person_of(call.who.name)
         view.pieces["config-proposals"] = renderer.piece(
             "config_proposals", key, waiting, may_approve, me
         )
-        followers = await followers_of(call, key)
+        followers = await queries.followers()
         fault = renderer.fault(followers) if isinstance(followers, SsGovernError) else ""
         view.pieces["config-followers"] = renderer.piece("config_followers", followers, fault)
-        found = await versions_of(call, key)
+        found = await queries.versions()
         if isinstance(found, SsGovernError):
             is_new = bool(waiting) and isinstance(found, NotFoundError)
             view.pieces["config-facts"] = (
@@ -176,29 +164,27 @@ class ConfigPages:
             view.pieces["config-history"] = renderer.piece("config_history", key, None)
             return view
         versions = found.versions
-        may_publish = self._may_edit(call, key)
+        may_publish = stored.allows(PUBLISH, key)
         number, against = (_number(call.query.get(name, "")) for name in ("version", "against"))
         by_number = {each.version: each for each in versions}
         shown = by_number.get(number) or by_number.get(found.present) or versions[0]
         view.pieces["config-facts"] = renderer.piece(
             "config_facts", key, shown, found, may_publish, self._may_edit_any(call)
         )
-        view.pieces["config-trial"] = await self._trial(call, key, found, may_publish)
+        view.pieces["config-trial"] = await self._trial(call, queries, found, may_publish)
         if against and against != shown.version:
             old, new = sorted((against, shown.version))
-            compared, fault = await self._difference(call, key, found, old, new)
+            compared, fault = await self._difference(call, queries, found, old, new)
             view.pieces["config-content"] = renderer.piece(
                 "config_difference", old, new, compared, fault
             )
         elif shown.deleted:
             view.pieces["config-content"] = renderer.piece("config_nothing")
         elif shown.secret:
-            may_read = self._access is None or self._access.allows(
-                call.who, "config-read-secret", key
-            )
+            may_read = stored.allows(READ_SECRET, key)
             view.pieces["config-content"] = renderer.piece("config_secret", key, shown, may_read)
         else:
-            content = await queries.version_of(call, key, shown.version, _content_of)
+            content = await queries.version(shown.version, _content_of)
             fault = renderer.fault(content) if isinstance(content, SsGovernError) else ""
             view.pieces["config-content"] = renderer.piece(
                 "config_content", key, shown, None if fault else content, fault
@@ -209,26 +195,26 @@ class ConfigPages:
         return view
 
     async def _trial(
-        self, call: ConsoleCall, key: ServiceKey, found: History, may_publish: bool
+        self, call: ConsoleCall, queries: ItemQueries, found: History, may_publish: bool
     ) -> str:
         """Render a trial's audience and diff."""
         renderer = call.renderer
         if not found.trial:
             return renderer.piece("config_no_trial")
-        compared, fault = await self._difference(call, key, found, found.present, found.trial)
-        return renderer.piece("config_trial", key, found, compared, fault, may_publish)
+        compared, fault = await self._difference(call, queries, found, found.present, found.trial)
+        return renderer.piece("config_trial", queries.key, found, compared, fault, may_publish)
 
     async def _difference(
-        self, call: ConsoleCall, key: ServiceKey, found: History, old: int, new: int
+        self, call: ConsoleCall, queries: ItemQueries, found: History, old: int, new: int
     ) -> tuple[Diff | None, str]:
         """Return `(diff, "")` for two versions, or `(None, reason)` if no diff can be shown."""
         if any(each.secret for each in found.versions if each.version in (old, new)):
             return None, call.renderer.say("secret_compared")
         if old < found.oldest:
             # The cache may still hold a diff with a version that was purged since.
-            gone = NotFoundError(f"{key.service} has no version {old}", oldest=found.oldest)
+            gone = NotFoundError(f"{queries.key.service} has no version {old}", oldest=found.oldest)
             return None, call.renderer.fault(gone)
-        compared = await difference_of(call, key, old, new, self._compare)
+        compared = await queries.difference(old, new, self._compare)
         if isinstance(compared, SsGovernError):
             return None, call.renderer.fault(compared)
         return compared, ""
@@ -266,7 +252,7 @@ class ConfigPages:
         present, wanted = await self._present(call, key), _version_of(form)
         fault = ""
         try:
-            await check(self._backend, key, wanted, _secret_of(form))
+            await self._stored(call).validate(key, wanted, secret=_secret_of(form))
         except InvalidArgumentError as error:
             fault = error.message
         changed = None
@@ -283,15 +269,13 @@ class ConfigPages:
         """Publish, restore or delete, or act on a trial."""
         key, renderer, action = key_of(call), call.renderer, call.names["action"]
         at, before = (_number(call.query.get(name, "")) for name in ("at", "version"))
+        stored = self._stored(call)
         if action == "reveal":
-            self._check(call, "config-read-secret", key)
-            found = await secret_of(self._backend, key, before)
+            found = await stored.reading_with(READ_SECRET).version(key, before, reveal=True)
             return html(renderer.piece("config_revealed", text_of(found)))
         if action in ("approve", "refuse"):
-            is_own = action == "refuse" and await self._has_proposed(call, key, before)
-            self._check(call, "config-read" if is_own else "config-approve", key)
             return await self._decide(call, key, before, approve=action == "approve")
-        self._check(call, "config-publish", key)
+        stored.check(PUBLISH, key)
         secret = None
         match action:
             case "publish":
@@ -311,8 +295,7 @@ class ConfigPages:
                     restores=before, comment=renderer.say("abandoned_n", n=at)
                 )
             case "share":
-                self._check(call, "config-read", key)
-                form, trial = await _form(call), await version_of(self._backend.gateway, key, at)
+                form, trial = await _form(call), await stored.version(key, at)
                 wanted = pb.ConfigVersion(restores=at, audience=trial.audience)
                 wanted.audience.percent = _share_of(renderer, form)
             case "delete":
@@ -321,13 +304,7 @@ class ConfigPages:
                 raise NotFoundError(renderer.say("not_found_text"))
         if wanted.HasField("audience") and wanted.audience == pb.ConfigAudience(percent=100):
             raise InvalidArgumentError(renderer.say("trial_everybody"), field="percent")
-        try:
-            answer = await change(
-                self._backend, call.scope, key, wanted, Condition(at), secret=secret
-            )
-        except RefusedError as refused:
-            # Raise the inner error, so that the console translates it like other errors.
-            raise refused.error from None
+        answer = await stored.publish(key, wanted, if_version=at, secret=secret)
         call.queries.forget(of_versions(key))
         number = answer.version.version
         if not number:
@@ -341,15 +318,10 @@ class ConfigPages:
         done = "did_config_delete" if action == "delete" else "did_config_publish"
         return action_response(renderer.say(done, name=key.service, n=number))
 
-    async def _has_proposed(self, call: ConsoleCall, key: ServiceKey, number: int) -> bool:
-        found = await proposal_of(self._backend.gateway, key, number)
-        return call.who is not None and person_of(found.version.author) == person_of(call.who.name)
-
     async def _decide(
         self, call: ConsoleCall, key: ServiceKey, number: int, *, approve: bool
     ) -> Response:
-        gateway = self._backend.gateway
-        answer = await decide(gateway, call.scope, key, number, approve=approve)
+        answer = await self._stored(call).decide(key, number, approve=approve)
         call.queries.forget(of_versions(key))
         call.queries.forget(of_proposals(key.namespace, key.group))
         done = "did_config_publish" if approve else "did_config_refuse"
@@ -364,7 +336,7 @@ class ConfigPages:
         Raises RevisionConflictError if the item has a trial, because an edit would silently end it.
         """
         try:
-            found = await read_version(self._backend.gateway, key)
+            found = await self._stored(call).read(key)
         except NotFoundError:
             return pb.ConfigVersion(type=type_of(key.service))
         if found.trial:
@@ -376,23 +348,19 @@ class ConfigPages:
 
     # --- rights ----------------------------------------------------------------------------
 
-    def _check(self, call: ConsoleCall, action: str, key: ServiceKey) -> None:
-        if self._access is not None:
-            self._access.check(call.who, action, *key)
+    def _stored(self, call: ConsoleCall) -> ItemsFor:
+        return ItemsFor.request(self._site, call.scope)
 
     def _check_edit(self, call: ConsoleCall, key: ServiceKey) -> None:
         """Require read as well as publish rights, because the editor shows the current content."""
-        self._check(call, "config-read", key)
-        self._check(call, "config-publish", key)
-
-    def _may_edit(self, call: ConsoleCall, key: ServiceKey) -> bool:
-        return self._access is None or self._access.allows(call.who, "config-publish", key)
+        for action in (READ, PUBLISH):
+            self._stored(call).check(action, key)
 
     def _may_edit_any(self, call: ConsoleCall) -> bool:
         if self._access is None or not self._access.enforced:
             return True
         who = call.who
-        return who is not None and "config-publish" in (*who.everywhere, *who.somewhere)
+        return who is not None and PUBLISH in (*who.everywhere, *who.somewhere)
 
 
 # --- forms --------------------------------------------------------------------------------

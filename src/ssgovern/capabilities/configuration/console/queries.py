@@ -1,14 +1,21 @@
-"""Cached queries for the configuration pages (see `QueryCache`)."""
+"""Cached queries for the configuration pages (see `QueryCache`).
+
+Invariant: all users share the cache, so each query checks the user's right before it looks there.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import TypeVar
 
 from ssgovern import limits
 from ssgovern.api.http.console.calls import ConsoleCall
+from ssgovern.api.http.console.site import Site
 from ssgovern.capabilities.configuration.http import followers, items
 from ssgovern.capabilities.configuration.http.bodies import ConfigFollowers, ConfigItems
+from ssgovern.capabilities.configuration.http.proposals import proposals_of
+from ssgovern.capabilities.configuration.items_for import ItemsFor
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Reach, ServiceKey
 from ssgovern.wire.pb import configuration_pb2 as pb
@@ -21,69 +28,93 @@ def of_versions(key: ServiceKey) -> tuple[object, ...]:
     return "config-versions", key
 
 
+def of_proposals(namespace: str, group: str, reach: Reach | None = None) -> tuple[object, ...]:
+    """Return the cache key of a group's proposals. Invalidate it when they change."""
+    return "config-proposals", namespace, group, reach
+
+
+async def waiting_in(
+    call: ConsoleCall, stored: ItemsFor, namespace: str, group: str
+) -> list[pb.ConfigProposal]:
+    """Return a group's proposals, or an empty list on error (the page shows errors elsewhere)."""
+    cache_key = of_proposals(namespace, group, stored.reach(namespace))
+    found = await call.queries.fetch(cache_key, partial(proposals_of, stored, namespace, group))
+    return [] if isinstance(found, SsGovernError) else found
+
+
 async def items_of(
-    call: ConsoleCall, request: pb.ListConfigRequest, reach: Reach | None
+    call: ConsoleCall, stored: ItemsFor, request: pb.ListConfigRequest
 ) -> ConfigItems | SsGovernError:
     """Return a page of the items of a group."""
-
-    async def ask() -> ConfigItems:
-        return await items.page_of_items(call.queries.gateway, request, reach)
-
-    return await call.queries.fetch(("config", request.SerializeToString(), reach), ask)
-
-
-async def versions_of(call: ConsoleCall, key: ServiceKey) -> items.History | SsGovernError:
-    """Return the metadata of an item's newest versions."""
-
-    async def ask() -> items.History:
-        return await items.versions_of(call.queries.gateway, key)
-
-    return await call.queries.fetch(of_versions(key), ask)
+    # Users share a page only if their rights restrict its request in the same way.
+    stored.restrict(request)
+    ask = partial(items.page_of_items, stored.unrestricted(), request)
+    return await call.queries.fetch(("config", request.SerializeToString()), ask)
 
 
-async def followers_of(call: ConsoleCall, key: ServiceKey) -> ConfigFollowers | SsGovernError:
-    """Return the programs that follow an item."""
+class ItemQueries:
+    """The queries about one item. The constructor raises unless the user may read it."""
 
-    async def ask() -> ConfigFollowers:
-        return await followers.followers_of(call.queries.gateway, key, limits.CONSOLE_PAGE)
+    def __init__(self, site: Site, call: ConsoleCall, key: ServiceKey) -> None:
+        stored = ItemsFor.request(site, call.scope)
+        stored.check_read(key)
+        self.key = key
+        self._call = call
+        self._fetch = call.queries.fetch
+        self._shared = stored.unrestricted()
 
-    return await call.queries.fetch(("config-followers", key), ask)
+    async def versions(self) -> items.History | SsGovernError:
+        """Return the metadata of the newest versions."""
+        ask = partial(items.versions_of, self._shared, self.key)
+        return await self._fetch(of_versions(self.key), ask)
 
+    async def followers(self) -> ConfigFollowers | SsGovernError:
+        """Return the programs that follow the item."""
+        ask = partial(followers.followers_of, self._shared, self.key, limits.CONSOLE_PAGE)
+        return await self._fetch(("config-followers", self.key), ask)
 
-async def version_of(
-    call: ConsoleCall,
-    key: ServiceKey,
-    number: int,
-    shown: Callable[[pb.ConfigVersion], T],
-) -> T | SsGovernError:
-    """Fetch a version, format it with `shown`, and cache the result.
+    async def waiting(self) -> list[pb.ConfigProposal]:
+        """Return the item's proposals."""
+        found = await waiting_in(self._call, self._shared, self.key.namespace, self.key.group)
+        return [each for each in found if each.item.service == self.key.service]
 
-    Versions are immutable, so the cached result never goes stale.
-    """
+    async def version(
+        self, number: int, shown: Callable[[pb.ConfigVersion], T]
+    ) -> T | SsGovernError:
+        """Fetch a version, format it with `shown`, and cache the result.
 
-    async def ask() -> T:
-        return shown(await items.version_of(call.queries.gateway, key, number))
+        Versions are immutable, so the cached result never goes stale.
+        """
 
-    return await call.queries.fetch(("config-version", key, number), ask, lasts=True)
+        async def ask() -> T:
+            return shown(await self._shared.version(self.key, number))
 
+        return await self._fetch(("config-version", self.key, number), ask, lasts=True)
 
-async def difference_of(
-    call: ConsoleCall,
-    key: ServiceKey,
-    old: int,
-    new: int,
-    shown: Callable[[str, str], Awaitable[T]],
-) -> T | SsGovernError:
-    """Return the difference between two versions of an item, and cache it.
+    async def difference(
+        self, old: int, new: int, shown: Callable[[str, str], Awaitable[T]]
+    ) -> T | SsGovernError:
+        """Return the difference between two versions, which `shown` computes from their texts."""
 
-    `shown` receives the old and the new text, and computes the result.
-    """
+        async def ask() -> T:
+            versions = [await self._shared.version(self.key, each) for each in (old, new)]
+            return await shown(*(items.text_of(each) or "" for each in versions))
 
-    async def ask() -> T:
-        texts = [
-            items.text_of(await items.version_of(call.queries.gateway, key, each))
-            for each in (old, new)
-        ]
-        return await shown(texts[0] or "", texts[1] or "")
+        return await self._fetch(("config-difference", self.key, old, new), ask, lasts=True)
 
-    return await call.queries.fetch(("config-difference", key, old, new), ask, lasts=True)
+    async def proposed_difference(
+        self, waiting: pb.ConfigProposal, shown: Callable[[str, str], Awaitable[T]]
+    ) -> T | SsGovernError | None:
+        """Like `difference`, for a proposal and its base; None if either is secret."""
+        number = waiting.version.proposal
+
+        async def ask() -> T | None:
+            wanted = (await self._shared.proposal(self.key, number)).version
+            before = pb.ConfigVersion()
+            if waiting.base:
+                before = await self._shared.version(self.key, waiting.base)
+            if before.secret or wanted.secret:
+                return None
+            return await shown(items.text_of(before) or "", items.text_of(wanted) or "")
+
+        return await self._fetch(("config-proposal", self.key, number), ask, lasts=True)

@@ -15,7 +15,6 @@ from starlette.responses import Response
 
 from ssgovern.api.http.console.calls import ConsoleCall
 from ssgovern.api.http.console.site import Site
-from ssgovern.api.http.endpoints.listing import Primaries
 from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.console.batches import Batch, Batches, Form, readable_items
 from ssgovern.capabilities.configuration.content.left_out import TransferNote
@@ -27,15 +26,10 @@ from ssgovern.capabilities.configuration.content.zips import (
     write_archive,
 )
 from ssgovern.capabilities.configuration.http.bodies import ConfigItem
-from ssgovern.capabilities.configuration.http.items import version_of
-from ssgovern.capabilities.configuration.item import CONFIG
+from ssgovern.capabilities.configuration.items_for import ItemsFor
 from ssgovern.capabilities.configuration.sdk.documents import version_from_wire
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, NotFoundError
-from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, Reach, ServiceKey
-from ssgovern.model.topics import topic_of
-from ssgovern.wire.capability import request_to
-from ssgovern.wire.codec import reach_to_wire
-from ssgovern.wire.frames import MessageType
+from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 _ASKER = "console"
@@ -81,7 +75,7 @@ class Transfers:
         file = io.BytesIO()
         with write_archive(file) as add:
             for of, each in chosen:
-                add(of, each.name, version_from_wire(await self._read(namespace, of, each)))
+                add(of, each.name, version_from_wire(await self._read(call, namespace, of, each)))
         headers = {"content-disposition": 'attachment; filename="ss-govern-config.zip"'}
         return Response(file.getvalue(), media_type="application/zip", headers=headers)
 
@@ -141,7 +135,7 @@ class Transfers:
             raise LimitExceededError(say("copy_too_long"), limit=limit)
         copies = []
         for of, each in plain:
-            found = await self._read(namespace, of, each)
+            found = await self._read(call, namespace, of, each)
             labels = dict(sorted(found.labels.items()))
             copies.append(
                 Unpacked(of, each.name, found.type, found.description, labels, found.content)
@@ -166,28 +160,21 @@ class Transfers:
 
     async def _listed(self, call: ConsoleCall, namespace: str, group: str | None) -> list[_Listed]:
         """Return the items that the caller may read in a group, or in all groups for None."""
+        stored = ItemsFor.request(self._site, call.scope)
+        groups = (
+            await (await stored.configuration(namespace)).groups() if group is None else [group]
+        )
         return [
             (of, each)
-            for of in (await self._groups(call, namespace) if group is None else [group])
-            for each in (await readable_items(self._site, call, namespace, of)).values()
+            for of in groups
+            for each in (await readable_items(stored, namespace, of)).values()
         ]
 
-    async def _groups(self, call: ConsoleCall, namespace: str) -> list[str]:
-        access = self._site.access
-        reach = (
-            None if access is None else access.reach(call.who, "config-read", namespace=namespace)
-        )
-        if reach is not None:
-            reach = Reach(topic_of(CONFIG, pattern) for pattern in reach.patterns)
-        request = pb.ListConfigGroupsRequest(namespace=namespace, reach=reach_to_wire(reach))
-        gateway = self._site.backend.gateway
-        asking = Primaries(gateway, MessageType.CAPABILITY, pb.ListConfigGroupsResponse)
-        pages = await asking.pages(lambda _shards: request_to(CONFIG, "groups", request))
-        return sorted({group for page in pages for group in page.groups})
-
-    async def _read(self, namespace: str, group: str, item: ConfigItem) -> pb.ConfigVersion:
+    async def _read(
+        self, call: ConsoleCall, namespace: str, group: str, item: ConfigItem
+    ) -> pb.ConfigVersion:
         key = ServiceKey(namespace, group, item.name)
-        return await version_of(self._site.backend.gateway, key, item.version)
+        return await ItemsFor.request(self._site, call.scope).version(key, item.version)
 
 
 def _place(query: Mapping[str, str]) -> tuple[str, str | None]:

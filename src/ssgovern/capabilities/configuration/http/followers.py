@@ -5,30 +5,30 @@ from __future__ import annotations
 from collections import Counter
 
 from ssgovern import limits
-from ssgovern.api.gateway import Gateway
 from ssgovern.api.http.answers import Answer
 from ssgovern.api.http.context import ApiContext
 from ssgovern.api.http.request import ApiRequest
 from ssgovern.capabilities.configuration.http import bodies
 from ssgovern.capabilities.configuration.http.items import item_of
+from ssgovern.capabilities.configuration.items_for import ItemsFor
 from ssgovern.model import ServiceKey
 
 
 async def followers(context: ApiContext, request: ApiRequest) -> Answer:
     """Return the followers of an item on all live nodes."""
-    gateway = context.backend.gateway
-    return Answer(await followers_of(gateway, item_of(request), limits.HTTP_PAGE_MAX))
+    stored = ItemsFor.request(context, request.scope)
+    return Answer(await followers_of(stored, item_of(request), limits.HTTP_PAGE_MAX))
 
 
 async def followers_of(
-    gateway: Gateway, key: ServiceKey, listed_max: int
+    stored: ItemsFor, key: ServiceKey, listed_max: int
 ) -> bodies.ConfigFollowers:
     """Count an item's followers by version, and list up to `listed_max` of them.
 
     Followers that rejected a version are listed first, then those on the least common versions.
     """
-    registry = await gateway.registry(key.namespace)
-    found = await registry.configuration.followers(
+    configuration = await stored.configuration(key.namespace)
+    found = await configuration.followers(
         key.service, group=key.group, timeout=limits.HTTP_FORWARD_MS / 1000.0
     )
     counts = Counter(each.version for each in found.subscribers)

@@ -23,6 +23,7 @@ from ssgovern.api.remote_changes import RemoteChanges
 from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.http import bodies, items, parameters
 from ssgovern.capabilities.configuration.item import CONFIG, PRESENT
+from ssgovern.capabilities.configuration.items_for import ItemsFor
 from ssgovern.errors import (
     InvalidArgumentError,
     NotFoundError,
@@ -101,7 +102,7 @@ async def item(context: ApiContext, request: ApiRequest) -> Answer | Stream:
     until_s = asyncio.get_running_loop().time() + wait_s
     key = items.item_of(request)
     async with _subscribed(context, request, key) as notifications:
-        if await _other_than(context, key, query.after, notifications, until_s) is None:
+        if await _other_than(context, request, key, query.after, notifications, until_s) is None:
             return Answer(b"", str(query.after), status=304)
     return await items.item(context, request)
 
@@ -122,18 +123,24 @@ async def _subscribed(
 
 
 async def _other_than(
-    context: ApiContext, key: ServiceKey, known: int, notifications: RemoteChanges, until_s: float
+    context: ApiContext,
+    request: ApiRequest,
+    key: ServiceKey,
+    known: int,
+    notifications: RemoteChanges,
+    until_s: float,
 ) -> int | None:
     """Wait until an item's current version number differs from `known`.
 
     Returns the new number, 0 if the item does not exist, or None on timeout or shutdown.
     """
+    stored = ItemsFor.request(context, request.scope)
     while True:
         # Discard pending notifications before reading: the read includes those changes, and any
         # later change triggers a new notification.
         notifications.take()
         try:
-            number = (await items.versions_of(context.backend.gateway, key, before=1)).present
+            number = (await stored.read(key, before=1)).present
         except NotFoundError:
             number = 0
         if number != known:
@@ -151,17 +158,18 @@ async def _events(
     last = request.headers.get("last-event-id", "")
     known = int(last) if last.isascii() and last.isdigit() and len(last) < 20 else -1
     loop = asyncio.get_running_loop()
+    stored = ItemsFor.request(context, request.scope)
     try:
         async with _subscribed(context, request, key) as notifications:
             while not context.watches.stopping:
                 request.give_time(limits.HTTP_REQUEST_MS)
-                number = await _other_than(context, key, known, notifications, loop.time() + BEAT_S)
+                number = await _other_than(
+                    context, request, key, known, notifications, loop.time() + BEAT_S
+                )
                 if number is None:
                     yield BEAT
                     continue
-                present = (
-                    await items.version_of(context.backend.gateway, key, number) if number else None
-                )
+                present = await stored.version(key, number) if number else None
                 known = number
                 body = _change_body(topic_of(CONFIG, key), present)
                 yield event_bytes("item", body.model_dump(), str(known))

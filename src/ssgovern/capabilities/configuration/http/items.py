@@ -1,47 +1,26 @@
 """Items of the configuration over HTTP.
 
 Requests go to the primary of the item's shard, and listings are merged from all primaries.
-Invariants: a publication records the original caller as its author, whichever node received it;
-content never enters the audit log, because it may hold a secret.
+Invariant: content never enters the audit log, because it may hold a secret.
 """
 
 from __future__ import annotations
 
 from typing import NamedTuple, cast
 
-from google.protobuf.message import Message
-from starlette.types import Scope
-
 from ssgovern import limits
-from ssgovern.api.gateway import Gateway
 from ssgovern.api.http.answers import Answer
-from ssgovern.api.http.backend import Backend
 from ssgovern.api.http.context import ApiContext
-from ssgovern.api.http.endpoints.listing import Primaries
 from ssgovern.api.http.problems import RefusedError
-from ssgovern.api.http.request import WHO, ApiRequest, note_changed, wanted_revision, wants_absent
+from ssgovern.api.http.request import ApiRequest, wanted_revision, wants_absent
 from ssgovern.capabilities.configuration import limits as config_limits
-from ssgovern.capabilities.configuration.content.audit_diff import purge_changes
 from ssgovern.capabilities.configuration.http import bodies, parameters
-from ssgovern.capabilities.configuration.item import CONFIG, without_content
-from ssgovern.capabilities.configuration.sdk.content import check_size
+from ssgovern.capabilities.configuration.items_for import NEWEST, READ_SECRET, ItemsFor
 from ssgovern.capabilities.configuration.sdk.drafts import new_version
-from ssgovern.capabilities.configuration.secrets import Keys
 from ssgovern.client.operating.pages import merge_pages
 from ssgovern.errors import InvalidArgumentError, NotFoundError, RevisionConflictError
-from ssgovern.model import Reach, ServiceKey, valid_key
-from ssgovern.model.topics import topic_of
-from ssgovern.service.access import Principal
-from ssgovern.wire.capability import request_to
-from ssgovern.wire.codec import key_to_wire, reach_to_wire
-from ssgovern.wire.frames import MessageType
+from ssgovern.model import ServiceKey, valid_key
 from ssgovern.wire.pb import configuration_pb2 as pb
-
-_ANY = (1 << 64) - 1
-"""A version number higher than any real one.
-
-A request that uses it as `if_version` always fails, and the error reports the actual version.
-"""
 
 
 def item_of(request: ApiRequest) -> ServiceKey:
@@ -65,22 +44,18 @@ async def items(context: ApiContext, request: ApiRequest) -> Answer:
         page_size=query.page_size,
         page_token=query.page_token,
     )
-    return Answer(await page_of_items(context.backend.gateway, listing, request.reach))
+    return Answer(await page_of_items(ItemsFor.request(context, request.scope), listing))
 
 
-async def page_of_items(
-    gateway: Gateway, request: pb.ListConfigRequest, reach: Reach | None
-) -> bodies.ConfigItems:
-    """Return a page of the items that the caller may see (`reach`), from all shards.
+async def page_of_items(stored: ItemsFor, request: pb.ListConfigRequest) -> bodies.ConfigItems:
+    """Return a page of the items that the caller may see, from all shards.
 
     A search can produce pages without a match. These are skipped, until
     `limits.HTTP_SCAN_PAGES_MAX` pages have been read.
     """
-    if reach is not None:
-        reach = Reach(topic_of(CONFIG, pattern) for pattern in reach.patterns)
     left_out: list[bodies.ConfigLeftOut] = []
     for _ in range(limits.HTTP_SCAN_PAGES_MAX):
-        page = await _next_page(gateway, request, reach)
+        page = await _next_page(stored, request)
         left_out += page.left_out
         if page.items or page.next_page_token is None:
             break
@@ -88,17 +63,10 @@ async def page_of_items(
     return page.model_copy(update={"left_out": left_out})
 
 
-async def _next_page(
-    gateway: Gateway, request: pb.ListConfigRequest, reach: Reach | None
-) -> bodies.ConfigItems:
-
-    def of_shards(shards: bytes) -> Message:
-        wanted = pb.ListConfigRequest(shards=shards, reach=reach_to_wire(reach), with_left_out=True)
-        wanted.MergeFrom(request)
-        return request_to(CONFIG, "list", wanted)
-
-    asking = Primaries(gateway, MessageType.CAPABILITY, pb.ListConfigResponse)
-    pages = await asking.pages(of_shards)
+async def _next_page(stored: ItemsFor, request: pb.ListConfigRequest) -> bodies.ConfigItems:
+    wanted = pb.ListConfigRequest(with_left_out=True)
+    wanted.MergeFrom(request)
+    pages = await stored.pages("list", wanted, pb.ListConfigResponse)
     found, end = merge_pages(
         (each for page in pages for each in page.items),
         (page.next_page_token for page in pages if page.next_page_token),
@@ -137,7 +105,7 @@ async def item(context: ApiContext, request: ApiRequest) -> Answer:
     query = request.query
     assert isinstance(query, parameters.ConfigQuery), "parsed as the operation declares"
     key = item_of(request)
-    response = await read_version(context.backend.gateway, key, query.version)
+    response = await ItemsFor.request(context, request.scope).read(key, query.version)
     [found] = response.versions
     trial = 0 if query.version else response.trial
     tag = str(trial or found.version)
@@ -163,37 +131,10 @@ async def secret(context: ApiContext, request: ApiRequest) -> Answer:
     body = request.body
     assert isinstance(body, parameters.ConfigSecretAsk), "parsed as the operation declares"
     key = item_of(request)
-    found = await secret_of(context.backend, key, body.version)
+    stored = ItemsFor.request(context, request.scope).reading_with(READ_SECRET)
+    found = await stored.version(key, body.version, reveal=True)
     fields = version_body(key.service, found).model_dump()
     return Answer(bodies.ConfigContent(**fields, content=text_of(found), trial=None))
-
-
-async def secret_of(backend: Backend, key: ServiceKey, number: int = 0) -> pb.ConfigVersion:
-    """Return a version with its decrypted content. The caller must have checked access."""
-    request = pb.ReadConfigRequest(item=key_to_wire(key), version=number)
-    [found] = (await _read(backend.gateway, key, request)).versions
-    keys: Keys = backend.services[CONFIG].keys
-    keys.open(topic_of(CONFIG, key), found)
-    return found
-
-
-async def version_of(gateway: Gateway, key: ServiceKey, number: int = 0) -> pb.ConfigVersion:
-    """Return version `number` of an item, or the current version if `number` is 0.
-
-    The content is included unless it is secret. Raises NotFoundError.
-    """
-    [found] = (await read_version(gateway, key, number)).versions
-    return found
-
-
-async def read_version(gateway: Gateway, key: ServiceKey, number: int = 0) -> pb.ReadConfigResponse:
-    """Like `version_of`, but return the whole response. Raises NotFoundError."""
-    request = pb.ReadConfigRequest(item=key_to_wire(key), version=number)
-    response = await _read(gateway, key, request)
-    [found] = response.versions
-    if found.secret:
-        found.CopyFrom(without_content(found))
-    return response
 
 
 def text_of(version: pb.ConfigVersion) -> str | None:
@@ -209,8 +150,10 @@ async def versions(context: ApiContext, request: ApiRequest) -> Answer:
     query = request.query
     assert isinstance(query, parameters.ConfigVersionsQuery), "parsed as the operation declares"
     key = item_of(request)
-    before = int(query.page_token or _ANY)
-    found = await versions_of(context.backend.gateway, key, before, query.page_size)
+    before = int(query.page_token or NEWEST)
+    found = await versions_of(
+        ItemsFor.request(context, request.scope), key, before, query.page_size
+    )
     page = bodies.ConfigVersions(
         versions=[version_body(key.service, each) for each in found.versions],
         next_page_token=str(found.versions[-1].version) if found.more else None,
@@ -233,29 +176,16 @@ class History(NamedTuple):
 
 
 async def versions_of(
-    gateway: Gateway,
+    stored: ItemsFor,
     key: ServiceKey,
-    before: int = _ANY,
+    before: int = NEWEST,
     size: int = config_limits.CONFIG_VERSIONS_PAGE_MAX,
 ) -> History:
     """Return the metadata of the versions older than `before`."""
-    request = pb.ReadConfigRequest(item=key_to_wire(key), before=before)
-    response = await _read(gateway, key, request)
+    response = await stored.read(key, before=before)
     found = list(response.versions)[:size]
     more = bool(found) and found[-1].version > response.oldest
     return History(found, more, response.present, response.trial, response.oldest)
-
-
-async def _read(
-    gateway: Gateway, key: ServiceKey, request: pb.ReadConfigRequest
-) -> pb.ReadConfigResponse:
-    return await gateway.call(
-        MessageType.CAPABILITY,
-        request_to(CONFIG, "read", request),
-        pb.ReadConfigResponse,
-        repeatable=True,
-        key=topic_of(CONFIG, key),
-    )
 
 
 def version_body(name: str, version: pb.ConfigVersion) -> bodies.ConfigVersion:
@@ -297,7 +227,7 @@ def _audience_of(body: bodies.ConfigAudience | None) -> pb.ConfigAudience | None
 # --- changing -----------------------------------------------------------------------------
 
 
-class Condition(NamedTuple):
+class _Condition(NamedTuple):
     """The precondition of a change."""
 
     version: int | None = None
@@ -349,15 +279,7 @@ async def purge(context: ApiContext, request: ApiRequest) -> Answer:
     """Drop the old versions of an item."""
     body = request.body
     assert isinstance(body, parameters.ConfigPurgeAsk), "parsed as the operation declares"
-    key = item_of(request)
-    found = await context.backend.gateway.call(
-        MessageType.CAPABILITY,
-        request_to(CONFIG, "purge", pb.ConfigPurged(item=key_to_wire(key), before=body.before)),
-        pb.PurgeConfigResponse,
-        repeatable=True,
-        key=topic_of(CONFIG, key),
-    )
-    note_changed(request.scope, purge_changes(found))
+    found = await ItemsFor.request(context, request.scope).purge(item_of(request), body.before)
     return Answer(bodies.ConfigPurged(purged=found.versions, oldest=found.oldest))
 
 
@@ -371,9 +293,23 @@ async def _changed(
     force: bool = False,
 ) -> Answer:
     condition = _condition(request)
-    found = await change(
-        context.backend, request.scope, key, version, condition, secret=secret, force=force
-    )
+    stored = ItemsFor.request(context, request.scope)
+    # No item is at version NEWEST, so that request fails and reports the actual version.
+    if_version = NEWEST if condition.any else condition.version
+    while True:
+        try:
+            found = await stored.publish(
+                key, version, if_version=if_version, secret=secret, force=force
+            )
+            break
+        except RevisionConflictError as error:
+            if not condition.any:
+                raise RefusedError(error, 412) from None
+            # The caller only requires that the item exists, so retry with its current version.
+            if_version = int(error.fields.get("version", 0))
+            if not if_version:
+                missing = NotFoundError(f"there is no {key.service}", name=key.service)
+                raise RefusedError(missing, 412) from None
     body = bodies.ConfigPublished(
         version=found.version.version,
         proposal=None if found.version.version else found.version.proposal,
@@ -387,102 +323,14 @@ async def _changed(
     return Answer(body, str(body.version), status=201 if made else 200)
 
 
-def _condition(request: ApiRequest) -> Condition:
+def _condition(request: ApiRequest) -> _Condition:
     absent = wants_absent(request.headers)
     if "if-match" not in request.headers:
-        return Condition(0 if absent else None)
+        return _Condition(0 if absent else None)
     if absent:
         raise InvalidArgumentError(
             "If-Match and If-None-Match contradict each other: send only one",
             field="if-none-match",
         )
     number = wanted_revision(request.headers)
-    return Condition(number) if number else Condition(any=True)
-
-
-async def check(
-    backend: Backend, key: ServiceKey, version: pb.ConfigVersion, secret: bool | None = None
-) -> None:
-    """Validate a version without publishing it. Raises InvalidArgumentError.
-
-    `secret` has the same meaning as in `change`.
-    """
-    check_size(version.content)
-    request = pb.PublishConfigRequest(item=key_to_wire(key), version=version, secret=secret)
-    await seal_if_secret(backend, key, request.version, secret)
-    await backend.gateway.call(
-        MessageType.CAPABILITY,
-        request_to(CONFIG, "check", request),
-        pb.PublishConfigResponse,
-        repeatable=True,
-        key=topic_of(CONFIG, key),
-    )
-
-
-async def change(
-    backend: Backend,
-    scope: Scope,
-    key: ServiceKey,
-    version: pb.ConfigVersion,
-    condition: Condition,
-    *,
-    secret: bool | None = None,
-    force: bool = False,
-) -> pb.PublishConfigResponse:
-    """Publish a version on the caller's behalf, and record it for the audit log.
-
-    `secret` sets whether the item is secret; None leaves that unchanged.
-    """
-    check_size(version.content)
-    gateway = backend.gateway
-    await seal_if_secret(backend, key, version, secret)
-    principal: Principal | None = scope.get(WHO)
-    version.author = "" if principal is None else principal.name
-    request = pb.PublishConfigRequest(
-        item=key_to_wire(key),
-        version=version,
-        if_version=_ANY if condition.any else condition.version,
-        secret=secret,
-        force=force,
-    )
-    while True:
-        try:
-            answer = await gateway.call(
-                MessageType.CAPABILITY,
-                request_to(CONFIG, "publish", request),
-                pb.PublishConfigResponse,
-                # Safe to retry: publishing the same content creates no new version.
-                repeatable=True,
-                key=topic_of(CONFIG, key),
-            )
-            break
-        except RevisionConflictError as error:
-            current = int(error.fields.get("version", 0))
-            if not condition.any:
-                raise RefusedError(error, 412) from None
-            if not current:
-                missing = NotFoundError(f"there is no {key.service}", name=key.service)
-                raise RefusedError(missing, 412) from None
-            # The caller only requires that the item exists, so retry with its current version.
-            request.if_version = current
-    if not answer.unchanged:
-        note_changed(scope, [(each.name, each.before, each.after) for each in answer.changes])
-    return answer
-
-
-async def seal_if_secret(
-    backend: Backend, key: ServiceKey, version: pb.ConfigVersion, secret: bool | None = None
-) -> None:
-    """Encrypt secret content before it crosses the network to the primary."""
-    if secret or (secret is None and version.type and await _is_secret(backend.gateway, key)):
-        keys: Keys = backend.services[CONFIG].keys
-        keys.seal(topic_of(CONFIG, key), version)
-
-
-async def _is_secret(gateway: Gateway, key: ServiceKey) -> bool:
-    """Whether an item's newest version is secret. If so, the next one is secret by default."""
-    try:
-        found = await versions_of(gateway, key, size=1)
-    except NotFoundError:
-        return False
-    return found.versions[0].secret
+    return _Condition(number) if number else _Condition(any=True)

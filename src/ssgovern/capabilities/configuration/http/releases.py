@@ -1,32 +1,23 @@
-"""Atomic releases of several items, over HTTP.
-
-The node's own SDK client publishes them. That client has all rights, so this module checks the
-caller's right to every item.
-"""
+"""Atomic releases of several items, over HTTP."""
 
 from __future__ import annotations
 
-from starlette.types import Scope
-
 from ssgovern.api.http.answers import Answer
 from ssgovern.api.http.context import ApiContext
-from ssgovern.api.http.request import WHO, ApiRequest, note_changed
+from ssgovern.api.http.request import ApiRequest
 from ssgovern.capabilities.configuration.http import bodies, parameters
-from ssgovern.capabilities.configuration.http.items import item_of, seal_if_secret
+from ssgovern.capabilities.configuration.http.items import item_of
+from ssgovern.capabilities.configuration.items_for import ItemsFor
 from ssgovern.capabilities.configuration.sdk.drafts import new_version
 from ssgovern.capabilities.configuration.sdk.release_publisher import ToRelease
-from ssgovern.capabilities.configuration.sdk.releases import rolled_back
 from ssgovern.capabilities.configuration.sdk.values import ConfigRelease
-from ssgovern.errors import InvalidArgumentError, PermissionDeniedError
-from ssgovern.service.access import Principal
+from ssgovern.errors import InvalidArgumentError
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 
 async def release(context: ApiContext, request: ApiRequest) -> Answer:
     """Return the items of a release."""
-    key = item_of(request)
-    registry = await context.backend.gateway.registry(key.namespace)
-    return Answer(_body(await registry.configuration.released(key.service, group=key.group)))
+    return Answer(_body(await ItemsFor.request(context, request.scope).released(item_of(request))))
 
 
 async def publish(context: ApiContext, request: ApiRequest) -> Answer:
@@ -35,27 +26,14 @@ async def publish(context: ApiContext, request: ApiRequest) -> Answer:
     assert isinstance(body, parameters.ConfigReleaseAsk), "parsed as the operation declares"
     if bool(body.items) == bool(body.roll_back):
         raise InvalidArgumentError("give either items or a release to roll back", field="items")
-    key = item_of(request)
-    configuration = (await context.backend.gateway.registry(key.namespace)).configuration
+    key, stored = item_of(request), ItemsFor.request(context, request.scope)
     if body.roll_back:
-        before = await configuration.released(body.roll_back, group=key.group)
-        wanted = rolled_back(before, body.comment)
+        released = await stored.roll_back(key, body.roll_back, body.comment)
     else:
         wanted = {each.name: _wanted(each, body.comment) for each in body.items}
         if len(wanted) != len(body.items):
             raise InvalidArgumentError("an item is named twice", field="items")
-    for name in wanted:
-        if request.reach is not None and not request.reach.matches(key._replace(service=name)):
-            raise PermissionDeniedError(f"the right to publish {name} is missing", service=name)
-    for name, each in wanted.items():
-        await seal_if_secret(context.backend, key._replace(service=name), each.version)
-    released = await configuration.release_versions(
-        key.service, wanted, group=key.group, author=_author(request.scope)
-    )
-    note_changed(
-        request.scope,
-        [(each.item, str(each.before), str(each.version)) for each in released.members],
-    )
+        released = await stored.release(key, wanted)
     return Answer(_body(released), status=201)
 
 
@@ -64,11 +42,6 @@ def _wanted(item: parameters.ConfigReleaseItem, comment: str) -> ToRelease:
         return ToRelease(pb.ConfigVersion(deleted=True, comment=comment), item.if_version)
     version = new_version(item.name, item.content, type_=item.type, comment=comment)
     return ToRelease(version, item.if_version)
-
-
-def _author(scope: Scope) -> str:
-    principal: Principal | None = scope.get(WHO)
-    return "" if principal is None else principal.name
 
 
 def _body(found: ConfigRelease) -> bodies.ConfigRelease:

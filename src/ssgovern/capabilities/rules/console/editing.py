@@ -23,6 +23,7 @@ from ssgovern.api.http.console.site import Site, action_response, html
 from ssgovern.api.http.request import WANTED, note_changed
 from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.content.difference import Diff, shown_difference
+from ssgovern.capabilities.configuration.items_for import PUBLISH
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capabilities.rules import limits as rule_limits
 from ssgovern.capabilities.rules.checking.rewriting import flow, rewritten
@@ -164,7 +165,7 @@ async def publish(site: Site, call: ConsoleCall) -> Response:
     queries = RuleQueries(site, call, rules_key(**call.names))
     name = _name_in(queries, call.query)
     call.scope[WANTED] = [("document", "", name.title)]
-    queries.check(name, "config-publish")
+    queries.check(name, PUBLISH)
     texts, store = await _form(call), await queries.store()
     checked = await store.check(unquote(texts.get("text", "")))
     if checked.name != name:
@@ -186,8 +187,8 @@ async def switch(site: Site, call: ConsoleCall) -> Response:
     rule, is_on = call.query.get("name", ""), call.query.get("on") == "true"
     state = "on" if is_on else "off"
     call.scope[WANTED] = [(rule[: limits.NAME_CHARS_MAX], "", state)]
-    queries.check(name, "config-publish")
-    store = await queries.store()
+    queries.check(name, PUBLISH)
+    store = await queries.store(reading_with=PUBLISH)
     thrown = await store.set_switch(name.service, f"{name.title}#{rule}", on=is_on)
     note_changed(call.scope, call.scope[WANTED])
     sentence = call.renderer.say(f"rules_did_{state}", name=rule)

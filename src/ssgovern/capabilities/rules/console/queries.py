@@ -10,8 +10,12 @@ from collections import Counter
 
 from ssgovern.api.http.console.calls import ConsoleCall
 from ssgovern.api.http.console.site import Site
-from ssgovern.capabilities.configuration.console import proposals
-from ssgovern.capabilities.configuration.console.queries import of_versions
+from ssgovern.capabilities.configuration.console.queries import (
+    of_proposals,
+    of_versions,
+    waiting_in,
+)
+from ssgovern.capabilities.configuration.items_for import PUBLISH, READ, ItemsFor
 from ssgovern.capabilities.rules.language.items import DocumentName, check_service, item_group
 from ssgovern.capabilities.rules.language.model import EVERY_SERVICE
 from ssgovern.capabilities.rules.store import (
@@ -48,14 +52,23 @@ class RuleQueries:
         self.key = key
         self._site = site
         self._call = call
+        # The audit entry names the document and its version instead of the changed fields.
+        self._stored = ItemsFor.request(site, call.scope, with_changes=False)
 
-    async def store(self) -> RuleStore:
-        """Return the rule store, acting as this user. Call `check` before changing anything."""
-        backend, who = self._site.backend, self._call.who
+    async def store(self, reading_with: str = READ) -> RuleStore:
+        """Return the rule store, acting as this user."""
+        return await self._store(self._stored.reading_with(reading_with))
+
+    async def _shared_store(self) -> RuleStore:
+        return await self._store(self._stored.unrestricted())
+
+    async def _store(self, stored: ItemsFor) -> RuleStore:
+        namespace, who = self.key.namespace, self._call.who
         return RuleStore(
-            await backend.gateway.registry(self.key.namespace),
+            await self._site.backend.gateway.registry(namespace),
             self.key.group,
             author="" if who is None else who.name,
+            items=await stored.configuration(namespace),
             worker_queue=self._site.worker_queue,
         )
 
@@ -68,16 +81,15 @@ class RuleQueries:
     def check(self, name: DocumentName, *actions: str) -> None:
         """Raise unless the user has these rights for a document."""
         for action in actions:
-            if self._site.access is not None:
-                self._site.access.check(self._call.who, action, *self.item_of(name))
+            self._stored.check(action, self.item_of(name))
 
     def may_edit(self, name: DocumentName) -> bool:
         """Whether the user may publish a document."""
-        return self._allows("config-publish", self.item_of(name))
+        return self._stored.allows(PUBLISH, self.item_of(name))
 
     def may_see(self, name: DocumentName) -> bool:
         """Whether the user may read a document."""
-        return self._allows("config-read", self.item_of(name))
+        return self._stored.allows(READ, self.item_of(name))
 
     def may_see_service(self) -> bool:
         """Whether the user may see the service's instances and clients; always False for `*`."""
@@ -85,10 +97,7 @@ class RuleQueries:
 
     def may_read(self, service: ServiceKey) -> bool:
         """Whether the user may see the instances of some service."""
-        return self._allows("read", service)
-
-    def _allows(self, action: str, key: ServiceKey) -> bool:
-        return self._site.access is None or self._site.access.allows(self._call.who, action, key)
+        return self._stored.allows("read", service)
 
     # --- queries ---------------------------------------------------------------------------
 
@@ -96,7 +105,7 @@ class RuleQueries:
         """Return the documents of all services of the group."""
 
         async def ask() -> list[ListedDocument]:
-            return await (await self.store()).listed()
+            return await (await self._shared_store()).listed()
 
         found = await self._call.queries.fetch(("rules-all", *self.key[:2]), ask)
         if isinstance(found, SsGovernError):
@@ -110,14 +119,14 @@ class RuleQueries:
         """
 
         async def ask_names() -> list[ListedDocument]:
-            return await (await self.store()).listed(self.key.service, EVERY_SERVICE)
+            return await (await self._shared_store()).listed(self.key.service, EVERY_SERVICE)
 
         listed = await self._call.queries.fetch(("rules", self.key), ask_names)
         if isinstance(listed, SsGovernError):
             return listed
 
         async def ask_texts() -> list[StoredDocument]:
-            return await (await self.store()).read(listed)
+            return await (await self._shared_store()).read(listed)
 
         versions = tuple((each.name, each.version.version, each.trial) for each in listed)
         found = await self._call.queries.fetch(("rules", self.key, versions), ask_texts, lasts=True)
@@ -127,10 +136,11 @@ class RuleQueries:
 
     async def waiting(self, *services: str) -> list[pb.ConfigProposal]:
         """Return the changes that await approval, for the named services or else for all."""
+        shared = self._stored.unrestricted()
         return [
             each
             for group in dict.fromkeys((self.key.group, DEFAULT_GROUP))
-            for each in await proposals.waiting_in(self._call, self.key.namespace, group)
+            for each in await waiting_in(self._call, shared, self.key.namespace, group)
             if (name := DocumentName.from_item(each.item.service))
             and (not services or name.service in services)
             and self.item_of(name).group == group
@@ -152,7 +162,7 @@ class RuleQueries:
         """Return the service's clients with the versions that they use."""
 
         async def ask() -> list[RuleFollower]:
-            return await (await self.store()).followers(self.key.service)
+            return await (await self._shared_store()).followers(self.key.service)
 
         return await self._call.queries.fetch(("rules-followers", self.key), ask)
 
@@ -163,6 +173,6 @@ class RuleQueries:
             ("rules", self.key),
             ("rules-all", *self.key[:2]),
             of_versions(item),
-            proposals.of_proposals(item.namespace, item.group),
+            of_proposals(item.namespace, item.group),
         ):
             self._call.queries.forget(cache_key)

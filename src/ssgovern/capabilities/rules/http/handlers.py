@@ -8,6 +8,7 @@ from ssgovern import limits
 from ssgovern.api.http.answers import Answer
 from ssgovern.api.http.context import ApiContext
 from ssgovern.api.http.request import WHO, ApiRequest, note_changed
+from ssgovern.capabilities.configuration.items_for import PUBLISH, READ, ItemsFor
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capabilities.rules.checking.documents import CheckedDocument
 from ssgovern.capabilities.rules.explaining import request_from
@@ -18,14 +19,16 @@ from ssgovern.model import ServiceKey
 from ssgovern.service.access import Principal
 
 
-async def store_of(context: ApiContext, request: ApiRequest) -> RuleStore:
+async def store_of(context: ApiContext, request: ApiRequest, reading_with: str = READ) -> RuleStore:
     """Return the rule store for the namespace and group in the URL, acting as the caller."""
-    principal: Principal | None = request.scope.get(WHO)
+    namespace, principal = request.path["namespace"], request.scope.get(WHO)
+    # The audit entry names the document and its version instead (`_published`).
+    stored = ItemsFor.request(context, request.scope, with_changes=False)
     return RuleStore(
-        await context.backend.gateway.registry(request.path["namespace"]),
+        await context.backend.gateway.registry(namespace),
         request.path["group"],
         author="" if principal is None else principal.name,
-        publishable=request.reach,
+        items=await stored.reading_with(reading_with).configuration(namespace),
         worker_queue=context.worker_queue,
     )
 
@@ -86,7 +89,7 @@ async def publish(context: ApiContext, request: ApiRequest) -> Answer:
     """Check one document, and publish it unless this is a dry run."""
     body = request.body
     assert isinstance(body, bodies.RulesAsk), "parsed as the operation declares"
-    store = await store_of(context, request)
+    store = await store_of(context, request, PUBLISH)
     checked = await store.check(body.content)
     if body.dry_run:
         await store.try_publish(checked)
@@ -99,7 +102,7 @@ async def switch(context: ApiContext, request: ApiRequest) -> Answer:
     """Turn a switch on or off."""
     body = request.body
     assert isinstance(body, bodies.SwitchAsk), "parsed as the operation declares"
-    store = await store_of(context, request)
+    store = await store_of(context, request, PUBLISH)
     thrown = await store.set_switch(body.service, body.name, on=body.on, comment=body.comment)
     return await _published(context, store, request, thrown.checked, thrown.version)
 

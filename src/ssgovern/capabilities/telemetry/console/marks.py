@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from ssgovern.capabilities.configuration.http.items import page_of_items, versions_of
+from ssgovern.capabilities.configuration.items_for import ItemsFor
 from ssgovern.capabilities.rules.language.items import DocumentName, item_group, item_prefix
 from ssgovern.capabilities.rules.language.model import EVERY_SERVICE
 from ssgovern.capabilities.telemetry.console.addresses import TimeWindow
@@ -40,10 +41,9 @@ async def deployments(visit: PageVisit, service: str, window: TimeWindow) -> lis
 async def rule_changes(visit: PageVisit, key: ServiceKey, window: TimeWindow) -> list[ChartMark]:
     """Return a chart mark for each change of the rules that apply to a service.
 
-    This includes the rules for all services. The caller must have checked the right to read the
-    service, which includes its rules.
+    This includes the rules for all services. The right to read the service includes its rules.
     """
-    gateway, marks = visit.site.backend.gateway, []
+    stored, marks = ItemsFor.request(visit.site, visit.call.scope), []
     for service in (key.service, EVERY_SERVICE):
         group = item_group(service, key.group)
         request = pb.ListConfigRequest(
@@ -52,11 +52,11 @@ async def rule_changes(visit: PageVisit, key: ServiceKey, window: TimeWindow) ->
             prefix=item_prefix(service),
             page_size=_DOCUMENTS_MAX,
         )
-        for item in (await page_of_items(gateway, request, None)).items:
+        for item in (await page_of_items(stored, request)).items:
             if (document := DocumentName.from_item(item.name)) is None:
                 continue
             try:
-                history = await versions_of(gateway, ServiceKey(key.namespace, group, item.name))
+                history = await versions_of(stored, ServiceKey(key.namespace, group, item.name))
             except NotFoundError:
                 continue
             marks += [
