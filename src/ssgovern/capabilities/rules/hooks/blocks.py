@@ -18,7 +18,7 @@ from typing import Any, TypeAlias, TypeVar, cast
 from ssgovern.capabilities.rules.hooks.exchange import AnyRegistry
 from ssgovern.capabilities.rules.hooks.facts import LazyFacts
 from ssgovern.capabilities.rules.hooks.fallbacks import fallback_named
-from ssgovern.capabilities.rules.sdk.call import GovernedCall
+from ssgovern.capabilities.rules.sdk.call import AttemptError, GovernedCall
 from ssgovern.capabilities.rules.sdk.governor import governor_of
 from ssgovern.capabilities.rules.sdk.names import BLOCK, parse_name
 from ssgovern.capabilities.rules.sdk.refusal import CallRefusal
@@ -110,9 +110,12 @@ class BlockGuard:
 
     def __call__(self, function: Function) -> Function:
         """Guard every call of a function."""
-        if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+        if isinstance(function, staticmethod | classmethod):
+            return cast("Function", type(function)(self(function.__func__)))
+        written = inspect.unwrap(function)
+        if inspect.isgeneratorfunction(written) or inspect.isasyncgenfunction(written):
             raise TypeError(
-                f"{function.__name__} is a generator: put `with ssgovern.guard(...)` inside it"
+                f"{written.__name__} is a generator: put `with ssgovern.guard(...)` inside it"
             )
         operation = self._operation or getattr(function, "__name__", "")
 
@@ -126,6 +129,15 @@ class BlockGuard:
             except BaseException as error:
                 self._end(call, error)
                 raise
+            if inspect.isawaitable(result):
+                # The work lies ahead, where no limit would hold it and no breaker see it fail.
+                call.end()
+                if inspect.iscoroutine(result):
+                    result.close()
+                raise TypeError(
+                    f"{operation} returns an awaitable but is no `async def`: await it inside "
+                    "`async with ssgovern.guard(...)`"
+                )
             self._end(call, None)
             return result
 
@@ -178,11 +190,17 @@ class BlockGuard:
             call.cancelled()
         elif not isinstance(error, self._failures):
             call.answered(400)
-        elif isinstance(error, TimeoutError | ConnectionError):
-            call.failed("timeout" if isinstance(error, TimeoutError) else "connect")
+        elif kind := _kind_of(error):
+            call.failed(kind)
         else:
             call.answered(500)
         call.end()
+
+
+def _kind_of(error: Exception) -> AttemptError | None:
+    # Drivers have classes of their own: `redis.TimeoutError` is not Python's `TimeoutError`.
+    names = " ".join(each.__name__ for each in type(error).__mro__)
+    return "timeout" if "Timeout" in names else "connect" if "Connection" in names else None
 
 
 def _owner() -> object:
