@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextvars
 import gc
+import os
 import socket
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from typing import Any
 
+import httpx
 import pytest
 from callees import FACES, Face, HttpCallee, RpcCallee, publish_rules
+from processes import free_port
 from ruled import text_of
 from waiting import wait_until
 
@@ -56,12 +60,12 @@ def only(names: list[str]) -> Any:
 
 
 def in_background(face: Face, service: str) -> tuple[CallContext, Callable[[], tuple[int, bytes]]]:
-    """Return a request that has half a second left, and a call that it has bound with `carry`."""
+    """Return a request that has half a second left, and a call in a copy of its context."""
     face.call(service, "/warm-up", timeout=60.0)
     context = CallContext(None, {"ssg-timeout": "500"}, monotonic_s(), 0)
     variables = contextvars.copy_context()
     variables.run(CURRENT.set, context)
-    return context, variables.run(ssgovern.carry, lambda: face.call(service, "/post", timeout=60.0))
+    return context, lambda: variables.run(face.call, service, "/post", timeout=60.0)
 
 
 def test_a_call_in_flight_outlives_the_deadline_only_of_an_answered_request(
@@ -71,8 +75,8 @@ def test_a_call_in_flight_outlives_the_deadline_only_of_an_answered_request(
     face, callee = caller.face(), caller.callee(200, service)
     context, call = in_background(face, service)
     callee.mode = "hang"
-    with pytest.raises(face.timeout_error):
-        call()
+    with ThreadPoolExecutor() as pool, pytest.raises(face.timeout_error):
+        pool.submit(call).result()
 
     callee.mode = 200
     context, call = in_background(face, service)
@@ -130,8 +134,13 @@ def test_a_url_with_a_port_can_be_named_as_a_service(
 
 
 @only(HTTP)
+@pytest.mark.parametrize("port", ["", ":8000"])
 def test_a_mistyped_name_is_explained(
-    caller: Caller, service: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+    caller: Caller,
+    service: str,
+    port: str,
+    monkeypatch: pytest.MonkeyPatch,
+    caplog: pytest.LogCaptureFixture,
 ) -> None:
     """The library's own error gets a note, and the log one warning."""
     caller.callee(200, service)
@@ -144,10 +153,74 @@ def test_a_mistyped_name_is_explained(
 
     def notes() -> str:
         with pytest.raises(face.connection_error) as raised:
-            face.call(mistyped)
+            face.call(mistyped + port)
         return "".join(getattr(raised.value, "__notes__", ()))
 
     monkeypatch.setattr(socket, "getaddrinfo", unknown)
     wait_until(lambda: f"did you mean {service!r}" in notes())
     assert f"the registry has no instance of {mistyped!r}" in notes()
     assert sum("did you mean" in each for each in caplog.messages) == 1
+
+
+@only([name for name in FACES if "grpc" in name])
+def test_an_unknown_name_is_explained_to_grpc(caller: Caller) -> None:
+    """The name is too long for DNS, so the resolver refuses it without asking a server."""
+    face, name = caller.face(), "x" * 70
+
+    def notes() -> str:
+        with pytest.raises(face.connection_error) as raised:
+            face.call(name)
+        return "".join(getattr(raised.value, "__notes__", ()))
+
+    wait_until(lambda: f"the registry has no instance of {name!r}" in notes())
+
+
+def test_a_fallback_answers_while_a_crashed_instance_is_listed(
+    caller: Caller, registry: Registry, service: str
+) -> None:
+    """The rule has the default level, at which an only instance is never ejected."""
+    publish_rules(registry, text_of("breaker", "{answer: {status: 200}}", service))
+    registry.register(service, host="127.0.0.1", port=free_port())
+    wait_until(lambda: bool(governor_of(registry).find_blocking(service).instances))
+    assert caller.face().call(service) == (200, b"")
+
+
+@pytest.mark.parametrize("library", ["httpx", "aiohttp", "requests"])
+@pytest.mark.parametrize("is_explicit", [True, False])
+def test_a_bypassed_proxy_is_reported_unless_it_is_the_environments(
+    registry: Registry,
+    service: str,
+    library: str,
+    is_explicit: bool,
+    monkeypatch: pytest.MonkeyPatch,
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    """The warning comes once, and without the proxy's password."""
+    proxy, url = f"http://ann:secret@127.0.0.1:{free_port()}", f"http://{service}/"
+    for name in [each for each in os.environ if each.lower().endswith("_proxy")]:
+        monkeypatch.delenv(name)
+    if not is_explicit:
+        monkeypatch.setenv("http_proxy", proxy)
+    options: dict[str, Any] = {"proxies": {"http": proxy}} if is_explicit else {}
+
+    async def with_aiohttp() -> None:
+        async with ssgovern.aiohttp.session(registry, trust_env=True) as http:
+            await http.get(url, proxy=proxy if is_explicit else None)
+
+    with ExitStack() as stack:
+        callee = Caller(registry, library, stack).callee(200, service)
+        for _ in range(2):
+            if library == "requests":
+                with ssgovern.requests.session(registry) as session:
+                    session.get(url, **options)
+            elif library == "aiohttp":
+                asyncio.run(with_aiohttp())
+            else:
+                mounts = {"http://": httpx.HTTPTransport(proxy=httpx.Proxy(proxy))}
+                with ssgovern.httpx.blocking_client(
+                    registry, mounts=mounts if is_explicit else None
+                ) as client:
+                    client.get(url)
+        assert len(callee.seen) == 2
+    assert sum("not through the proxy" in each for each in caplog.messages) == is_explicit
+    assert "secret" not in caplog.text

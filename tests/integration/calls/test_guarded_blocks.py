@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 import sqlite3
 from collections import Counter
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -155,3 +156,57 @@ def test_rules_of_blocks_and_hosts_come_from_the_disk(
     assert sorted(tmp_path.rglob("*")) == files
     with ssgovern.blocking.connect(f"127.0.0.1:{free_port()}", cache_dir=tmp_path) as client:
         check(client)
+
+
+def test_a_fallback_on_the_disk_answers_for_a_service_without_instances(
+    rules_node: NodeProcess, registry: Registry, service: str, tmp_path: Path
+) -> None:
+    """The first call of a process that starts without a node already obeys it."""
+    publish_rules(registry, text_of("breaker", "{answer: {status: 204}}", service))
+    with ssgovern.blocking.connect(rules_node.address, cache_dir=tmp_path) as client:
+        client.wait_connected(timeout=60.0)
+        wait_until(lambda: bool(governor_of(client).find_blocking(service).rules.breakers))
+    with (
+        ssgovern.blocking.connect(f"127.0.0.1:{free_port()}", cache_dir=tmp_path) as client,
+        ssgovern.requests.session(client) as http,
+    ):
+        assert http.get(f"http://{service}/").status_code == 204
+
+
+def test_a_function_that_only_prepares_its_work_is_refused(
+    registry: Registry, service: str
+) -> None:
+    """Its breaker would see nothing but successes. A static method is guarded as it is."""
+    publish_rules(registry, text_of("limit", "{concurrency: 1}", service))
+    guard = ssgovern.guard(service, registry=registry)
+
+    @contextmanager
+    def transaction() -> Iterator[None]:
+        yield
+
+    class Store:
+        @guard
+        @staticmethod
+        def held() -> int:
+            return in_use(registry)
+
+    with pytest.raises(TypeError, match="transaction is a generator"):
+        guard(transaction)
+    with pytest.raises(TypeError, match="returns an awaitable"):
+        guard(lambda: asyncio.sleep(0))()
+    assert (Store().held(), in_use(registry)) == (1, 0)
+
+
+@pytest.mark.parametrize(
+    ("name", "kind"), [("TimeoutError", "timeout"), ("ConnectionFailure", "connect")]
+)
+def test_the_errors_of_a_driver_are_told_apart_by_name(
+    registry: Registry, service: str, name: str, kind: str
+) -> None:
+    """Drivers such as Redis' and MongoDB's do not derive them from Python's."""
+    rule = f"{{failure: {{status: [], errors: [{kind}]}}, open-when: {{in-a-row: 1}}}}"
+    publish_rules(registry, text_of("breaker", rule, service))
+    error = type("Derived", (type(name, (Exception,), {}),), {})
+    for raised, expected in [(ValueError,) * 2, (error, error), (error, ssgovern.BreakerOpenError)]:
+        with pytest.raises(expected), ssgovern.guard(service, registry=registry):
+            raise raised

@@ -35,6 +35,7 @@ from ssgovern.capabilities.rules.hooks.exchange import (
 )
 from ssgovern.capabilities.rules.hooks.facts import joined
 from ssgovern.capabilities.rules.hooks.probe_tls import probe_context
+from ssgovern.capabilities.rules.hooks.proxies import warn_of_proxy
 from ssgovern.capabilities.rules.language.model import CannedAnswer
 from ssgovern.capabilities.rules.sdk.balancing import Upstream
 from ssgovern.capabilities.rules.sdk.call import AttemptError, GovernedCall
@@ -161,7 +162,9 @@ class _AiohttpExchange(AsyncExchange[ClientResponse]):
         """Point the request at an instance."""
         request, url = self._request, self._url
         request.url = _url_at(url.scheme, upstream.address, url.raw_path, url.raw_query_string)
-        request.proxy = None
+        if request.proxy is not None:
+            warn_of_proxy(self.target.name, request.proxy.host)
+            request.proxy = None
         if url.scheme != "http":
             request.server_hostname = name = self._tls_name()
             # Services at one address must not share a connection: it is verified for one name.

@@ -77,6 +77,8 @@ class AsyncAttempts:
                     response = await send_within(exchange, call)
                 except BaseException as error:
                     pause_s = _pause_after(error, exchange, call)
+                    if call.has_fallen_back:
+                        continue
                     if pause_s is None:
                         raise
                 else:
@@ -161,6 +163,8 @@ class BlockingAttempts:
                     response = send_within_blocking(exchange, call)
                 except BaseException as error:
                     pause_s = _pause_after(error, exchange, call)
+                    if call.has_fallen_back:
+                        continue
                     if pause_s is None:
                         raise
                 else:

@@ -205,7 +205,7 @@ class _HttpxExchange(Exchange[Any]):
             return attempt
         if self.target.probe_tls is None and request.url.scheme == "https":
             self.target.probe_tls = transports.probe_tls
-        transport = transports.given(request.url)
+        transport = transports.given(request.url, self.target.name)
         if transport is None:
             self._shares_pool = False
             attempt.lease = transports.pools.lease(

@@ -4,7 +4,8 @@ Every attempt passes through a transport's public method, because instrumentatio
 hook in there. Wherever possible the URL keeps the service's name, which they record and match.
 
 httpx has no public way to choose a request's transport or address. This module, and no other, uses
-private names for that: `Client._transport`, `Client._transport_for_url` and `HTTPTransport._pool`.
+private names for that: `Client._transport`, `Client._transport_for_url`, `HTTPTransport._pool`
+and a pool's `_proxy_url`.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from types import ModuleType
 from typing import Any
 
 from ssgovern.capabilities.rules.hooks.pools import InstancePool, InstancePools
+from ssgovern.capabilities.rules.hooks.proxies import warn_of_proxy
 from ssgovern.capabilities.rules.language.model import ConnectionPolicy
 from ssgovern.capabilities.rules.sdk.balancing import Upstream
 
@@ -58,13 +60,16 @@ class HttpxTransports:
         """Return the transport that the library would use for a URL."""
         return self.plain._transport_for_url(url)
 
-    def given(self, url: Any) -> Any:
+    def given(self, url: Any, service: str) -> Any:
         """Return the application's transport for a service's URL; None to use one from `pools`.
 
         A transport that leads to a proxy is passed over.
         """
         transport = self.ordinary(url)
-        if transport is not self._default and not self._is_proxy(transport):
+        if self._is_proxy(transport):
+            if (proxy := getattr(transport._pool, "_proxy_url", None)) is not None:
+                warn_of_proxy(service, proxy.host.decode())
+        elif transport is not self._default:
             return transport
         is_usable = self._is_default_given and not self._is_proxy(self._default)
         return self._default if is_usable else None

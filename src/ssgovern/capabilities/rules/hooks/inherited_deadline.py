@@ -19,7 +19,6 @@ from ssgovern.capabilities.rules.hooks.exchange import (
     Response,
 )
 from ssgovern.capabilities.rules.sdk.call import GovernedCall
-from ssgovern.capabilities.rules.sdk.context import IS_CARRIED
 from ssgovern.errors import DeadlineExceededError
 
 SENDING_THREADS_MAX = 64
@@ -54,12 +53,15 @@ async def send_within(exchange: AsyncExchange[Response], call: GovernedCall) -> 
 def send_within_blocking(exchange: BlockingExchange[Response], call: GovernedCall) -> Response:
     """Like `send_within`, from a thread.
 
-    Only a function under `carry` can outlive the response. A thread cannot be interrupted, so such
-    an attempt runs in another one, which is abandoned at the deadline.
+    A thread cannot be interrupted, so an attempt that can outlive the response runs in another one,
+    which is abandoned at the deadline.
     """
-    if not (call.inherits_deadline and IS_CARRIED.get() and _threads.acquire(blocking=False)):
+    if not (call.inherits_deadline and _may_outlive(call) and _threads.acquire(blocking=False)):
         return exchange.send(call)
     left_s = call.take_over_deadline()
+    if left_s is None:
+        _threads.release()
+        return exchange.send(call)
     outcome: Future[Response] = Future()
 
     def send() -> None:
@@ -76,6 +78,13 @@ def send_within_blocking(exchange: BlockingExchange[Response], call: GovernedCal
         outcome.add_done_callback(partial(_discard, exchange))
         raise _too_late(exchange)
     return outcome.result()
+
+
+def _may_outlive(call: GovernedCall) -> bool:
+    # Starlette and FastAPI run `def` handlers in AnyIO's threads, and the response waits for those.
+    if call.serving_thread == threading.get_ident():
+        return False
+    return not type(threading.current_thread()).__module__.startswith("anyio.")
 
 
 def _discard(exchange: BlockingExchange[Response], outcome: Future[Response]) -> None:

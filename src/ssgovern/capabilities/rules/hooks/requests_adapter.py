@@ -15,7 +15,7 @@ from urllib.parse import unquote, urlsplit
 import requests
 import urllib3
 from requests.adapters import BaseAdapter, HTTPAdapter
-from requests.utils import DEFAULT_CA_BUNDLE_PATH
+from requests.utils import DEFAULT_CA_BUNDLE_PATH, select_proxy
 from urllib3.exceptions import ConnectTimeoutError, ProxyError, ReadTimeoutError
 
 from ssgovern.capabilities.rules.hooks.attempts import BlockingAttempts
@@ -29,6 +29,7 @@ from ssgovern.capabilities.rules.hooks.exchange import (
 from ssgovern.capabilities.rules.hooks.facts import header_text
 from ssgovern.capabilities.rules.hooks.pools import DEFAULT_POLICY, InstancePools
 from ssgovern.capabilities.rules.hooks.probe_tls import probe_context
+from ssgovern.capabilities.rules.hooks.proxies import host_of, warn_of_proxy
 from ssgovern.capabilities.rules.hooks.requests_pools import (
     AIM,
     Aim,
@@ -233,6 +234,10 @@ class _RequestsExchange(BlockingExchange[requests.Response]):
             outgoing.headers[name] = value
         # A session adds this header after a redirect, but this request bypasses the proxy.
         outgoing.headers.pop("Proxy-Authorization", None)
+        if options.get("proxies") and (
+            proxy := select_proxy(outgoing.url or "", options["proxies"])
+        ):
+            warn_of_proxy(self.target.name, host_of(proxy))
         options["proxies"] = {}
         if not hasattr(inner, "poolmanager"):
             _warn_once(type(inner).__qualname__)

@@ -110,6 +110,11 @@ class Circuit:
         """The time from which an open circuit is half-open, which means that it admits probes."""
         return self.opened_at_s + self.open_for_s
 
+    @property
+    def is_failing(self) -> bool:
+        """Whether the circuit is open, or its last call failed."""
+        return not self.permit or self._in_a_row > 0
+
     def admit_probe(self, now_s: float, patience_s: float) -> int:
         """Return a permit for one probe of a circuit that is not closed, or `NO_PERMIT`."""
         if now_s < self.probe_at_s:

@@ -269,6 +269,11 @@ class GovernedCall(Passage):
         """Whether a rule sets a time-out. If so, that time-out replaces the library's default."""
         return self._plan.timeout_s < inf or self._plan.attempt_timeout_s < inf
 
+    @property
+    def has_fallen_back(self) -> bool:
+        """After `failed`: whether a fallback answers, so that the attempt's error is not raised."""
+        return self.refusal is not None
+
     # --- the deadline of the request that is being served ----------------------------------
 
     def take_over_deadline(self) -> float | None:
@@ -291,6 +296,11 @@ class GovernedCall(Passage):
     def inherits_deadline(self) -> bool:
         """Whether the request that is being served has a deadline, and no response yet."""
         return bool(self._inherited)
+
+    @property
+    def serving_thread(self) -> int:
+        """The thread that received the request whose deadline the call inherits."""
+        return self._context.thread
 
     def _update_deadline(self) -> None:
         self._deadline_s = min((self._own_deadline_s, *(self._inherited or ())))
@@ -650,7 +660,7 @@ class GovernedCall(Passage):
 
     def _on_outcome(self, status: int, error: str) -> float | None:
         with self._surroundings.lock:
-            is_final = self._status or self._error or not self._is_loading
+            is_final, is_answered = self._error or not self._is_loading, self._status
             self._status, self._error = status, error
             if is_final:
                 return None
@@ -669,12 +679,34 @@ class GovernedCall(Passage):
                     circuit.abandon(self._permit)
                 else:
                     circuit.record(self._permit, failed or took_s > group.slow_s, now_s)
-            if error or status in self._plan.retry_statuses:
+            if not is_answered and (error or status in self._plan.retry_statuses):
                 pause_s = self._maybe_plan_retry(now_s)
                 if pause_s is not None:
                     return pause_s
             self._settle_breakers(status, error, now_s)
+            if error == "connect" and not is_answered and not self.upstream.is_outside:
+                self._maybe_fall_back(now_s)
             return None
+
+    def _maybe_fall_back(self, now_s: float) -> None:
+        """Treat a call that could not connect as one without instances, if all others fail too.
+
+        Crashed instances may stay listed, and `never-more-than` keeps some from being ejected. A
+        breaker of the service or method opens by itself, so it is awaited unless the registry also
+        knows that no instance is healthy.
+        """
+        target, group = self._target, self._ejection
+        if self.upstream.instance.healthy and not (group.rule.fallback or group.rule.answer):
+            return
+        pool = target.select(self._facts.lane, self._destination, self._plan, group, now_s).pool
+        for each in () if isinstance(pool, CallRefusal) else pool.upstreams:
+            circuit = group.circuits.get(each.id)
+            is_failing = each is self.upstream or (circuit is not None and circuit.is_failing)
+            if each.instance.healthy and not is_failing:
+                return
+        refusal = target.with_fallback(CallRefusal("empty", target.name), self._facts)
+        if refusal.fallback or refusal.answer:
+            self.refusal = refusal
 
     def _settle_breakers(self, status: int, error: str, now_s: float) -> None:
         """Give the outcome of the whole call to the breakers of the service and the method."""

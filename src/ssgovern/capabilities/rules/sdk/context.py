@@ -11,6 +11,7 @@ import contextvars
 import functools
 import re
 import sys
+import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
@@ -108,6 +109,7 @@ class CallContext:
         "identity",
         "is_sampled",
         "lane",
+        "thread",
     )
 
     def __init__(
@@ -140,12 +142,15 @@ class CallContext:
         Copies of the context share the list. It is emptied when the response has been sent, so that
         background work is not bound by the deadline of a caller that has left.
         """
+        self.thread = 0
+        """The thread that received the request, if that has a deadline."""
         if "traceparent" in carried:
             self.is_sampled = carried["traceparent"][_SAMPLED_AT] in _ODD_DIGITS
         if "ssg-timeout" in carried:
             text = carried["ssg-timeout"]
             if len(text) <= _DIGITS_MAX and text.isdecimal():
                 self.deadline = [now_s + int(text) / 1000.0]
+                self.thread = threading.get_ident()
         if "baggage" in carried:
             self.lane, self.baggage = split_baggage(carried["baggage"])
         if "service-lane" in carried and not self.lane:
@@ -200,8 +205,6 @@ class CallContext:
 
 NO_CONTEXT = CallContext(None, {}, 0.0, 0)
 CURRENT = contextvars.ContextVar("ssgovern", default=NO_CONTEXT)
-IS_CARRIED = contextvars.ContextVar("ssgovern carried", default=False)
-"""True in a function that `carry` has bound, which may outlive the request's response."""
 
 
 # --- for applications ----------------------------------------------------------------------
@@ -214,7 +217,6 @@ def carry(function: Callable[P, T]) -> Callable[P, T]:
     context variables are carried too. The result may be called many times, also concurrently.
     """
     captured = contextvars.copy_context()
-    captured.run(IS_CARRIED.set, True)  # noqa: FBT003
 
     @functools.wraps(function)
     def carried(*args: P.args, **kwargs: P.kwargs) -> T:

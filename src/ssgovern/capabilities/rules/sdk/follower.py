@@ -186,7 +186,7 @@ class ServiceFollower:
         watch = self._subscribe(target, feed)
         await self._await_first_list(watch, is_host)
         if not watch.views[self.key].documents:
-            if not watch.is_current and not (is_host and self._is_on_disk(feed)):
+            if not watch.is_current and not self._is_on_disk(feed):
                 self._set_ready()
                 if is_host:
                     # Asking for the rules now would log a warning for every host on the internet.

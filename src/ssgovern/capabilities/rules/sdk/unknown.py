@@ -73,7 +73,7 @@ class UnknownNames:
             answer.set_running_or_notify_cancel()
             self._asked[host] = now_s, answer
         name = parse_name(host)
-        if self.registry is None or not name.service or name.form == "with-port":
+        if self.registry is None or not name.service:
             answer.set_result("")
         else:
             work = partial(self._answer, self.registry, name, answer)
@@ -104,10 +104,10 @@ def unknown_text(name: CalledName, namespace: str, known: Iterable[ServiceKey]) 
             return ""
         by_spelling.setdefault(key.service.lower(), []).append(key)
     spellings = get_close_matches(name.service.lower(), by_spelling, _SIMILAR_MAX, cutoff=0.7)
-    if name.form == "dotted" and (first := name.service.partition(".")[0]) in by_spelling:
+    if "." in name.service and (first := name.service.partition(".")[0]) in by_spelling:
         spellings = list(dict.fromkeys([first, *spellings]))
     similar = [_written(key) for each in spellings for key in by_spelling[each]][:_SIMILAR_MAX]
-    if not similar and name.form == "dotted":
+    if not similar and name.form != "label":
         return ""
     text = (
         f"the registry has no instance of {name.service!r} in the namespace {namespace} and the "
@@ -126,6 +126,6 @@ def _written(key: ServiceKey) -> str:
 
 
 def _unanswered(name: CalledName, reason: str) -> str:
-    if name.form == "dotted":
+    if name.form != "label":
         return ""
     return f"the registry could not look up {name.service!r} ({reason}), so the call went to DNS"

@@ -199,3 +199,41 @@ def test_a_call_in_flight_is_freed_from_the_deadline_of_an_answered_request() ->
     assert call.answered(502) is not None
     call.retry()
     assert (call.refusal, call.timeout_s) == (None, 8.0)
+
+
+@pytest.mark.parametrize("instances", ["a", "ab", "abcdefgh"])
+def test_a_fallback_answers_when_all_listed_instances_have_crashed(instances: str) -> None:
+    """`never-more-than` keeps some of them in the pool, which must not hide the fallback."""
+    ruled = Ruled(instances, breaker="{open-when: {in-a-row: 3}, fallback: basic}")
+    for _ in range(50):
+        ruled.call({"*": "connect"})
+    call = ruled.begin()
+    while call.failed("connect") is not None:
+        call.retry()
+    assert call.refusal.fallback == "basic"
+    call.end()
+    assert not any(each.in_flight for each in ruled.target.upstreams.values())
+    assert "!" not in ruled.call(), "the first instance that is back gets calls"
+
+
+def test_no_fallback_hides_the_error_while_an_instance_may_work() -> None:
+    """Nor does one replace a request that was sent, or a service's breaker that is still closed."""
+    once = "{retry: {attempts: 1}}"
+    assert "!" not in Ruled("ab", breaker="{fallback: basic}", call=once).call({"*": "connect"})
+    assert Ruled("a", breaker="{fallback: basic}", call=once).call({"*": "reset"}) == "a"
+    ruled = Ruled("a", breaker="{level: service, fallback: basic}", call=once)
+    assert ruled.call({"*": "connect"}) == "a"
+    ruled.list([instance("a", healthy=False)])
+    assert ruled.call({"*": "connect"}) == "a!empty"
+
+
+@pytest.mark.parametrize("error", ["reset", "timeout"])
+def test_an_instance_whose_bodies_break_off_is_ejected(error: str) -> None:
+    """A good head does not make a good call, and a body is never retried."""
+    ruled = Ruled("ab")
+    for _ in range(5):
+        call = begin_at(ruled, "a")
+        assert call.answered(200) is None
+        assert call.failed(error) is None
+        call.end()
+    assert ruled.shares(50) == {"b": 1.0}

@@ -197,8 +197,11 @@ class _AioExchange(RpcExchange, AsyncExchange[Any]):
             raise self._not_connected(self._channels.service)
         arguments = self._with((), self.time_remaining())
         self.outcome = rpc = self._method.on(channel)(self._request, **arguments)
-        self.started.set()
+        if not self._may_be_mistyped:
+            self.started.set()
         self.status = status_of(await _code(rpc))
+        if self.status == 503 and self._may_be_mistyped:
+            self._check_resolved(await rpc.details())
         return rpc
 
     def hand_over(self, response: Any, call: GovernedCall) -> bool:

@@ -221,6 +221,8 @@ class _BlockingRpcExchange(RpcExchange, BlockingExchange[Any]):
             raise self._not_connected(self._channels.service)
         rpc = self._start(channel, self._with((), self.time_remaining()))
         self.status = 200 if self.is_streaming else status_of(rpc.code())
+        if self.status == 503 and self._may_be_mistyped:
+            self._check_resolved(rpc.details())
         return rpc
 
     def hand_over(self, response: Any, call: GovernedCall) -> bool:

@@ -30,6 +30,8 @@ ChannelOptions: TypeAlias = Sequence[tuple[str, Any]]
 CONNECT_S_MAX = 20.0
 """gRPC's own limit for one connection attempt."""
 _RECONNECT_MS, _RECONNECT_MS_MAX = 100, 1000
+_UNRESOLVED = ("DNS resolution failed", "errors resolving")
+"""How older and newer versions of gRPC begin the details of a failed look-up."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -242,6 +244,17 @@ class RpcExchange(Exchange[Any]):
         details = f"cannot connect to {self._channels.service} at {address}"
         self._is_unreachable = True
         return self._error(grpc.StatusCode.UNAVAILABLE, details)
+
+    @property
+    def _may_be_mistyped(self) -> bool:
+        """Whether this RPC, which passes untouched, is unary and names what could be a service."""
+        return not self.is_streaming and self.target.form == "label"
+
+    def _check_resolved(self, details: str | None) -> None:
+        """Raise an UNAVAILABLE that comes from DNS, so that it gets the note on unknown names."""
+        if details and details.startswith(_UNRESOLVED):
+            self._is_unreachable = True
+            raise self._error(grpc.StatusCode.UNAVAILABLE, details)
 
     def _arguments(self, call: GovernedCall, connecting_s: float) -> dict[str, Any]:
         """Return the keyword arguments for gRPC's call of one attempt.
