@@ -15,7 +15,7 @@ from ssgovern.capabilities.rules.language.request import PlainRequest
 from ssgovern.capabilities.rules.sdk.context import CURRENT, CallerIdentity
 from ssgovern.capabilities.rules.sdk.counts import CallCounts, CallSpan
 from ssgovern.capabilities.rules.sdk.guard import ServiceGuard
-from ssgovern.capabilities.rules.sdk.surroundings import Surroundings
+from ssgovern.capabilities.rules.sdk.runtime import GovernorRuntime
 from ssgovern.capabilities.rules.sdk.target import CallTarget
 from ssgovern.model import Instance
 
@@ -47,7 +47,7 @@ def _rules(by_kind: dict[str, list[object]]) -> RuleSet:
 
 
 def _cases() -> dict[str, Callable[[], object]]:
-    surroundings = Surroundings(
+    runtime = GovernorRuntime(
         clock=time.monotonic,
         wall_s=time.time,
         rng=Random(0),
@@ -59,7 +59,7 @@ def _cases() -> dict[str, Callable[[], object]]:
     facts = PlainRequest(method="GET", path="/orders/17", headers={"x-user": "ann"})
 
     def caller(rules: RuleSet) -> Callable[[], None]:
-        target = CallTarget("orders", surroundings)
+        target = CallTarget("orders", runtime)
         target.set_rules(rules)
         target.set_instances(
             tuple(Instance(str(n), "127.0.0.1", 80 + n, version=f"v{n % 2}") for n in range(10))
@@ -74,7 +74,7 @@ def _cases() -> dict[str, Callable[[], object]]:
         return one
 
     def callee(rules: RuleSet) -> Callable[[], None]:
-        guard = ServiceGuard(CallerIdentity("orders"), surroundings)
+        guard = ServiceGuard(CallerIdentity("orders"), runtime)
         guard.set_rules(rules)
 
         def one() -> None:
@@ -85,17 +85,17 @@ def _cases() -> dict[str, Callable[[], object]]:
         return one
 
     def hop(*, reports: bool) -> Callable[[], None]:
-        guard, call = ServiceGuard(CallerIdentity("web"), surroundings), caller(RuleSet())
+        guard, call = ServiceGuard(CallerIdentity("web"), runtime), caller(RuleSet())
         sink = deque[CallSpan](maxlen=1).append if reports else None
 
         def one() -> None:
-            surroundings.counts.span_sink = sink
+            runtime.counts.span_sink = sink
             admission = guard.admit(facts, CARRIED)
             token = CURRENT.set(admission.context)
             call()
             CURRENT.reset(token)
             admission.end(200, "/orders/{id}")
-            surroundings.counts.span_sink = None
+            runtime.counts.span_sink = None
 
         return one
 

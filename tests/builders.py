@@ -133,15 +133,15 @@ def epoch_started(node_id: int = 1) -> log_pb2.Record:
 class Shard:
     """A shard's state and the position of its log."""
 
-    def __init__(self, rules: int = 0) -> None:
+    def __init__(self, apply_version: int = 0) -> None:
         self.state = ShardState(ShardId(7))
         self.epoch = 1
-        self.rules = rules
+        self.apply_version = apply_version
 
     def apply(self, *records: log_pb2.Record) -> Outcome:
         """Apply records at the next revisions; return the outcome of the last."""
         for record in records:
-            record.rules = self.rules
+            record.apply_version = self.apply_version
             outcome = self.state.apply(self.epoch, self.state.position.revision + 1, record)
         return outcome
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
-from rig import Rig
+from node_cores import Rig
 
 from ssgovern.api.native.offloader import Offloader
 from ssgovern.api.native.peer import PeerAcceptor

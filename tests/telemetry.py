@@ -28,7 +28,7 @@ from waiting import wait_until
 from ssgovern.capabilities.telemetry.answers import CollectorState
 from ssgovern.capabilities.telemetry.collector.federation import encoded_answer, parse_question
 from ssgovern.capabilities.telemetry.collector.merging import merged
-from ssgovern.capabilities.telemetry.collector.parts import AnswerPart, read_part
+from ssgovern.capabilities.telemetry.collector.partials import PartialAnswer, read_partial
 from ssgovern.capabilities.telemetry.collector.writer import Stored, TelemetryWriter
 from ssgovern.capabilities.telemetry.ingest.deliveries import Signal, TelemetryDelivery
 from ssgovern.capabilities.telemetry.queries import CollectorsQuery, Question, TelemetryQuery
@@ -136,7 +136,7 @@ class Stores:
             raise outcome
         return outcome
 
-    def part(self, query: TelemetryQuery[Any], question: Question) -> AnswerPart:
+    def part(self, query: TelemetryQuery[Any], question: Question) -> PartialAnswer:
         """Return this collector's part as another collector receives it."""
         scope = QueryScope(query.namespace, question.since_ms, question.until_ms, question.visible)
         state = CollectorState(
@@ -146,8 +146,8 @@ class Stores:
             stored={},
             losses=[],
         )
-        part = read_part(self.writer, state, scope, query)
-        return AnswerPart.model_validate_json(part.model_dump_json())
+        part = read_partial(self.writer, state, scope, query)
+        return PartialAnswer.model_validate_json(part.model_dump_json())
 
     def ask(self, query: TelemetryQuery[Any], *others: Stores, visible: Any = None) -> Any:
         """Answer a query for this collector and others."""

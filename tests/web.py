@@ -9,7 +9,7 @@ from typing import Any, NoReturn, TypeVar
 import httpx
 from builders import ORDERS, instance
 from google.protobuf.message import Message
-from rig import Answer, Places, Rig, Wire
+from node_cores import Answer, Places, Rig, Wire
 
 import ssgovern
 from ssgovern import limits
@@ -32,7 +32,7 @@ from ssgovern.client.operating.subscribers import Delivery, ServiceSubscribers, 
 from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.model import LogPosition, NodeId, Reach, ServiceKey, ShardId, check_name, valid_key
 from ssgovern.runtime.real import RealRuntime
-from ssgovern.service import checks
+from ssgovern.service import validation
 from ssgovern.service.health import TargetPolicy
 from ssgovern.service.push import PushService
 from ssgovern.service.registry import RegistryService
@@ -70,7 +70,7 @@ class _Line:
 
 
 class _Untold:
-    """The gateway's subscriptions, which receive updates only from the test."""
+    """The cluster client's subscriptions, which receive updates only from the test."""
 
     def open(self, target: Target, reader: Reader) -> Watch:
         watch = Watch(target, 0)
@@ -82,7 +82,7 @@ class _Untold:
 
 
 class FarNodes:
-    """A fake gateway that answers as the nodes holding the shards would."""
+    """A fake cluster client that answers as the nodes holding the shards would."""
 
     def __init__(self, rig: Rig) -> None:
         self._rig = rig
@@ -135,14 +135,14 @@ class FarNodes:
             case MessageType.GET:
                 found = answer.FromString(registry.get(request))
             case MessageType.LIST_SERVICES:
-                found = registry.list_services(request, checks.reach(request.reach))
+                found = registry.list_services(request, validation.reach(request.reach))
             case MessageType.CHANGES:
-                found = changes_of(registry, request, checks.reach(request.reach))
+                found = changes_of(registry, request, validation.reach(request.reach))
             case MessageType.NAMESPACES:
-                reach = checks.reach(request.reach)
+                reach = validation.reach(request.reach)
                 found = page_of_namespaces(registry.directory, request, reach)
             case MessageType.FIND_INSTANCES:
-                found = find(registry, request, checks.reach(request.reach))
+                found = find(registry, request, validation.reach(request.reach))
             case MessageType.REGISTER:
                 found = self._register(request)
             case MessageType.UPDATE:
@@ -182,10 +182,10 @@ class FarNodes:
                 return configuration_pb2.PublishConfigResponse()
             case "proposals":
                 waiting = configuration_pb2.ConfigProposalsRequest.FromString(body)
-                return configuration.proposals(waiting, checks.reach(waiting.reach))
+                return configuration.proposals(waiting, validation.reach(waiting.reach))
             case "groups":
                 of = configuration_pb2.ListConfigGroupsRequest.FromString(body)
-                groups = configuration.groups(of.namespace, checks.reach(of.reach))
+                groups = configuration.groups(of.namespace, validation.reach(of.reach))
                 return configuration_pb2.ListConfigGroupsResponse(groups=groups)
             case "proposal":
                 one = configuration_pb2.ReadConfigProposalRequest.FromString(body)
@@ -209,7 +209,7 @@ class FarNodes:
                 return configuration.read(configuration_pb2.ReadConfigRequest.FromString(body))
             case _:
                 wanted = configuration_pb2.ListConfigRequest.FromString(body)
-                return configuration.list_items(wanted, checks.reach(wanted.reach))
+                return configuration.list_items(wanted, validation.reach(wanted.reach))
 
     def _step(self, configuration: ConfigService, step: str, body: bytes) -> Any:
         """Take a step of a release."""
@@ -272,7 +272,7 @@ class FarNodes:
         self, ask: Callable[..., None], reply: Callable[..., Any], request: Any, answer: type[M]
     ) -> M:
         line = _Line()
-        session, _, _ = self._rig.hello("gateway", Wire("gateway"))
+        session, _, _ = self._rig.hello("cluster_client", Wire("cluster_client"))
         ask(session, request, reply(line, 0, tell_before=request.tell_before))
         self._rig.commit()
         return answer.FromString(line.said())
@@ -353,7 +353,7 @@ class FarCapability(CapabilityClient):
 
 
 class FarClient:
-    """A fake of the gateway's client, for operations beyond single requests."""
+    """A fake of the cluster client's `Registry`, for operations beyond single requests."""
 
     def __init__(self, nodes: FarNodes, namespace: str) -> None:
         self._nodes = nodes
@@ -401,13 +401,13 @@ class FarClient:
 class NearCollector(TelemetryService):
     """Answers queries from the stores of `telemetry.sample_stores`, without a collector."""
 
-    async def send(self, gateway: Any, question: bytes) -> bytes:
+    async def send(self, cluster_client: Any, question: bytes) -> bytes:
         # Imported here, because most tests of a site do not need DuckDB.
         from telemetry import sample_stores
 
         return sample_stores().answer(question)
 
-    async def collectors(self, gateway: Any) -> list[CollectorAddress]:
+    async def collectors(self, cluster_client: Any) -> list[CollectorAddress]:
         return [CollectorAddress(id="near", is_available=True)]
 
     async def post(self, collector: Any, path: str, body: bytes, timeout_ms: int) -> bytes:
@@ -426,7 +426,7 @@ class Site:
         self.rig = Rig()
         self.is_starting = False
         self.why_not = ""
-        self.gateway = FarNodes(self.rig)
+        self.cluster_client = FarNodes(self.rig)
         self.runtime = RealRuntime()
         checks = CheckService(self.rig.registry)
         checks.resolve = _no_such_host

@@ -338,7 +338,7 @@ HTTP_PAGE_MAX = 1_000
 HTTP_PAGE_DEFAULT = 100
 HTTP_QUERY_PAIRS_MAX = 32
 HTTP_FORWARD_MS = 8_000
-"""Timeout of a request forwarded through the gateway; long enough for a failover."""
+"""Timeout of a request forwarded through the cluster client; long enough for a failover."""
 HTTP_PAIRS_MAX = 8
 """Metadata pairs per filter."""
 HTTP_SCAN_MAX = 5_000

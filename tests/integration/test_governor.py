@@ -12,8 +12,8 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
+from call_cores import text_of
 from processes import NodeProcess, free_port
-from ruled import text_of
 from waiting import until, wait_until
 
 import ssgovern
@@ -31,7 +31,7 @@ SWITCH = "{name: off, on: true, answer: {status: 418}}"
 @pytest.fixture(autouse=True)
 def unnamed_process(monkeypatch: pytest.MonkeyPatch) -> None:
     """New governors adopt the name of the default one, which other modules' tests have set."""
-    monkeypatch.setattr(governor_of(None)._surroundings, "identity", ANONYMOUS)
+    monkeypatch.setattr(governor_of(None)._runtime, "identity", ANONYMOUS)
 
 
 @pytest.fixture(scope="module")

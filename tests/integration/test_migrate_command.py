@@ -24,7 +24,7 @@ from waiting import until, wait_until
 
 import ssgovern.blocking
 from ssgovern import Instance, Status
-from ssgovern.api.gateway import Gateway
+from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.capabilities.migrate.bridge import Bridge, BridgeDirection
 from ssgovern.capabilities.migrate.copies import SideInstance, copy_of
 from ssgovern.capabilities.migrate.mirror import Mirror, PutCopy
@@ -423,12 +423,12 @@ def test_a_running_bridge_renews_its_copies_and_notices_a_lost_one(
 
     async def renew() -> None:
         http = OldRegistryHttp(kind, parse_servers(url, 1, path), 60, None)
-        gateway = Gateway(lambda: ssgovern.connect(nodes.ours.address))
+        cluster_client = ClusterClient(lambda: ssgovern.connect(nodes.ours.address))
         side: RegistrySide = {
             "eureka": EurekaSide(http, "", 600, lambda: 1),
             "nacos": NacosSide(http, "", 600, NacosScope("public", "DEFAULT_GROUP", None)),
             "consul": ConsulSide(http, "", 600, "default"),
-            "ours": OurSide(gateway, "default", "default", ttl_s=600, timeout_s=60),
+            "ours": OurSide(cluster_client, "default", "default", ttl_s=600, timeout_s=60),
         }[kind]
         mirror = Mirror("test", side.traits, hold_s=0)
         direction = BridgeDirection(side, side, mirror)
@@ -444,7 +444,7 @@ def test_a_running_bridge_renews_its_copies_and_notices_a_lost_one(
             await side.remove(kept)
         finally:
             await http.close()
-            await gateway.close()
+            await cluster_client.close()
 
     asyncio.run(renew())
 
@@ -457,8 +457,8 @@ def test_a_copy_follows_its_original_after_an_operator_replaced_its_metadata(
     service = f"edited-{keeps_marks}"
 
     async def edit() -> None:
-        gateway = Gateway(lambda: ssgovern.connect(nodes.ours.address, timeout=60))
-        side = OurSide(gateway, "default", "default", ttl_s=600, timeout_s=60)
+        cluster_client = ClusterClient(lambda: ssgovern.connect(nodes.ours.address, timeout=60))
+        side = OurSide(cluster_client, "default", "default", ttl_s=600, timeout_s=60)
         inward, outward = (Mirror(name, side.traits, hold_s=0) for name in ("test", "ours"))
         wanted = NameFilter((service,))
         first, second = (SideInstance(service, Instance("i", HOST, 1, each)) for each in (1, 2))
@@ -466,7 +466,7 @@ def test_a_copy_follows_its_original_after_an_operator_replaced_its_metadata(
             copy = copy_of(first, "test").instance
             await side.put(SideInstance(service, copy), None)
             metadata = {**(copy.metadata if keeps_marks else {}), "lane": "gray"}
-            registry = await gateway.registry("default")
+            registry = await cluster_client.registry("default")
             await registry.update(service, copy.id, metadata=metadata, any_owner=True)
             listed = await side.read(wanted)
             assert outward.plan(listed, [], 0) == []
@@ -475,6 +475,6 @@ def test_a_copy_follows_its_original_after_an_operator_replaced_its_metadata(
             await side.put(*change)
             assert inward.plan([second], await side.read(wanted), 0) == []
         finally:
-            await gateway.close()
+            await cluster_client.close()
 
     asyncio.run(edit())

@@ -57,7 +57,7 @@ class Rotated(Cluster):
                 await asyncio.sleep(0.1)
 
     async def ask_over_http(self, answers: list[int]) -> None:
-        """Keep writing and reading through every node, which exercises their gateways."""
+        """Keep writing and reading through every node, which exercises their cluster clients."""
         headers = {"authorization": f"Bearer {self.token}"}
         async with httpx.AsyncClient(timeout=SECONDS_MAX, headers=headers) as client:
             while True:

@@ -14,7 +14,7 @@ from hypothesis.stateful import (
     run_state_machine_as_test,
 )
 from marks import sampled
-from rig import Answer, Follower, Rig, Wire
+from node_cores import Answer, Follower, Rig, Wire
 
 from ssgovern.model import Pattern, ServiceKey
 from ssgovern.registry.sessions import ServerSession

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 import re2
-from ruled import Ruled
+from call_cores import Ruled
 
 from ssgovern.capabilities.rules.checking.expressions import why_unfit
 from ssgovern.capabilities.rules.checking.overlap import covers, is_impossible
@@ -144,7 +144,7 @@ def test_governed_calls_agree_with_the_reference() -> None:
         ]
         ruled = Ruled(instances)
         ruled.target.set_rules(rules)
-        identity = ruled.surroundings.identity
+        identity = ruled.runtime.identity
         for facts in (draw_request(rng) for _ in range(6)):
             sent = replace(facts, caller=identity.name, caller_labels=identity.labels, lane="")
             decision = decide(rules, "orders", sent, instances)

@@ -24,7 +24,7 @@ from ssgovern.registry.state import ShardState
 from ssgovern.sim.judges.ledger import LedgerEntry, Owned, ShardLedger
 from ssgovern.wire.codec import instance_from_wire
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2
-from ssgovern.wire.records import RULES
+from ssgovern.wire.records import APPLY_VERSION
 
 SESSIONS = st.sampled_from(["s", "t", "u"])
 IDS = st.sampled_from(["a", "b", "c", "d"])
@@ -214,12 +214,12 @@ OWNED_RECORDS = st.one_of(
 @given(st.lists(OWNED_RECORDS, max_size=40), st.integers(0, 60))
 def test_a_shard_with_owners_is_what_its_log_says(log: list[log_pb2.Record], old: int) -> None:
     """The simulator's model and the registry agree after every entry, even if the first `old`
-    entries use the old rules."""
+    entries use apply version 0."""
     state = ShardState(ShardId(0))
     ledger = ShardLedger()
     for number, record in enumerate(log, start=1):
         entry = log_pb2.Record.FromString(record.SerializeToString())
-        entry.rules = 0 if number <= old else RULES
+        entry.apply_version = 0 if number <= old else APPLY_VERSION
         applied(state, [entry])
         ledger.apply(LedgerEntry(1, number, entry.SerializeToString(), 0.0))
         for key, history in ledger.services.items():

@@ -18,7 +18,7 @@ from pathlib import Path
 
 import pytest
 from builders import instance, session_of
-from rig import Follower, RetryEnds, Rig, Wire
+from node_cores import Follower, RetryEnds, Rig, Wire
 from scenes import Stage, check, play, scenarios
 
 from ssgovern.errors import SsGovernError

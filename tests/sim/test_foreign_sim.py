@@ -71,8 +71,8 @@ class Fronts:
         async with TaskGroup() as tasks:
             tasks.create_task(node.run())
             await ready.wait()
-            cache = TopicCache(node.gateway, ServiceCopy, runtime.wall_ms)
-            registrar = Registrar(node.gateway)
+            cache = TopicCache(node.cluster_client, ServiceCopy, runtime.wall_ms)
+            registrar = Registrar(node.cluster_client)
             writer = InstanceWriter("test", registrar, cache, node.access, node.audit)
             for name in NAMES:
                 tasks.create_task(self._beat(number, name, writer, cache))

@@ -31,7 +31,7 @@ async def _read(context: ApiContext, call: ApiRequest) -> Answer:
     key = valid_key(call.path["namespace"], call.path["group"], call.path["service"])
     request = Struct()
     request.update(key._asdict())
-    found = await context.backend.gateway.call(
+    found = await context.backend.cluster_client.call(
         MessageType.CAPABILITY,
         request_to("notes", "read", request),
         model_pb2.Document,

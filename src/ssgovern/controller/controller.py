@@ -25,10 +25,10 @@ from ssgovern.controller.nodes import (
 )
 from ssgovern.controller.requests import BatchDecision, Request, dispatch
 from ssgovern.controller.rows import PlacementRow
-from ssgovern.controller.rules import (
+from ssgovern.controller.safety import (
     Decision,
     Draft,
-    Rules,
+    SafetyRules,
     add_promotions,
     describe_unavailable,
     unavailable,
@@ -109,7 +109,7 @@ class Controller:
         self,
         state: ClusterState,
         now_ms: float,
-        rules: Rules | None = None,
+        rules: SafetyRules | None = None,
         first_epoch: int = 1,
     ) -> None:
         """Take over as controller from the replayed `state`.
@@ -118,7 +118,7 @@ class Controller:
         """
         assert state.cluster_id, "the metadata log must be replayed first"
         self.state = state
-        self.rules = Rules() if rules is None else rules
+        self.rules = SafetyRules() if rules is None else rules
         # Heartbeat timers start now, so the time spent on the election cannot fence a node.
         self.soft = SoftState(state, now_ms)
         self._first_epoch = first_epoch

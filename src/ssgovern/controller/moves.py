@@ -15,7 +15,7 @@ from ssgovern.controller import rows
 from ssgovern.controller.attempts import ALONE_MS, COPY_TIMEOUT_MS, MoveAttempts
 from ssgovern.controller.placement import CopyBalance, Move, PrimaryBalance
 from ssgovern.controller.rows import NOBODY, PlacementRow
-from ssgovern.controller.rules import Draft, Rules, counted, named
+from ssgovern.controller.safety import Draft, SafetyRules, counted, named
 from ssgovern.controller.soft import SoftState
 from ssgovern.controller.state import ClusterState
 from ssgovern.model import NodeId, ShardId
@@ -61,7 +61,7 @@ def add_first_placement(draft: Draft, epoch: int) -> None:
     )
 
 
-def add_progress(draft: Draft, soft: SoftState, rules: Rules, now_ms: float) -> None:
+def add_progress(draft: Draft, soft: SoftState, rules: SafetyRules, now_ms: float) -> None:
     """Advance every move and hand-over whose next step is possible."""
     state = draft.state
     done: dict[str, list[tuple[ShardId, PlacementRow]]] = {}
@@ -78,7 +78,7 @@ def add_progress(draft: Draft, soft: SoftState, rules: Rules, now_ms: float) -> 
 def _next_step(
     state: ClusterState,
     soft: SoftState,
-    rules: Rules,
+    rules: SafetyRules,
     shard: ShardId,
     row: PlacementRow,
     now_ms: float,
@@ -138,7 +138,7 @@ def may_drop(row: PlacementRow, node: NodeId) -> bool:
     )
 
 
-def add_moves(draft: Draft, soft: SoftState, rules: Rules, now_ms: float) -> None:
+def add_moves(draft: Draft, soft: SoftState, rules: SafetyRules, now_ms: float) -> None:
     """Start moves and hand-overs in priority order, up to `moves_max`."""
     attempts = soft.attempts
     _replace_isolated_primaries(draft, soft, rules, now_ms)
@@ -151,7 +151,9 @@ def add_moves(draft: Draft, soft: SoftState, rules: Rules, now_ms: float) -> Non
             _balance_primaries(draft, attempts, rules)
 
 
-def _replace_isolated_primaries(draft: Draft, soft: SoftState, rules: Rules, now_ms: float) -> None:
+def _replace_isolated_primaries(
+    draft: Draft, soft: SoftState, rules: SafetyRules, now_ms: float
+) -> None:
     """Replace a primary whose in-sync set stays too small although eligible replicas are live.
 
     Eligible replicas have every committed entry, so they could rejoin the set at once. If they do
@@ -212,7 +214,7 @@ def _primaries(state: ClusterState) -> dict[NodeId, int]:
     return count
 
 
-def _empty_leaving_primaries(draft: Draft, attempts: MoveAttempts, rules: Rules) -> None:
+def _empty_leaving_primaries(draft: Draft, attempts: MoveAttempts, rules: SafetyRules) -> None:
     """Move the primary role off leaving nodes first, so that clients stop depending on them."""
     state = draft.state
     if not any(node.leaving and node.live for node in state.nodes.values()):
@@ -246,7 +248,7 @@ def _departing_holder(state: ClusterState, row: PlacementRow) -> NodeId:
     return min(going, key=lambda node: (not state.nodes[node].lost, node), default=NOBODY)
 
 
-def _restore_copies(draft: Draft, attempts: MoveAttempts, rules: Rules) -> None:
+def _restore_copies(draft: Draft, attempts: MoveAttempts, rules: SafetyRules) -> None:
     """Add a copy to each under-replicated shard, replacing a lost or leaving holder."""
     state = draft.state
     room = rules.room(state)
@@ -270,7 +272,7 @@ def _restore_copies(draft: Draft, attempts: MoveAttempts, rules: Rules) -> None:
     )
 
 
-def _drop_surplus(draft: Draft, attempts: MoveAttempts, rules: Rules) -> None:
+def _drop_surplus(draft: Draft, attempts: MoveAttempts, rules: SafetyRules) -> None:
     """Drop copies beyond the configured number, starting with lost and leaving nodes."""
     state = draft.state
     room = rules.room(state)
@@ -312,7 +314,7 @@ def _least_wanted(placement: CopyBalance, row: PlacementRow, staying: list[NodeI
     return max(staying, key=unwanted)
 
 
-def _balance_copies(draft: Draft, attempts: MoveAttempts, rules: Rules) -> None:
+def _balance_copies(draft: Draft, attempts: MoveAttempts, rules: SafetyRules) -> None:
     state = draft.state
     room = rules.room(state)
     if room <= 0:
@@ -333,7 +335,7 @@ def _balance_copies(draft: Draft, attempts: MoveAttempts, rules: Rules) -> None:
     )
 
 
-def _balance_primaries(draft: Draft, attempts: MoveAttempts, rules: Rules) -> None:
+def _balance_primaries(draft: Draft, attempts: MoveAttempts, rules: SafetyRules) -> None:
     state = draft.state
     room = rules.room(state)
     if room <= 0:

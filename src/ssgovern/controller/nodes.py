@@ -12,10 +12,10 @@ from dataclasses import dataclass, replace
 
 from ssgovern.controller import rows
 from ssgovern.controller.access import EMPTY_ACCESS, AccessState
-from ssgovern.controller.rules import (
+from ssgovern.controller.safety import (
     Decision,
     Draft,
-    Rules,
+    SafetyRules,
     add_promotions,
     can_spare,
     counted,
@@ -82,7 +82,11 @@ class NodeStopping:
 
 
 def decide_registration(
-    state: ClusterState, soft: SoftState, rules: Rules, request: NodeRegistration, now_ms: float
+    state: ClusterState,
+    soft: SoftState,
+    rules: SafetyRules,
+    request: NodeRegistration,
+    now_ms: float,
 ) -> Decision:
     """Register a node: fence its old session, and grant it a new one.
 
@@ -216,7 +220,7 @@ def _check_identity(
             )
 
 
-def add_fencing(draft: Draft, rules: Rules, fenced: Sequence[NodeId], why: str) -> None:
+def add_fencing(draft: Draft, rules: SafetyRules, fenced: Sequence[NodeId], why: str) -> None:
     """Fence several nodes at once, in one record.
 
     Fencing them one by one would give a worse result. A fenced node stays eligible for promotion
@@ -239,7 +243,7 @@ def add_fencing(draft: Draft, rules: Rules, fenced: Sequence[NodeId], why: str) 
 
 
 def decide_stopping(
-    state: ClusterState, soft: SoftState, rules: Rules, request: NodeStopping
+    state: ClusterState, soft: SoftState, rules: SafetyRules, request: NodeStopping
 ) -> Decision:
     """Fence a stopping node and promote new primaries immediately.
 
@@ -258,7 +262,7 @@ def decide_stopping(
     return draft.decision()
 
 
-def fence_silent_nodes(draft: Draft, soft: SoftState, rules: Rules, now_ms: float) -> None:
+def fence_silent_nodes(draft: Draft, soft: SoftState, rules: SafetyRules, now_ms: float) -> None:
     """Fence the nodes that have been silent for too long, sooner if their process is gone."""
     settings = draft.state.settings
     silent: list[NodeId] = []
@@ -276,7 +280,7 @@ def fence_silent_nodes(draft: Draft, soft: SoftState, rules: Rules, now_ms: floa
         add_fencing(draft, rules, sorted([*silent, *gone]), " or ".join(why))
 
 
-def remove_exited_replicas(draft: Draft, soft: SoftState, rules: Rules) -> None:
+def remove_exited_replicas(draft: Draft, soft: SoftState, rules: SafetyRules) -> None:
     """Remove exited nodes from the in-sync sets of shards for which they are replicas.
 
     An exited replica blocks commits, and removing it is safe even before its lease expires. An

@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 
 from ssgovern.controller import rows
 from ssgovern.controller.rows import NOBODY, PlacementRow
-from ssgovern.controller.rules import Decision, Draft, Rules, named
+from ssgovern.controller.safety import Decision, Draft, SafetyRules, named
 from ssgovern.controller.soft import SoftState
 from ssgovern.controller.state import ClusterState
 from ssgovern.errors import FencedError, InvalidArgumentError, OverloadedError
@@ -46,7 +46,9 @@ class Resigned:
     version: int
 
 
-def _row_of(state: ClusterState, rules: Rules, request: InSyncRequest | Resigned) -> PlacementRow:
+def _row_of(
+    state: ClusterState, rules: SafetyRules, request: InSyncRequest | Resigned
+) -> PlacementRow:
     row = _existing(state, request.shard)
     if not rules.session_is_current(state.nodes.get(request.node), request.session):
         raise FencedError(
@@ -63,7 +65,7 @@ def _row_of(state: ClusterState, rules: Rules, request: InSyncRequest | Resigned
     return row
 
 
-def decide_in_sync(state: ClusterState, rules: Rules, request: InSyncRequest) -> Decision:
+def decide_in_sync(state: ClusterState, rules: SafetyRules, request: InSyncRequest) -> Decision:
     """Change a shard's in-sync set.
 
     Raises FencedError if the row or any session in the request is stale, InvalidArgumentError if
@@ -107,7 +109,7 @@ def decide_in_sync(state: ClusterState, rules: Rules, request: InSyncRequest) ->
 
 
 def decide_resigned(
-    state: ClusterState, soft: SoftState, rules: Rules, request: Resigned
+    state: ClusterState, soft: SoftState, rules: SafetyRules, request: Resigned
 ) -> Decision:
     """Promote a successor for a primary that has resigned.
 
@@ -171,7 +173,9 @@ def decide_transfer(state: ClusterState, shard: ShardId, to: NodeId) -> Decision
     return draft.decision()
 
 
-def decide_unclean(state: ClusterState, rules: Rules, shard: ShardId, node: NodeId) -> Decision:
+def decide_unclean(
+    state: ClusterState, rules: SafetyRules, shard: ShardId, node: NodeId
+) -> Decision:
     """Promote an out-of-sync holder on an operator's order, as a last resort.
 
     Acknowledged writes that are missing from the promoted node's log are lost, even if a node that

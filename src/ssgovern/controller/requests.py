@@ -24,7 +24,7 @@ from ssgovern.controller.replicas import (
     decide_transfer,
     decide_unclean,
 )
-from ssgovern.controller.rules import Decision, Rules, named
+from ssgovern.controller.safety import Decision, SafetyRules, named
 from ssgovern.controller.settings import decide_settings
 from ssgovern.controller.soft import SoftState
 from ssgovern.controller.state import AccessChanged, ClusterSettings, ClusterState, Record
@@ -117,7 +117,7 @@ def sentences(
 
 
 def dispatch(
-    state: ClusterState, soft: SoftState, rules: Rules, request: Request, now_ms: float
+    state: ClusterState, soft: SoftState, rules: SafetyRules, request: Request, now_ms: float
 ) -> Decision:
     """Route one request to its decision function, which raises to reject it."""
     match request:

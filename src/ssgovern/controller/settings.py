@@ -15,7 +15,7 @@ from typing import Final
 
 from ssgovern import limits
 from ssgovern.controller.rows import with_in_sync
-from ssgovern.controller.rules import Decision, Draft
+from ssgovern.controller.safety import Decision, Draft
 from ssgovern.controller.soft import SoftState
 from ssgovern.controller.state import (
     FORMAT_VERSION,

@@ -19,10 +19,9 @@ FORMAT_VERSION = 1
 FORMAT_VERSION_MAX = 4
 """The newest format version that this release supports.
 
-Format 2 adds the field `Record.rules` to shard entries, and stops nodes from authenticating with
-the legacy handshake (see `ClusterSettings.accepts_older`). Format 3 adds health checks.
-Format 4 adds the purging of configuration versions, and signs log-in tickets with a key that
-backups lack.
+Format 2 adds the field `Record.apply_version` to shard entries, and stops nodes from authenticating
+with the legacy handshake (see `ClusterSettings.accepts_older`). Format 3 adds health checks. Format
+4 adds the purging of configuration versions, and signs log-in tickets with a key that backups lack.
 """
 
 
@@ -45,8 +44,8 @@ class ClusterSettings:
     """
 
     @property
-    def rules(self) -> int:
-        """The version of the rules for applying shard entries; see `Record.rules`."""
+    def apply_version(self) -> int:
+        """The apply version of shard entries; see `Record.apply_version`."""
         return self.format_version - FORMAT_VERSION
 
     @property

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from ssgovern.api.gateway import Gateway
+from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.api.http.console.console import Console
 from ssgovern.api.http.port.app import HttpApp
 from ssgovern.api.http.port.auth import Gate
@@ -41,24 +41,24 @@ from ssgovern.wire.pb import native_pb2
 
 
 class HttpPort:
-    """A node's HTTP server and its gateway to other nodes. Call `stop` once."""
+    """A node's HTTP server and its cluster client. Call `stop` once."""
 
-    def __init__(self, front: HttpApp, server: HttpServer, gateway: Gateway) -> None:
+    def __init__(self, front: HttpApp, server: HttpServer, cluster_client: ClusterClient) -> None:
         self._front = front
         self._server = server
-        self._gateway = gateway
+        self._cluster_client = cluster_client
 
     async def stop(self) -> None:
         """Finish requests in progress, then close everything."""
         self._front.stop()
-        await self._server.stop(self._gateway.close)
+        await self._server.stop(self._cluster_client.close)
 
 
 async def open_http(node: Node, whole: ServerConfig, runtime: Runtime) -> HttpPort:
     """Open the port. Raises ConfigError if the address cannot be bound."""
     config = whole.http
-    gateway = node.gateway
-    backend = NodeBackend(node, gateway, runtime)
+    cluster_client = node.cluster_client
+    backend = NodeBackend(node, cluster_client, runtime)
     reached = not all(map(is_loopback, config.hosts))
     outside = ProxySettings(config.public_url, config.trusted_proxies)
     gate = Gate(
@@ -97,7 +97,7 @@ async def open_http(node: Node, whole: ServerConfig, runtime: Runtime) -> HttpPo
             f"cannot listen on {config.host}:{config.port} for HTTP: {error.strerror or error}; "
             "name another address with --http-host, --http-port, or --http-port 0 for none"
         ) from error
-    return HttpPort(front, server, gateway)
+    return HttpPort(front, server, cluster_client)
 
 
 def _names(config: ServerConfig) -> tuple[str, ...]:
@@ -146,9 +146,11 @@ def _of_http(front: HttpApp, server: HttpServer) -> Families:
 class NodeBackend:
     """Adapts a node to the HTTP API's `api.http.backend.Backend` interface."""
 
-    def __init__(self, node: Node, gateway: Gateway, runtime: Runtime) -> None:
+    def __init__(self, node: Node, cluster_client: ClusterClient, runtime: Runtime) -> None:
         self._node = node
-        self.gateway = gateway
+        self.cluster_client = cluster_client
+        self.gateway = cluster_client
+        """The name that older packages use."""
         self.runtime = runtime
         self._metrics = Metrics()
 

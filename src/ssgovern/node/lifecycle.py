@@ -21,7 +21,7 @@ from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
-from ssgovern.api.gateway import Gateway
+from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.errors import ConfigError
 from ssgovern.node.config.keys import ServerConfig
 from ssgovern.node.config.topology import Address
@@ -50,7 +50,7 @@ class RunContext(Generic[Service, Settings]):
     runtime: Runtime
     """The source of time and randomness. A `run` must use no other, because it is simulated."""
     access: Access
-    cluster: Gateway
+    cluster: ClusterClient
     """The node's client of its own cluster."""
     tls: NodeTls | None
     may_start_processes: bool

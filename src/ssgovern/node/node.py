@@ -16,7 +16,7 @@ from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
-from ssgovern.api.gateway import Gateway
+from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.api.native import audit as auditing
 from ssgovern.api.native.connection import NativeConnection
 from ssgovern.api.native.offloader import Offloader
@@ -223,7 +223,7 @@ class Node:
         )
         self.audit = Audit(runtime.wall_ms)
         self._audit_log = AuditLog(self.audit)
-        self.gateway = Gateway(self._own_client)
+        self.cluster_client = ClusterClient(self._own_client)
         """Forwards requests to other nodes."""
         self._stop = asyncio.Event()
         self._failure: BaseException | None = None
@@ -275,7 +275,7 @@ class Node:
             if http is not None:
                 await http.stop()
             else:
-                await self.gateway.close()
+                await self.cluster_client.close()
             if self.tls is not None:
                 self.tls.stop()
             self.access_commands.passwords.close()
@@ -476,7 +476,7 @@ class Node:
             is_backlogged=lambda: self.host.is_backlogged(),
             has_real_sockets=self._has_real_sockets,
             wake_push=self._push_driver.wake,
-            offloader=Offloader(self._runtime, self.gateway),
+            offloader=Offloader(self._runtime, self.cluster_client),
             connections_max=config.limits.connections_max,
             connections_per_address_max=config.limits.connections_per_address_max,
             peers=None if cluster is None else cluster.acceptor,
@@ -586,7 +586,7 @@ class Node:
                 config,
                 self._runtime,
                 self.access,
-                self.gateway,
+                self.cluster_client,
                 self.tls,
                 self._may_start_processes,
                 lifecycle,

@@ -41,8 +41,8 @@ async def serving(
     node: Node, config: ServerConfig, runtime: Runtime
 ) -> AsyncIterator[dict[str, ProtocolContext]]:
     """Yield the context of each protocol, by name, and run what they share during the block."""
-    services = TopicCache(node.gateway, ServiceCopy, runtime.wall_ms)
-    items = TopicCache(node.gateway, ItemCopy, runtime.wall_ms)
+    services = TopicCache(node.cluster_client, ServiceCopy, runtime.wall_ms)
+    items = TopicCache(node.cluster_client, ItemCopy, runtime.wall_ms)
     keys = _ticket_keys(node, runtime)
     await keys.refresh()
     async with TaskGroup() as tasks, AsyncExitStack() as running:
@@ -83,7 +83,7 @@ def _context(
     keys: TicketKeys,
     start: Callable[[Coroutine[None, None, None], str], None],
 ) -> ProtocolContext:
-    backend = NodeBackend(node, node.gateway, runtime)
+    backend = NodeBackend(node, node.cluster_client, runtime)
     roles = config.protocols[name].anonymous_roles
     accepted = partial(keys.accepted, also_older=name == _ISSUED_OLDER_TICKETS)
     tickets = Tickets(node.access, runtime.wall_ms, keys.current, accepted)

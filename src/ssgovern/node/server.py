@@ -80,7 +80,7 @@ async def _run_node(
         is_supervised=lifeline is not None,
     )
     # Suppress the SDK's log messages while the node stops. The node then disconnects its own
-    # internal client (the gateway), which is no reason for a warning.
+    # cluster client, which is no reason for a warning.
     logging.getLogger("ssgovern.client").addFilter(lambda _: not node.is_stopping)
     loop = asyncio.get_running_loop()
     signals = 0

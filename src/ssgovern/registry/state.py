@@ -51,7 +51,7 @@ class ShardState(Topics[Service]):
     """The state machine of one shard, holding its services and the state of other capabilities."""
 
     __slots__ = (
-        "_rules",
+        "_apply_version",
         "checked",
         "emptied",
         "epoch_starts",
@@ -90,7 +90,7 @@ class ShardState(Topics[Service]):
         self.instances = 0
         self.events: RecentEvents | None = None
         """Optional buffer that records changes for operators."""
-        self._rules = 0
+        self._apply_version = 0
         """The version of the state machine's logic with which the current entry must be applied.
 
         Each entry records this version.
@@ -126,7 +126,7 @@ class ShardState(Topics[Service]):
         self.position = tuple.__new__(LogPosition, (epoch, revision))
         if isinstance(record, InstanceToRegister):
             return self._registered(revision, record)
-        self._rules = record.rules
+        self._apply_version = record.apply_version
         if isinstance(record, PartRecord):
             return self.part(record.capability).apply(self.position, record.time_ms, record.body)
         match record.WhichOneof("change"):
@@ -169,7 +169,7 @@ class ShardState(Topics[Service]):
         old = None
         if service is not None:
             old = service.instances.get(instance_id)
-        joins = old is not None and registered.rules and adds_owner(registered, old)
+        joins = old is not None and registered.apply_version and adds_owner(registered, old)
         if registered.condition is not None:
             error = unmet(registered.condition, instance_id, old, joins=bool(joins))
             if error is not None:
@@ -195,7 +195,7 @@ class ShardState(Topics[Service]):
 
         decision = None
         if service.decisions:
-            time_ms = registered.time_ms if registered.rules else 0
+            time_ms = registered.time_ms if registered.apply_version else 0
             decision = service.decision_at(instance_id, time_ms)
         encoded = registered_instance(
             registered.instance,
@@ -317,7 +317,7 @@ class ShardState(Topics[Service]):
         if wanted.HasField("out_of_service"):
             operators.out_of_service = wanted.out_of_service
         has_owner = any(each.session_id for each in owners) or has_lost_owner(own_document(entry))
-        if mine is None and change.any_owner and self._rules and has_owner:
+        if mine is None and change.any_owner and self._apply_version and has_owner:
             # Store an operator's change as a decision, so that it still applies after the instance
             # is registered again. Operators' requests have `any_owner` set. Checking only that the
             # sender is not an owner (`mine is None`) would also match a former owner whose session
@@ -388,7 +388,7 @@ class ShardState(Topics[Service]):
             after: StoredInstance | None = None
             if entry.persistent:
                 instance = model_pb2.Instance.FromString(entry.encoded)
-                if self._rules and not instance.unhealthy:
+                if self._apply_version and not instance.unhealthy:
                     instance.unhealthy_since_ms = time_ms
                 instance.unhealthy, instance.failing = True, False
                 instance.lease_ms = 0
@@ -521,7 +521,7 @@ class ShardState(Topics[Service]):
             self.lost_in.pop(entry.key, None)
         if entry.definitions:
             self._index_checks(entry, None)
-        if self._rules and entry.id in service.decisions:
+        if self._apply_version and entry.id in service.decisions:
             decision = service.decisions[entry.id]
             service.decisions[entry.id] = decision._replace(left_ms=time_ms)
 

@@ -25,7 +25,7 @@ from ssgovern.model.hosts import Address, address_in, folded, without_brackets
 from ssgovern.registry.state import ShardState
 from ssgovern.wire.codec import check_from_wire
 from ssgovern.wire.pb import model_pb2
-from ssgovern.wire.records import RULES_WITH_CHECKS
+from ssgovern.wire.records import APPLY_VERSION_WITH_CHECKS
 
 _THIS_MACHINE = (ip_address("127.0.0.1"), ip_address("::1"))
 
@@ -112,14 +112,14 @@ def literal_addresses(host: str) -> list[str]:
 
 
 def admit_checks(
-    instance: model_pb2.Instance, origin: str | None, policy: TargetPolicy, rules: int
+    instance: model_pb2.Instance, origin: str | None, policy: TargetPolicy, apply_version: int
 ) -> None:
     """Validate a registration's checks, complete their targets and record their origin.
 
     `origin` is the client's address. It is None if another node has already validated the checks,
     recorded their origin and forwarded them.
     """
-    if rules < RULES_WITH_CHECKS:
+    if apply_version < APPLY_VERSION_WITH_CHECKS:
         raise why_checks_wait()
     check_count(len(instance.checks))
     for check in instance.checks:

@@ -18,7 +18,7 @@ from ssgovern.model import Outcome, SessionId, ShardId, shard_of
 from ssgovern.registry.sessions import ServerSession, SessionTable, shards_of
 from ssgovern.registry.state import ShardState
 from ssgovern.replication.primary import Proposal, Waiter
-from ssgovern.service import checks
+from ssgovern.service import validation
 from ssgovern.service.placement import Placement
 from ssgovern.wire.codec import error_to_wire
 from ssgovern.wire.pb import log_pb2, native_pb2
@@ -36,7 +36,7 @@ class SessionRegistry(Protocol):
         request: native_pb2.RegisterRequest,
         waiter: Waiter,
         lease_ms: int = 0,
-        sender: checks.Sender | None = None,
+        sender: validation.Sender | None = None,
     ) -> list[Proposal]:
         """Propose every registration of the request, or none."""
 
@@ -72,19 +72,19 @@ class Leases:
         waiter: Waiter,
         end_waiter: Waiter,
         now_ms: float,
-        sender: checks.Sender | None = None,
+        sender: validation.Sender | None = None,
     ) -> list[Proposal]:
         """Propose the request's registrations under its lease, either all of them or none.
 
         If the lease has ended but the log has not recorded that yet, the record that ends it is
         proposed first. `end_waiter` receives the outcome of that proposal.
         """
-        checks.batch(len(request.registrations))
-        if checks.is_ownerless(request.lease):
-            checks.persistent(request.registrations)
+        validation.batch(len(request.registrations))
+        if validation.is_ownerless(request.lease):
+            validation.persistent(request.registrations)
             return self._registry.register(None, request, waiter, sender=sender)
         lease_id = self.owner(request.lease)
-        ttl_ms = checks.lease_ttl_ms(request.lease.ttl_ms)
+        ttl_ms = validation.lease_ttl_ms(request.lease.ttl_ms)
         shard = _only_shard(request)
         lease = self._open(lease_id, shard, ttl_ms, now_ms, end_waiter)
         try:
@@ -99,11 +99,11 @@ class Leases:
 
     def owner(self, lease: native_pb2.Lease) -> SessionId:
         """Check the secret of a lease, and return the lease's id. Raises SessionForeignError."""
-        return checks.lease_id(lease.session_id, lease.session_secret)
+        return validation.lease_id(lease.session_id, lease.session_secret)
 
     def renew(self, request: native_pb2.RenewRequest, now_ms: float) -> native_pb2.RenewResponse:
         """Renew each lease in the request for a full TTL, and report for each whether it exists."""
-        checks.renewals(len(request.renewals))
+        validation.renewals(len(request.renewals))
         response = native_pb2.RenewResponse()
         for renewal in request.renewals:
             result = response.results.add()
@@ -117,8 +117,8 @@ class Leases:
         return response
 
     def _renew(self, renewal: native_pb2.Renewal, now_ms: float) -> int:
-        key = checks.service_key(renewal.service)
-        lease_id = checks.lease_id(renewal.session_id, renewal.session_secret)
+        key = validation.service_key(renewal.service)
+        lease_id = validation.lease_id(renewal.session_id, renewal.session_secret)
         shard = shard_of(*key)
         lease = self._table.find(lease_id)
         if lease is not None and (
@@ -216,7 +216,7 @@ def _only_shard(request: native_pb2.RegisterRequest) -> ShardId:
     """Return the shard of a request's registrations, which must all be in the same shard."""
     # Slice the container into a list for speed. A loop over a protobuf container ends by raising an
     # IndexError internally, which is slow.
-    shards = {shard_of(*checks.service_key(each.service)) for each in request.registrations[:]}
+    shards = {shard_of(*validation.service_key(each.service)) for each in request.registrations[:]}
     if len(shards) > 1:
         raise InvalidArgumentError(
             f"a lease keeps instances of one shard, but these span {len(shards)}",

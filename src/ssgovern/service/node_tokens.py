@@ -1,4 +1,4 @@
-"""Tokens with which one node connects to another as a client, for its HTTP gateway.
+"""Tokens with which one node connects to another as a client, for its cluster client.
 
 Such a session has all rights, so a token is valid for one connection only: it is an HMAC over the
 target's fresh challenge, both node ids and the session id, and cannot be replayed later or at

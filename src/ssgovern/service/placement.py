@@ -52,8 +52,8 @@ class Placement(Protocol):
         """Version of the shard map this node knows."""
 
     @property
-    def rules(self) -> int:
-        """The newest version of the state machine rules that all nodes support.
+    def apply_version(self) -> int:
+        """The newest apply version that all nodes support.
 
         New entries are written with this version.
         """

@@ -38,8 +38,7 @@ from ssgovern.registry.sessions import Connection, ServerSession, SessionTable, 
 from ssgovern.registry.state import ShardState
 from ssgovern.registry.topics import TopicChange
 from ssgovern.replication.primary import Proposal, Waiter
-from ssgovern.service import checks, sizes
-from ssgovern.service.checks import Sender
+from ssgovern.service import sizes, validation
 from ssgovern.service.companions import companions_of
 from ssgovern.service.directories import Directories
 from ssgovern.service.health import CheckRunner, TargetPolicy, admit_checks
@@ -54,6 +53,7 @@ from ssgovern.service.placement import (
     mask_of,
 )
 from ssgovern.service.removals import NotifyOwners
+from ssgovern.service.validation import Sender
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2, raw_pb2
 from ssgovern.wire.records import InstanceToRegister, PartRecord, Record
@@ -76,7 +76,7 @@ RegistrationStreak = tuple["RegistryService", Proposer, list[ShardState], Sessio
 """The values that the C code needs to propose a streak: consecutive registrations of one client.
 
 They are the registry, its proposer, its shard states, the session's id, the wall time in
-milliseconds, and the version of the state machine rules.
+milliseconds, and the apply version.
 """
 
 
@@ -203,13 +203,13 @@ class RegistryService:
         lease_ms: int,
         sender: Sender | None,
     ) -> list[Proposal]:
-        checks.batch(len(registrations))
+        validation.batch(len(registrations))
         time_ms = self.wall_ms()
         records = [
             self._record_of(session, each, each.instance, time_ms, lease_ms, sender)
             for each in registrations
         ]
-        checks.distinct(records)
+        validation.distinct(records)
         placed = [
             (self._admit(record, registration.instance.host), record)
             for record, registration in zip(records, registrations, strict=True)
@@ -227,19 +227,19 @@ class RegistryService:
         sender: Sender | None,
     ) -> InstanceToRegister:
         """Validate a registration. The caller passes its instance, which is slow to look up."""
-        key = checks.service_key(registration.service)
+        key = validation.service_key(registration.service)
         condition = None
         if registration.HasField("condition"):
             by_client = session is not None and not lease_ms
-            condition = checks.condition(registration, by_client=by_client)
-        return checks.registered(
+            condition = validation.condition(registration, by_client=by_client)
+        return validation.registered(
             key,
             instance,
             NO_SESSION if session is None else session.id,
             time_ms,
             lease_ms,
             condition,
-            self.placement.rules,
+            self.placement.apply_version,
             self._admit_checks,
             sender,
         )
@@ -273,7 +273,14 @@ class RegistryService:
 
         The C code handles such a streak itself, without calling `register` for each request.
         """
-        return self, self._proposer, self._states, session.id, self.wall_ms(), self.placement.rules
+        return (
+            self,
+            self._proposer,
+            self._states,
+            session.id,
+            self.wall_ms(),
+            self.placement.apply_version,
+        )
 
     def admit_to_streak(self, session: ServerSession, shard: ShardId) -> None:
         """Prepare a shard for a session's registration, which the caller must propose next.
@@ -289,18 +296,18 @@ class RegistryService:
     def _admit_checks(
         self, key: ServiceKey, instance: model_pb2.Instance, sender: Sender | None
     ) -> None:
-        # Check the placement first, because `placement.rules` is not known yet on a node that is
-        # still joining the cluster.
+        # Check the placement first, because `placement.apply_version` is not known yet on a node
+        # that is still joining the cluster.
         self.placement.check_write(shard_of(*key))
         origin = "" if sender is None else None if sender.is_node else sender.address
-        admit_checks(instance, origin, self.check_policy, self.placement.rules)
+        admit_checks(instance, origin, self.check_policy, self.placement.apply_version)
 
     def change_check(self, shard: ShardId, change: log_pb2.CheckChanged, waiter: Waiter) -> None:
         """Propose a new result of a check."""
         self.placement.check_write(shard)
         self._proposer.check_room(1, change.ByteSize())
         record = log_pb2.Record(
-            time_ms=self.wall_ms(), rules=self.placement.rules, check_changed=change
+            time_ms=self.wall_ms(), apply_version=self.placement.apply_version, check_changed=change
         )
         self._proposer.propose(shard, record, waiter)
 
@@ -308,14 +315,14 @@ class RegistryService:
         self, session: ServerSession | None, request: native_pb2.DeregisterRequest, waiter: Waiter
     ) -> None:
         """Propose removing an instance. `session` is None if the node itself removes it."""
-        key = checks.service_key(request.service)
-        checks.named_instance(request.instance_id)
+        key = validation.service_key(request.service)
+        validation.named_instance(request.instance_id)
         shard = shard_of(*key)
         self.placement.check_write(shard)
         self._proposer.check_room(1, request.ByteSize())
         record = log_pb2.Record(
             time_ms=self.wall_ms(),
-            rules=self.placement.rules,
+            apply_version=self.placement.apply_version,
             deregistered=log_pb2.InstanceDeregistered(
                 service=key_to_wire(key),
                 instance_id=request.instance_id,
@@ -333,16 +340,16 @@ class RegistryService:
         self, session: ServerSession, request: native_pb2.UpdateRequest, waiter: Waiter
     ) -> None:
         """Propose to change fields of an instance."""
-        key = checks.service_key(request.service)
-        checks.named_instance(request.instance_id)
-        checks.change(request.change)
+        key = validation.service_key(request.service)
+        validation.named_instance(request.instance_id)
+        validation.change(request.change)
         shard = shard_of(*key)
         self.placement.check_write(shard)
         sizes.check_changed(self._states[shard], key, request.instance_id, request.change)
         self._proposer.check_room(1, request.ByteSize())
         record = log_pb2.Record(
             time_ms=self.wall_ms(),
-            rules=self.placement.rules,
+            apply_version=self.placement.apply_version,
             updated=log_pb2.InstanceUpdated(
                 service=key_to_wire(key),
                 instance_id=request.instance_id,
@@ -379,7 +386,7 @@ class RegistryService:
                 " it where it is missing"
             )
         self._proposer.check_room(1, size_bytes)
-        record = PartRecord(capability, body, self.wall_ms(), placement.rules)
+        record = PartRecord(capability, body, self.wall_ms(), placement.apply_version)
         self._proposer.propose(shard, record, waiter)
 
     def _owner(
@@ -506,15 +513,15 @@ class RegistryService:
         that are absent, owned by another session or about to be removed. The client then registers
         them again.
         """
-        checks.claimed(request)
-        claims = [(checks.service_key(each.service), each) for each in request.claimed]
+        validation.claimed(request)
+        claims = [(validation.service_key(each.service), each) for each in request.claimed]
         for key, each in claims:
             shard = shard_of(*key)
             self.placement.check_write(shard)
             # The read check ensures that entries committed by earlier primaries have been applied.
             self.placement.check_read(shard, replica_too=False)
             for instance_id in each.instance_ids:
-                checks.named_instance(instance_id)
+                validation.named_instance(instance_id)
         # A queued session end will remove all of the session's instances in its shard. Propose it
         # now, so that those instances are reported as missing below.
         shards = dict.fromkeys(shard_of(*key) for key, _ in claims)
@@ -592,7 +599,7 @@ class RegistryService:
     def _propose_end(
         self, session_id: SessionId, shard: ShardId, reason: log_pb2.SessionEnd, waiter: Waiter
     ) -> None:
-        record = log_pb2.Record(time_ms=self.wall_ms(), rules=self.placement.rules)
+        record = log_pb2.Record(time_ms=self.wall_ms(), apply_version=self.placement.apply_version)
         record.session_ended.session_id = session_id
         record.session_ended.reason = reason
         on_done = None
@@ -701,7 +708,7 @@ class RegistryService:
 
     def get(self, request: native_pb2.GetRequest) -> bytes:
         """Return an encoded GetResponse."""
-        key = checks.topic(request.service)
+        key = validation.topic(request.service)
         shard = shard_of(*key)
         self.placement.check_read(shard, replica_too=request.replica_too)
         state = self._states[shard]
@@ -722,7 +729,7 @@ class RegistryService:
 
         Covers the requested shards (all by default), each of which this node must hold.
         """
-        checks.listing(request)
+        validation.listing(request)
         shards = mask_from_wire(request.shards) or ALL_SHARDS
         check_holds(self.placement, shards)
         size = min(request.page_size or limits.LIST_PAGE_MAX, limits.LIST_PAGE_MAX)

@@ -16,7 +16,7 @@ from ssgovern.wire.pb import model_pb2
 # varint and 2 for a length-delimited field.
 _RECORD_TIME_MS = b"\x08"
 _RECORD_REGISTERED = b"\x12"
-_RECORD_RULES = b"\x38"
+_RECORD_APPLY_VERSION = b"\x38"
 _RECORD_CAPABILITY = b"\x42"
 _CAPABILITY_NAME = b"\x0a"
 _CAPABILITY_BODY = b"\x12"
@@ -92,7 +92,7 @@ def service_field(key: ServiceKey) -> bytes:
 
 
 def registered_record(
-    time_ms: int, key: ServiceKey, instance: bytes, session_id: bytes, rules: int = 0
+    time_ms: int, key: ServiceKey, instance: bytes, session_id: bytes, apply_version: int = 0
 ) -> bytes:
     """Return a `Record` with an `InstanceRegistered`; `instance` is an encoded Instance."""
     service = service_field(key)
@@ -122,12 +122,12 @@ def registered_record(
             _REGISTERED_SESSION_ID,
             session_length,
             session_id,
-            _RECORD_RULES + _SHORT[rules] if rules else b"",
+            _RECORD_APPLY_VERSION + _SHORT[apply_version] if apply_version else b"",
         )
     )
 
 
-def part_record(time_ms: int, capability: str, body: bytes, rules: int) -> bytes:
+def part_record(time_ms: int, capability: str, body: bytes, apply_version: int) -> bytes:
     """Return a `Record` with a `CapabilityEntry`."""
     name = capability.encode()
     body_head = _CAPABILITY_BODY + varint(len(body)) if body else b""
@@ -135,7 +135,7 @@ def part_record(time_ms: int, capability: str, body: bytes, rules: int) -> bytes
     return b"".join(
         (
             _RECORD_TIME_MS + _time_ms(time_ms) if time_ms else b"",
-            _RECORD_RULES + _SHORT[rules] if rules else b"",
+            _RECORD_APPLY_VERSION + _SHORT[apply_version] if apply_version else b"",
             _RECORD_CAPABILITY,
             varint(len(head) + len(body)),
             head,

@@ -15,16 +15,16 @@ from ssgovern.wire.codec import encode, key_from_wire, key_to_wire
 from ssgovern.wire.handmade import part_record, registered_record, service_field
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2, raw_pb2
 
-RULES = 3
-"""The newest supported version of the rules for applying entries; see `Record.rules`."""
-RULES_WITH_CHECKS = 2
-"""The first version of the rules that supports health checks.
+APPLY_VERSION = 3
+"""The newest supported apply version; see `Record.apply_version`."""
+APPLY_VERSION_WITH_CHECKS = 2
+"""The first apply version that supports health checks.
 
 Checks are ignored in entries of an older version. The nodes that wrote such entries saw the checks
 as unknown protobuf fields, and so never validated them.
 """
-RULES_WITH_PURGES = 3
-"""The first version of the rules in which old versions of configuration items can be purged."""
+APPLY_VERSION_WITH_PURGES = 3
+"""The first apply version in which old versions of configuration items can be purged."""
 CHECKS_TAG_BYTE = 0x9A
 """The first byte of the protobuf tag of `Instance.checks`.
 
@@ -37,6 +37,7 @@ class InstanceToRegister:
     """A registration record. `instance` holds the encoded bytes that the client sent."""
 
     __slots__ = (
+        "apply_version",
         "condition",
         "has_checks",
         "in_traffic",
@@ -45,7 +46,6 @@ class InstanceToRegister:
         "key",
         "lease_ms",
         "persistent",
-        "rules",
         "session_id",
         "time_ms",
     )
@@ -61,7 +61,7 @@ class InstanceToRegister:
         in_traffic: bool,
         lease_ms: int = 0,
         condition: native_pb2.Condition | None = None,
-        rules: int = 0,
+        apply_version: int = 0,
         has_checks: bool = False,
     ) -> None:
         self.key = key
@@ -76,8 +76,8 @@ class InstanceToRegister:
         """The TTL if the owner is a lease, or 0 for a client session."""
         self.condition = condition
         """A precondition on the existing instance with this id, if any."""
-        self.rules = rules
-        """The version of the rules for applying this entry; see `Record.rules`."""
+        self.apply_version = apply_version
+        """The apply version of this entry; see `Record.apply_version`."""
         self.has_checks = has_checks
 
     def __repr__(self) -> str:
@@ -87,13 +87,13 @@ class InstanceToRegister:
 class PartRecord:
     """A record that holds a `CapabilityEntry`: a change to one capability's state in a shard."""
 
-    __slots__ = ("body", "capability", "rules", "time_ms")
+    __slots__ = ("apply_version", "body", "capability", "time_ms")
 
-    def __init__(self, capability: str, body: bytes, time_ms: int, rules: int) -> None:
+    def __init__(self, capability: str, body: bytes, time_ms: int, apply_version: int) -> None:
         self.capability = capability
         self.body = body
         self.time_ms = time_ms
-        self.rules = rules
+        self.apply_version = apply_version
 
     def __repr__(self) -> str:
         return f"<PartRecord {self.capability} {len(self.body)} bytes>"
@@ -106,12 +106,12 @@ Record = InstanceToRegister | PartRecord | log_pb2.Record
 def encode_record(record: Record) -> bytes:
     """Encode a record as the body of a log entry."""
     if isinstance(record, PartRecord):
-        return part_record(record.time_ms, record.capability, record.body, record.rules)
+        return part_record(record.time_ms, record.capability, record.body, record.apply_version)
     if not isinstance(record, InstanceToRegister):
         return encode(record)
     if record.condition is None:
         return registered_record(
-            record.time_ms, record.key, record.instance, record.session_id, record.rules
+            record.time_ms, record.key, record.instance, record.session_id, record.apply_version
         )
     return encode(
         raw_pb2.RawRecord(
@@ -122,7 +122,7 @@ def encode_record(record: Record) -> bytes:
                 session_id=record.session_id,
                 condition=record.condition,
             ),
-            rules=record.rules,
+            apply_version=record.apply_version,
         )
     )
 
@@ -159,8 +159,10 @@ def _registered_of(raw: raw_pb2.RawRecord) -> InstanceToRegister:
         in_traffic=fields.status == model_pb2.STATUS_UP and fields.weight > 0.0,
         lease_ms=fields.lease_ms,
         condition=registered.condition if registered.HasField("condition") else None,
-        rules=raw.rules,
+        apply_version=raw.apply_version,
         has_checks=(
-            CHECKS_TAG_BYTE in instance and bool(fields.checks) and raw.rules >= RULES_WITH_CHECKS
+            CHECKS_TAG_BYTE in instance
+            and bool(fields.checks)
+            and raw.apply_version >= APPLY_VERSION_WITH_CHECKS
         ),
     )

@@ -14,9 +14,9 @@ from typing import Any
 
 import httpx
 import pytest
+from call_cores import text_of
 from callees import FACES, Face, HttpCallee, RpcCallee, publish_rules
 from processes import free_port
-from ruled import text_of
 from waiting import wait_until
 
 import ssgovern

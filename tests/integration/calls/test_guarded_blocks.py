@@ -12,9 +12,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from call_cores import text_of
 from callees import publish_rules
 from processes import NodeProcess, free_port
-from ruled import text_of
 from waiting import until, wait_until
 
 import ssgovern

@@ -23,7 +23,7 @@ from ssgovern.controller.controller import Controller
 from ssgovern.controller.nodes import NodeRegistration
 from ssgovern.controller.replicas import InSyncRequest
 from ssgovern.controller.requests import Leave, Stay, Transfer, Unclean
-from ssgovern.controller.rules import Decision
+from ssgovern.controller.safety import Decision
 from ssgovern.controller.state import ClusterSettings, ClusterState
 from ssgovern.errors import SsGovernError
 from ssgovern.model import NodeId, ShardId

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from guarded import HASH, SECRET
+from access_site import HASH, SECRET
 from nodes import Raw, RefusedError, Stage, config_of, run_world, serving, simulate
 from waiting import until
 

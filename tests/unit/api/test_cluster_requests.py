@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 from builders import BILLING, ORDERS, secret_of, session_of
-from lite import Lites, simulate_lites
+from logless_nodes import Lites, simulate_lites
 from nodes import Raw, RefusedError, Stage, simulate
 
 from ssgovern import limits

@@ -5,10 +5,10 @@ from __future__ import annotations
 import json
 
 import pytest
+from access_site import Guarded, bearer
 from config_commands import Command, with_commands
-from guarded import Guarded, bearer
+from node_cores import Places
 from nodes import Stage, config_of, run_world, serving
-from rig import Places
 from test_access_native import command, new_token, set_up
 
 import ssgovern
@@ -18,7 +18,7 @@ from ssgovern.errors import InvalidArgumentError, NotFoundError, PermissionDenie
 from ssgovern.model import ServiceKey
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.pb import access_pb2, native_pb2
-from ssgovern.wire.records import RULES_WITH_PURGES
+from ssgovern.wire.records import APPLY_VERSION_WITH_PURGES
 
 CLEAR = "password-in-clear"
 ITEM = "/api/v1/namespaces/prod/config/default/db"
@@ -134,7 +134,7 @@ def test_purging_over_http(monkeypatch: pytest.MonkeyPatch) -> None:
     # A page does not wait long for a diff, whose worker process must start first.
     assert any(CLEAR in site.ask(diff, headers=admin).text for _ in range(30))
     assert site.ask(f"{ITEM}/purge", "POST", headers=bearer("config-publisher")).status_code == 403
-    monkeypatch.setattr(Places, "rules", RULES_WITH_PURGES - 1)
+    monkeypatch.setattr(Places, "apply_version", APPLY_VERSION_WITH_PURGES - 1)
     assert "upgrade all" in site.ask(f"{ITEM}/purge", "POST", headers=admin).text
     monkeypatch.undo()
     assert site.ask(f"{ITEM}/purge", "POST", headers=admin).json() == {"purged": 1, "oldest": 2}

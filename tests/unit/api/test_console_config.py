@@ -12,7 +12,7 @@ from typing import Any
 
 import httpx
 import pytest
-from guarded import Guarded, bearer
+from access_site import Guarded, bearer
 from streams import serving
 from web import in_loop
 
@@ -295,13 +295,13 @@ def test_a_secret_leaves_its_node_encrypted(site: Guarded, monkeypatch: pytest.M
     """A secret is encrypted before it is sent to the primary, even for a review."""
     site.rig.configuration.keys = Keys("0a" * 32, random_bytes=os.urandom)
     asked: list[bytes] = []
-    call = site.gateway.call
+    call = site.cluster_client.call
 
     async def noted(type_: int, request: Any, *args: Any, **options: Any) -> Any:
         asked.append(request.SerializeToString())
         return await call(type_, request, *args, **options)
 
-    monkeypatch.setattr(site.gateway, "call", noted)
+    monkeypatch.setattr(site.cluster_client, "call", noted)
     form = {"content": "hush-1\n", "type": "yaml", "version": "2", "secret": "yes"}
     assert send(site, f"/do{ITEM}/publish", reviewed(site, form)).status_code == 200
     reviewed(site, {"content": "hush-2\n", "type": "yaml", "version": "3"})

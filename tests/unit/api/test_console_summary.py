@@ -10,7 +10,7 @@ from builders import BILLING, ORDERS
 from web import FarNodes, Site, in_loop
 
 from ssgovern import limits
-from ssgovern.api.gateway import Gateway
+from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.api.http.console.query_cache import Instances, QueryCache
 from ssgovern.api.http.console.rendering import renderers
 from ssgovern.api.http.console.summary import ClusterSummary
@@ -44,7 +44,7 @@ class Part(Site):
 
     def __init__(self) -> None:
         super().__init__()
-        self.nodes = self.gateway = Nodes(self.rig)
+        self.nodes = self.cluster_client = Nodes(self.rig)
         self.primary = 2
 
     def cluster_status(self, *, shards: bool) -> native_pb2.ClusterStatusResponse:
@@ -107,7 +107,7 @@ def test_concurrent_pages_share_one_query() -> None:
     nodes = Slow(Site().rig)
 
     async def ask() -> None:
-        queries = QueryCache(cast("Gateway", nodes))
+        queries = QueryCache(cast("ClusterClient", nodes))
         async with TaskGroup() as pages:
             for _ in range(10):
                 pages.create_task(queries.audit("", ""))

@@ -6,8 +6,8 @@ import asyncio
 from pathlib import Path
 
 import pytest
+from access_site import Guarded, bearer
 from builders import ORDERS
-from guarded import Guarded, bearer
 from nodes import ClosedByNodeError, RefusedError, Stage, for_real
 from streams import SERVICE, serving
 from test_access_native import new_token, set_up, who

@@ -7,7 +7,7 @@ from html import unescape
 from urllib.parse import urlencode
 
 import pytest
-from guarded import BODY, HASH, ORDERS, ROLES, SECRET, Guarded, PlainPasswords, bearer
+from access_site import BODY, HASH, ORDERS, ROLES, SECRET, Guarded, PlainPasswords, bearer
 from web import Site
 
 from ssgovern import limits
@@ -168,12 +168,12 @@ def test_a_service_query_requires_a_right_to_that_service(site: Guarded) -> None
         ("/api/v1/cluster", 200),
         ("/api/v1/sessions", 403),
     ):
-        site.gateway.reach = None
+        site.cluster_client.reach = None
         assert site.ask(target, headers=bearer("shop")).status_code == status, target
         if "events" in target and status == 200:
-            assert site.gateway.reach == Reach([ServiceKey("prod", "default", "shop-*")])
+            assert site.cluster_client.reach == Reach([ServiceKey("prod", "default", "shop-*")])
     site.ask(events, headers=bearer("reader"))
-    assert site.gateway.reach is None
+    assert site.cluster_client.reach is None
 
 
 def test_revocation_applies_to_the_next_request(site: Guarded) -> None:

@@ -13,7 +13,7 @@ from urllib.parse import quote
 import httpx
 import pytest
 from builders import ORDERS
-from rig import Rig
+from node_cores import Rig
 from web import FarNodes, Site
 
 from ssgovern import limits
@@ -249,7 +249,7 @@ def test_namespaces_that_only_a_silent_node_has_are_not_left_out(
     """Listing namespaces fails if the only node that holds the shards does not respond."""
     site.register("a")
     site.rig.places.set(shard_of(*ORDERS), "elsewhere")
-    site.gateway = OneSilent(site.rig, silent)
+    site.cluster_client = OneSilent(site.rig, silent)
     assert site.ask("/api/v1/namespaces").status_code == status
 
 
@@ -302,10 +302,10 @@ def test_reads_of_remote_shards_are_forwarded(site: Site) -> None:
     """Every node returns the same response, including the ETag and paging."""
     site.register("a", "b", "c")
     here = site.ask(SERVICE)
-    assert site.gateway.asked == []
+    assert site.cluster_client.asked == []
     site.rig.places.set(shard_of(*ORDERS), "elsewhere")
     there = site.ask(SERVICE)
-    assert site.gateway.asked == [MessageType.GET]
+    assert site.cluster_client.asked == [MessageType.GET]
     assert (there.json(), there.headers["etag"]) == (here.json(), here.headers["etag"])
     token = site.ask(f"{SERVICE}?page_size=2").json()["next_page_token"]
     assert [each["id"] for each in page_ids(site, f"?page_size=2&page_token={token}")] == ["c"]
@@ -333,7 +333,7 @@ def test_a_fresh_read_bypasses_replicas(site: Site) -> None:
     site.rig.places.set(shard_of(*ORDERS), "replica")
     assert site.ask(f"{SERVICE}?fresh=true").json()["total"] == 1
     assert site.ask(f"{SERVICE}/instances/a?fresh=true").status_code == 200
-    assert site.gateway.asked == [MessageType.GET, MessageType.GET]
+    assert site.cluster_client.asked == [MessageType.GET, MessageType.GET]
 
 
 def test_services_of_all_nodes_come_in_one_order(site: Site) -> None:
@@ -355,7 +355,7 @@ def test_services_of_all_nodes_come_in_one_order(site: Site) -> None:
 def test_a_node_that_cannot_be_reached_fails_the_page(site: Site) -> None:
     """A listing fails instead of omitting the services of an unreachable node."""
     site.rig.places.set(shard_of(*ORDERS), "elsewhere")
-    site.gateway.fails = DeadlineExceededError("node 2 did not answer")
+    site.cluster_client.fails = DeadlineExceededError("node 2 did not answer")
     problem(site.ask(SERVICES), 504, ErrorCode.DEADLINE_EXCEEDED)
     problem(site.ask(SERVICE), 504, ErrorCode.DEADLINE_EXCEEDED)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import httpx
 import pytest
-from guarded import BODY, HASH, ORDERS, Guarded, bearer
+from access_site import BODY, HASH, ORDERS, Guarded, bearer
 
 from ssgovern.api.http.port.auth import CSRF_HEADER
 from ssgovern.client.operating.audit import AuditPage
@@ -58,7 +58,7 @@ def test_a_write_only_caller_sees_no_instance_details(site: Guarded) -> None:
     target = f"{ORDERS}/instances/a"
     address = {"host": "10.0.0.1", "port": 80, "metadata": {"team": "x"}}
     site.ask(target, "PUT", headers=bearer("operator"), json=address)
-    site.gateway.lacking = (Subscriber("07", "slow", "10.0.0.9:1", 2, True, None, 0.5),)
+    site.cluster_client.lacking = (Subscriber("07", "slow", "10.0.0.9:1", 2, True, None, 0.5),)
     seen = {}
     for role in ("blind", "operator"):
         changed = site.ask(target, "PATCH", headers=bearer(role), json={"weight": 7}).json()
@@ -148,7 +148,7 @@ def test_the_audit_names_a_user_who_logged_out(site: Guarded) -> None:
     site.ask(target, "PUT", headers=bearer("operator"), json={"host": "h", "port": 1})
     cookie = {"cookie": site.cookie()}
     shown = {**cookie, CSRF_HEADER: site.gate.csrf(cookie)}
-    site.gateway.meanwhile = lambda: site.gate._log_out(shown)
+    site.cluster_client.meanwhile = lambda: site.gate._log_out(shown)
     assert site.ask(f"{target}/drain", "POST", headers=shown, json={}).status_code == 200
     cookie = {"cookie": site.cookie()}
     shown = {**cookie, CSRF_HEADER: site.gate.csrf(cookie)}
@@ -171,10 +171,10 @@ def test_an_admin_reads_the_audit_of_all_nodes(site: Guarded) -> None:
     """Only admins can page through the cluster's audit, which names unresponsive nodes."""
     entry = native_pb2.AuditEntry(node_id=2, number=7, who="ann", action="patch", outcome="ok")
     entry.changes.add(name="weight", before="1", after="2")
-    site.gateway.audited = AuditPage((entry,), "2.7", ((3, "it is down"),))
+    site.cluster_client.audited = AuditPage((entry,), "2.7", ((3, "it is down"),))
     answer = site.ask("/api/v1/audit?who=ann&page_size=1&page_token=2.8", headers=bearer("admin"))
     found = answer.json()
-    assert site.gateway.audit_asked == ("ann", "2.8", 1)
+    assert site.cluster_client.audit_asked == ("ann", "2.8", 1)
     assert (found["entries"][0]["who"], found["entries"][0]["number"]) == ("ann", 7)
     assert found["entries"][0]["changes"] == [{"name": "weight", "before": "1", "after": "2"}]
     assert found["next_page_token"] == "2.7"

@@ -101,7 +101,7 @@ def test_one_item_is_waited_for() -> None:
 def tell(site: Site) -> None:
     """Notify the node's internal client of a change."""
     change = Change(topic_of("config", item("shop-a")), (), (), (), 1)
-    site.gateway.news_of[-1].on_change(change)
+    site.cluster_client.news_of[-1].on_change(change)
 
 
 def test_one_item_is_streamed() -> None:

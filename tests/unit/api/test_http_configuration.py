@@ -7,7 +7,7 @@ from typing import Any
 
 import httpx
 import pytest
-from guarded import Guarded, bearer
+from access_site import Guarded, bearer
 from streams import serving
 from web import Site, in_loop
 
@@ -215,14 +215,14 @@ def test_a_secret_is_shown_on_request_alone() -> None:
     site = Guarded()
     site.rig.configuration.keys = Keys("0a" * 32, random_bytes=os.urandom)
     told: list[bytes] = []
-    call = site.gateway.call
+    call = site.cluster_client.call
 
     async def listen(type_: MessageType, request: Any, answer: Any, **options: Any) -> Any:
         found = await call(type_, request, answer, **options)
         told.extend((request.SerializeToString(), found.SerializeToString()))
         return found
 
-    site.gateway.call = listen  # type: ignore[method-assign]
+    site.cluster_client.call = listen  # type: ignore[method-assign]
     publisher, admin = bearer("config-publisher"), bearer("admin")
     assert put(site, "hush-1", secret=True, headers=publisher).status_code == 201
     assert put(site, "hush-2", headers=publisher).json()["version"] == 2
@@ -311,13 +311,13 @@ def test_a_release_encrypts_secrets_and_cannot_bypass_approval() -> None:
     publisher, admin = bearer("config-publisher"), bearer("admin")
     assert put(site, "hush-1", secret=True, headers=publisher).status_code == 201
     told: list[bytes] = []
-    call = site.gateway.call
+    call = site.cluster_client.call
 
     async def listen(type_: MessageType, request: Any, answer: Any, **options: Any) -> Any:
         told.append(request.SerializeToString())
         return await call(type_, request, answer, **options)
 
-    site.gateway.call = listen  # type: ignore[method-assign]
+    site.cluster_client.call = listen  # type: ignore[method-assign]
     release = "/api/v1/namespaces/prod/config-releases/default"
     items = {"items": [{"name": "orders.yaml", "content": "hush-2"}]}
     assert site.ask(f"{release}/1", "PUT", headers=publisher, json=items).status_code == 201

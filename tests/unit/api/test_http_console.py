@@ -11,7 +11,7 @@ from contextlib import suppress
 import httpx
 import pytest
 from builders import ORDERS
-from rig import Answer, Wire
+from node_cores import Answer, Wire
 from starlette.types import Message
 from web import Site
 
@@ -37,7 +37,7 @@ OURS = {"x-ss-govern-console": "1", "host": "127.0.0.1:7421"}
 
 
 class Unreachable:
-    """A gateway that cannot reach any node."""
+    """A cluster client that cannot reach any node."""
 
     async def registry(self, namespace: str = "", reach: Reach | None = None) -> Registry:
         raise UnavailableError("no node answers")
@@ -50,7 +50,7 @@ class Unreachable:
 
 
 class Silent:
-    """A gateway whose nodes are reachable but never respond."""
+    """A cluster client whose nodes are reachable but never respond."""
 
     async def registry(self, namespace: str = "", reach: Reach | None = None) -> Registry:
         await asyncio.Event().wait()
@@ -58,7 +58,7 @@ class Silent:
 
 
 def console_of(site: Site) -> Console:
-    site.gateway = Unreachable()  # type: ignore[assignment]
+    site.cluster_client = Unreachable()  # type: ignore[assignment]
     return Console(site, lambda: 1_000)
 
 
@@ -178,7 +178,7 @@ def test_assets_are_cached_by_hash() -> None:
 def test_a_page_does_not_wait_for_nodes_that_hang(page: str) -> None:
     """A page renders from local data without waiting for unresponsive nodes."""
     site = Site()
-    site.gateway = Silent()  # type: ignore[assignment]
+    site.cluster_client = Silent()  # type: ignore[assignment]
     answer = ask(site, page, headers=HTML, console=Console(site, lambda: 1_000))
     assert answer.status_code == 200
     assert "still waiting for the nodes" in answer.text
@@ -420,7 +420,7 @@ def test_every_console_route_requires_a_right(method: str, target: str) -> None:
     """Every page, stream and action requires a right."""
     site = Site()
     site.register("a")
-    site.gateway = Unreachable()  # type: ignore[assignment]
+    site.cluster_client = Unreachable()  # type: ignore[assignment]
     console = Console(site, lambda: 1_000, Watchman())
     for headers in (OURS, {**OURS, **HTML}):
         answer = ask(site, target, method, headers, console)
@@ -441,7 +441,7 @@ def test_overview_pages_show_only_readable_services(page: str) -> None:
     assert "prod" in answer.text
     assert not re.search(r"\b4[12]\b", re.sub(r"<(svg|pre|script).*?</\1>", "", answer.text))
     if page != "/services":
-        assert site.gateway.reach == Reach([cart])
+        assert site.cluster_client.reach == Reach([cart])
     if page != "/events":
         assert "/services/prod/default/cart" in answer.text
     assert ("data-chart" in ask(site, page, headers=HTML).text) is (page == "/")

@@ -271,7 +271,7 @@ def test_a_hung_node_does_not_delay_other_changes(
     more."""
     monkeypatch.setattr(limits, "HTTP_CHANGES_TIMEOUT_MS", 50)
     site = Site()
-    site.gateway = OneHangs(site.rig)
+    site.cluster_client = OneHangs(site.rig)
     for key in PAY:
         site.register("a", key=key)
     site.rig.places.set(shard_of(*ORDERS), "elsewhere")
@@ -296,7 +296,7 @@ def test_response_size_is_independent_of_node_count(monkeypatch: pytest.MonkeyPa
     """A response does not grow with the number of nodes; the next one carries the remainder."""
     monkeypatch.setattr(limits, "CHANGES_INSTANCES_MAX", 5)
     site = Site()
-    site.gateway = Many(site.rig)
+    site.cluster_client = Many(site.rig)
     services = [ServiceKey("prod", "default", f"pay-{number}") for number in range(100)]
     for key in services:
         site.register("a", "b", "c", "d", "e", key=key)
@@ -332,7 +332,7 @@ def test_a_shard_that_is_lost_ends_no_stream_of_the_others(
 
     async def body(port: Port) -> None:
         site = port.site
-        nodes = site.gateway = OneLost(site.rig)
+        nodes = site.cluster_client = OneLost(site.rig)
         site.register("a", key=PAY[0])
         site.register("a", key=PAY[1])
         site.rig.places.set(shard_of(*ORDERS), "elsewhere")

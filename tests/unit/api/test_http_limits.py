@@ -478,7 +478,7 @@ def test_stopping_leaves_nothing_behind() -> None:
 
 
 class Patient(FarNodes):
-    """A gateway that waits for an answer until it is closed."""
+    """A cluster client that waits for an answer until it is closed."""
 
     held: asyncio.Event | None = None
 
@@ -498,15 +498,15 @@ def test_stopping_does_not_wait_for_other_nodes() -> None:
     """On shutdown, a pending drain gets only the usual grace period and is audited."""
 
     async def body(port: Port) -> None:
-        gateway = port.site.gateway = Patient(port.site.rig)
+        cluster_client = port.site.cluster_client = Patient(port.site.rig)
         _, writer = await port.connect()
         writer.write(
             b"DELETE /api/v1/namespaces/prod/services/default/orders/instances/a HTTP/1.1\r\n"
             b"host: 127.0.0.1\r\n\r\n"
         )
-        await until(lambda: bool(gateway.asked))
+        await until(lambda: bool(cluster_client.asked))
         async with asyncio.timeout(limits.HTTP_STOP_MS / 1000.0 + 1.0):
-            await HttpPort(port.site.front, port.server, gateway).stop()  # type: ignore[arg-type]
+            await HttpPort(port.site.front, port.server, cluster_client).stop()  # type: ignore[arg-type]
         writer.close()
 
     on_port(body)

@@ -8,8 +8,8 @@ from collections.abc import Awaitable, Callable
 
 import httpx
 import pytest
+from access_site import HASH, Guarded, bearer
 from builders import BILLING, ORDERS
-from guarded import HASH, Guarded, bearer
 from streams import SERVICE, Events, Port, serving
 from waiting import until
 from web import in_loop

@@ -98,15 +98,15 @@ def test_a_long_poll_works_for_a_remote_service() -> None:
         await port.ask(f"{target}&wait=20ms")
         assert port.status == 304
         waiting = asyncio.ensure_future(port.ask(f"{target}&wait=30s"))
-        await until(lambda: len(site.gateway.news_of) == 2)
+        await until(lambda: len(site.cluster_client.news_of) == 2)
         # The initial snapshot is not a change.
-        site.gateway.news_of[-1].on_change(Change(ORDERS, (), (), (), 1))
-        await until(lambda: not site.gateway.news_of[-1].has_any)
+        site.cluster_client.news_of[-1].on_change(Change(ORDERS, (), (), (), 1))
+        await until(lambda: not site.cluster_client.news_of[-1].has_any)
         assert not waiting.done()
         site.rig.places.set(shard_of(*ORDERS), "primary")
         site.register("b")
         site.rig.places.set(shard_of(*ORDERS), "elsewhere")
-        site.gateway.news_of[-1].on_change(Change(ORDERS, (), (), (), 2))
+        site.cluster_client.news_of[-1].on_change(Change(ORDERS, (), (), (), 2))
         assert ids(json.loads(await (await waiting).read())) == ["a", "b"]
 
     on_port(body)

@@ -10,7 +10,7 @@ from urllib.parse import quote
 import httpx
 import pytest
 from builders import ORDERS
-from rig import Answer, Wire
+from node_cores import Answer, Wire
 from web import Site
 
 from ssgovern import limits
@@ -215,7 +215,7 @@ def test_one_of_two_racing_writes_wins(
     answers: list[httpx.Response] = []
 
     async def program() -> None:
-        site.gateway.together = asyncio.Barrier(2)
+        site.cluster_client.together = asyncio.Barrier(2)
         transport = httpx.ASGITransport(app=site.front)
         async with httpx.AsyncClient(transport=transport, base_url="http://127.0.0.1") as client:
 
@@ -313,7 +313,7 @@ def test_a_lease_lives_as_long_as_it_is_renewed(where: str, site: Site) -> None:
     renewed = site.ask(f"{A}/lease", "PUT", session)
     assert (renewed.status_code, renewed.json()["ttl_ms"]) == (200, 4000)
     assert lease.last_heard_ms >= heard_ms
-    assert (MessageType.RENEW in site.gateway.asked) == (where == "elsewhere")
+    assert (MessageType.RENEW in site.cluster_client.asked) == (where == "elsewhere")
 
 
 def test_a_lease_that_ended_says_register_again(site: Site) -> None:
@@ -383,7 +383,7 @@ def test_a_malformed_lease_is_rejected(token: str, site: Site) -> None:
     response = site.ask(f"{A}/lease", "PUT", {"lease": token.encode()})
     refused(response, 400, ErrorCode.INVALID_ARGUMENT)
     refused(site.ask(f"{A}/lease", "PUT"), 400, ErrorCode.INVALID_ARGUMENT)
-    assert site.gateway.asked == []
+    assert site.cluster_client.asked == []
 
 
 def test_a_lease_cannot_change_another_owners_instance(site: Site) -> None:
@@ -450,7 +450,7 @@ def test_patch_and_delete_of_a_missing_instance(site: Site) -> None:
 
 def test_an_unknown_outcome_is_reported(site: Site) -> None:
     """A write with an unknown outcome is reported as such."""
-    site.gateway.fails = OutcomeUnknownError("the primary lost its office")
+    site.cluster_client.fails = OutcomeUnknownError("the primary lost its office")
     refused(site.ask(A, "PUT", json=BODY), 504, ErrorCode.OUTCOME_UNKNOWN)
 
 
@@ -463,7 +463,7 @@ def test_a_drain_waits_for_all_subscribers(site: Site) -> None:
     site.ask(A, "PUT", json=BODY)
     drained = site.ask(f"{A}/drain", "POST", json={"deregister": True}).json()
     assert (drained["applied"], drained["removed"]) == (True, True)
-    asked = site.gateway.asked
+    asked = site.cluster_client.asked
     assert asked.index(MessageType.UPDATE) < asked.index(MessageType.AWAIT_APPLIED)
     assert asked.index(MessageType.AWAIT_APPLIED) < asked.index(MessageType.DEREGISTER)
     assert site.rig.ids(ORDERS) == []
@@ -473,11 +473,11 @@ def test_too_many_drains_change_nothing(site: Site) -> None:
     """A drain over the concurrency limit is rejected before the instance is taken out of
     service."""
     site.ask(A, "PUT", json=BODY)
-    while site.gateway.drains.may_acquire("127.0.0.1"):
-        site.gateway.drains.acquire("127.0.0.1")
+    while site.cluster_client.drains.may_acquire("127.0.0.1"):
+        site.cluster_client.drains.acquire("127.0.0.1")
     refused(site.ask(f"{A}/drain", "POST", json={}), 503, ErrorCode.OVERLOADED)
     assert site.ask(A).json()["instance"]["enabled"]
-    site.gateway.drains.release("127.0.0.1")
+    site.cluster_client.drains.release("127.0.0.1")
     assert site.ask(f"{A}/drain", "POST", json={}).json()["applied"]
 
 
@@ -494,7 +494,7 @@ def test_the_successor_of_a_drained_instance_is_up(by_owner: bool, site: Site) -
 def test_a_lagging_subscriber_blocks_the_removal(site: Site) -> None:
     """If a subscriber lags, a drain leaves the instance out of service and names the subscriber."""
     site.ask(A, "PUT", json=BODY)
-    site.gateway.lacking = (Subscriber("07", "slow", "10.0.0.9:1", 2, True, None, 0.5),)
+    site.cluster_client.lacking = (Subscriber("07", "slow", "10.0.0.9:1", 2, True, None, 0.5),)
     drained = site.ask(f"{A}/drain", "POST", json={"deregister": True}).json()
     assert (drained["applied"], drained["removed"], drained["subscribers"]) == (False, False, 3)
     assert drained["lacking"][0]["client_name"] == "slow"
@@ -511,7 +511,7 @@ def test_who_comes_while_an_instance_is_drained_stays(by_owner: bool, site: Site
         site.rig.wall_ms += 5
         site.register("a", port=9)
 
-    site.gateway.meanwhile = follow
+    site.cluster_client.meanwhile = follow
     drained = site.ask(f"{A}/drain", "POST", lease, json={"deregister": True}).json()
     assert (drained["applied"], drained["removed"]) == (True, False)
     assert site.ask(A).json()["instance"]["port"] == 9
@@ -532,7 +532,7 @@ def test_an_instance_that_changes_while_it_is_drained_leaves(site: Site) -> None
         site.rig.registry.update(session, request, Answer())
         site.rig.commit()
 
-    site.gateway.meanwhile = change
+    site.cluster_client.meanwhile = change
     assert site.ask(f"{A}/drain", "POST", json={"deregister": True}).json()["removed"]
     assert site.rig.ids(ORDERS) == []
 
@@ -540,7 +540,9 @@ def test_an_instance_that_changes_while_it_is_drained_leaves(site: Site) -> None
 def test_subscribers_are_listed_with_their_positions(site: Site) -> None:
     """Subscribers of all nodes are listed with their position and node."""
     position = LogPosition(1, 9)
-    site.gateway.subscribers = (Subscriber("07", "app", "10.0.0.9:1", 2, True, position, 0.0),)
+    site.cluster_client.subscribers = (
+        Subscriber("07", "app", "10.0.0.9:1", 2, True, position, 0.0),
+    )
     found = bodies.Subscribers.model_validate_json(site.ask(f"{SERVICE}/subscribers").content)
     assert [(each.session_id, each.node_id, each.revision) for each in found.subscribers] == [
         ("07", 2, 9)

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 from builders import ORDERS, instance, secret_of, session_of
-from lite import Lites, simulate_lites
+from logless_nodes import Lites, simulate_lites
 from nodes import RefusedError, Stage, simulate
 
 from ssgovern.errors import ErrorCode

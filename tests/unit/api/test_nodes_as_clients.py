@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from guarded import HASH, SECRET
+from access_site import HASH, SECRET
 from nodes import RefusedError, Stage, simulate
 
 from ssgovern.controller.access import AccessState, Token

@@ -6,7 +6,7 @@ from typing import Any
 
 import httpx
 import pytest
-from guarded import Guarded, bearer
+from access_site import Guarded, bearer
 
 from ssgovern import limits
 from ssgovern.api.http.console.console import Console
@@ -27,7 +27,7 @@ class Desk(Guarded):
     def __init__(self) -> None:
         super().__init__()
         self.front = HttpApp(self, pages=Console(self, lambda: 0, self.gate), gate=self.gate)
-        self.gateway: Any = self
+        self.cluster_client: Any = self
         self._session = self
 
     async def registry(self) -> Any:

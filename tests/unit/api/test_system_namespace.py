@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from access_site import Guarded, bearer
 from foreign import GUARDED, Served
-from guarded import Guarded, bearer
 from nacos_clients import with_nacos
 from nodes import RefusedError, config_of, run_world, serving
 from test_access_native import command, new_token, set_up, who

@@ -13,7 +13,7 @@ from nodes import Stage, config_of, run_world, serving
 
 import ssgovern
 from ssgovern import limits
-from ssgovern.api.gateway import Gateway
+from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.client.registering.registrar import InstanceRef, LeaseGrant, Registrar
 from ssgovern.errors import (
     InvalidArgumentError,
@@ -39,11 +39,11 @@ def instance(name: str, **fields: Any) -> model_pb2.Instance:
 
 @asynccontextmanager
 async def registrar_at(address: str, runtime: Any) -> AsyncIterator[Registrar]:
-    gateway = Gateway(lambda: ssgovern.connect(address, runtime=runtime))
+    cluster_client = ClusterClient(lambda: ssgovern.connect(address, runtime=runtime))
     try:
-        yield Registrar(gateway)
+        yield Registrar(cluster_client)
     finally:
-        await gateway.close()
+        await cluster_client.close()
 
 
 def play(*bodies: Body) -> None:

@@ -10,7 +10,7 @@ from fake_cluster import ClusterStage
 from stage import instance, key
 from waiting import until
 
-from ssgovern.api.gateway import Gateway
+from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.api.remote_changes import RemoteChanges
 from ssgovern.errors import ShuttingDownError
 from ssgovern.model import Instance, Pattern, Reach, ServiceKey, shard_of
@@ -40,10 +40,10 @@ def test_watching_all_services_notifies_without_keeping_lists() -> None:
         assert sorted(notifications.take()) == sorted(shard_of(*each) for each in services)
 
     async def program(runtime: SimRuntime) -> None:
-        gateway = Gateway(lambda: stage.connect(runtime))
-        notifications = await gateway.notifications(ALL, None)
-        some = await gateway.notifications(ALL, Reach([PAY[1]]))
-        one = await gateway.notifications(PAY[0])
+        cluster_client = ClusterClient(lambda: stage.connect(runtime))
+        notifications = await cluster_client.notifications(ALL, None)
+        some = await cluster_client.notifications(ALL, Reach([PAY[1]]))
+        one = await cluster_client.notifications(PAY[0])
         await until(lambda: notifications.is_current and one.is_current)
         await hears(notifications, *PAY)
         await hears(one, PAY[0])
@@ -61,10 +61,10 @@ def test_watching_all_services_notifies_without_keeping_lists() -> None:
             await hears(notifications, PAY[1])
             await hears(some, PAY[1])
         assert kept() == 0
-        await gateway.close()
+        await cluster_client.close()
         with pytest.raises(ShuttingDownError):
             notifications.take()
         with pytest.raises(ShuttingDownError):
-            await gateway.notifications(ALL, None)
+            await cluster_client.notifications(ALL, None)
 
     stage.play(program)

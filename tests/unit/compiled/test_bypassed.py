@@ -19,14 +19,14 @@ pytestmark = pytest.mark.usefixtures("twins")
 ONCE_PER_STREAK = {
     "Access.allows",
     "Access.check",
-    "ClusterSettings.rules",
+    "ClusterSettings.apply_version",
     "LogDriver._wake",
     "NativeServer.now_ms",
     "PendingEnds.take_one",
     "RegistryService._end_first",
     "SessionTable.claim",
     "SessionTable.touch",
-    "ShardPlacement.rules",
+    "ShardPlacement.apply_version",
 }
 """Twins call these too, but only once for consecutive registrations."""
 

@@ -114,12 +114,16 @@ def test_any_way_of_calling_reaches_the_reference() -> None:
 
 
 @pytest.mark.parametrize("body", [b"", b"x", b"x" * 20_000], ids=len)
-@pytest.mark.parametrize(("time_ms", "rules"), [(0, 0), (1_700_000_000_000, 2)])
-def test_a_part_record_is_encoded_as_by_protobuf(body: bytes, time_ms: int, rules: int) -> None:
+@pytest.mark.parametrize(("time_ms", "apply_version"), [(0, 0), (1_700_000_000_000, 2)])
+def test_a_part_record_is_encoded_as_by_protobuf(
+    body: bytes, time_ms: int, apply_version: int
+) -> None:
     """The log holds the same bytes as before capabilities' records had a class of their own."""
     entry = log_pb2.CapabilityEntry(name="config", body=body)
-    expected = encode(log_pb2.Record(time_ms=time_ms, rules=rules, capability=entry))
-    record = PartRecord("config", body, time_ms, rules)
+    expected = encode(
+        log_pb2.Record(time_ms=time_ms, apply_version=apply_version, capability=entry)
+    )
+    record = PartRecord("config", body, time_ms, apply_version)
     assert encode_record(record) == expected
     with compiled.references_only():
         assert encode_record(record) == expected

@@ -30,7 +30,7 @@ from ssgovern.errors import (
 )
 from ssgovern.model import NodeId, ShardId
 from ssgovern.sim.cores.controller_scale import CLUSTER, TameCluster, decide_one
-from ssgovern.wire.records import RULES
+from ssgovern.wire.records import APPLY_VERSION
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
 
@@ -243,11 +243,11 @@ def test_a_newer_format_is_used_when_every_node_knows_it(make_cluster: MakeClust
         controller.note_known(NodeId(node), FORMAT_VERSION_MAX)
     cluster.commit(controller.decide_pass(cluster.now_ms))
     assert cluster.state.settings.format_version == FORMAT_VERSION
-    assert cluster.state.settings.rules == 0
+    assert cluster.state.settings.apply_version == 0
     controller.note_known(NodeId(3), FORMAT_VERSION_MAX)
     cluster.commit(controller.decide_pass(cluster.now_ms))
     assert cluster.state.settings.format_version == FORMAT_VERSION_MAX
-    assert cluster.state.settings.rules == RULES
+    assert cluster.state.settings.apply_version == APPLY_VERSION
     asked = replace(registration(cluster, TWO), formats=(1, 1))
     with pytest.raises(UnsupportedVersionError, match="too old"):
         decide_one(controller, asked, cluster.now_ms)

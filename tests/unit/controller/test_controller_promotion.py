@@ -11,7 +11,7 @@ from ssgovern.controller.nodes import NodeRegistration, NodeStopping
 from ssgovern.controller.replicas import InSyncRequest, Resigned
 from ssgovern.controller.requests import ChangeSettings, Transfer
 from ssgovern.controller.rows import NOBODY, PlacementRow, placed, promoted, row_fault, with_in_sync
-from ssgovern.controller.rules import Decision, misses
+from ssgovern.controller.safety import Decision, misses
 from ssgovern.controller.settings import check_settings
 from ssgovern.controller.state import ClusterSettings, ClusterState
 from ssgovern.errors import FencedError, InvalidArgumentError

@@ -20,7 +20,7 @@ from ssgovern.controller.requests import (
     Unclean,
     sentences,
 )
-from ssgovern.controller.rules import Decision, named
+from ssgovern.controller.safety import Decision, named
 from ssgovern.controller.settings import FENCE_AFTER_MS_MIN
 from ssgovern.controller.state import ClusterSettings, NodeRegistered
 from ssgovern.errors import FencedError, InvalidArgumentError, NotFoundError

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from builders import ORDERS
-from rig import Rig
+from node_cores import Rig
 
 from ssgovern.wire.codec import encode, key_to_wire
 from ssgovern.wire.pb import configuration_pb2 as pb

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from lite import Lites, simulate_lites
+from logless_nodes import Lites, simulate_lites
 from nodes import config_of, run_world, serving
 
 import ssgovern

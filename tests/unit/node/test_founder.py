@@ -18,7 +18,7 @@ from ssgovern.node.candidate.founding import Claim
 from ssgovern.node.config.keys import ServerConfig
 from ssgovern.node.membership.metadata import Metadata
 from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.wire.records import RULES
+from ssgovern.wire.records import APPLY_VERSION
 
 ME = NodeId(1)
 
@@ -101,7 +101,7 @@ def test_all_access_comes_along_before_there_is_a_cluster(access: AccessState) -
 
 
 def test_a_new_cluster_starts_with_all_features() -> None:
-    """A new cluster starts with the latest rules and the `config` capability enabled."""
+    """A new cluster starts with the latest apply version and the `config` capability enabled."""
     settings = settings_at_founding(ServerConfig(), 3)
-    assert settings.rules == RULES
+    assert settings.apply_version == APPLY_VERSION
     assert settings.capabilities == ("config",)

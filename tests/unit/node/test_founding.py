@@ -8,7 +8,7 @@ from ssgovern.model import NodeId
 from ssgovern.node.candidate.founding import (
     Claim,
     FoundAs,
-    LetFound,
+    TransferToFounder,
     Waits,
     claims_of,
     decide_founding_step,
@@ -19,7 +19,7 @@ ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
 NEW, OLD, ALONE = b"a new cluster id", b"an old cluster..", b"a single node..."
 
 
-def step(me: NodeId = ONE, **claims: Claim) -> FoundAs | LetFound | Waits:
+def step(me: NodeId = ONE, **claims: Claim) -> FoundAs | TransferToFounder | Waits:
     """Return the step that `me`, one of three candidates, takes given `n2=Claim(...)` etc."""
     heard = {NodeId(int(name[1:])): claim for name, claim in claims.items()}
     return decide_founding_step(me, (ONE, TWO, THREE), heard, NEW)
@@ -48,7 +48,7 @@ def test_founding_waits_for_a_missing_candidate(missing: int) -> None:
 def test_one_brings_data() -> None:
     """The one candidate with data founds the cluster under its id, and the others defer."""
     claims = {"n1": Claim(), "n2": Claim(b"", ALONE), "n3": Claim()}
-    assert step(ONE, **claims) == LetFound(TWO)
+    assert step(ONE, **claims) == TransferToFounder(TWO)
     assert step(TWO, **claims) == FoundAs(ALONE, inherits=True)
 
 

@@ -17,7 +17,7 @@ from prometheus_client.openmetrics.parser import (
 from prometheus_client.parser import text_string_to_metric_families as parse
 from prometheus_client.samples import Sample
 
-from ssgovern.api.gateway import Gateway
+from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.client.registry import Registry
 from ssgovern.model import shard_of
 from ssgovern.node.config.keys import HttpConfig
@@ -38,7 +38,7 @@ def backend_of(stage: Stage) -> NodeBackend:
     def nobody() -> Registry:
         raise AssertionError("nothing is asked of other nodes here")
 
-    return NodeBackend(stage.node, Gateway(nobody), RealRuntime())
+    return NodeBackend(stage.node, ClusterClient(nobody), RealRuntime())
 
 
 def samples_of(metrics: Metrics) -> dict[str, float]:

@@ -9,8 +9,8 @@ from typing import Any, cast
 
 import pytest
 from builders import ORDERS, instance
+from node_cores import Answer, Follower, Rig, Wire
 from nodes import run_world
-from rig import Answer, Follower, Rig, Wire
 
 from ssgovern import limits
 from ssgovern.api.native.server import NativeServer

@@ -29,7 +29,7 @@ from ssgovern.model import LogPosition, NodeId
 from ssgovern.node.access import store as access_store
 from ssgovern.node.membership import identity as identities
 from ssgovern.node.offline import markers
-from ssgovern.node.offline.backup import Longest, longest_of, read_directory, write_states
+from ssgovern.node.offline.backup import BestCopies, longest_of, read_directory, write_states
 from ssgovern.node.offline.backup_access import latest_of, read_access
 from ssgovern.node.offline.restore import restore_backup
 from ssgovern.sim.world.disk import PowerCut
@@ -52,7 +52,7 @@ def nobody(*_: object) -> None:
     """Ignore progress reports."""
 
 
-async def read(machine: StoppedMachine, *paths: str) -> Longest:
+async def read(machine: StoppedMachine, *paths: str) -> BestCopies:
     return longest_of(
         [
             await read_directory(

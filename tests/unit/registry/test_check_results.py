@@ -14,13 +14,13 @@ from ssgovern.registry.state import ShardState
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import log_pb2, model_pb2
 from ssgovern.wire.pb.model_pb2 import CHECK_STATE_CRITICAL, CHECK_STATE_PASSING
-from ssgovern.wire.records import CHECKS_TAG_BYTE, RULES
+from ssgovern.wire.records import APPLY_VERSION, CHECKS_TAG_BYTE
 
 
 @pytest.fixture
 def shard() -> Iterator[Shard]:
-    """A shard with the latest rules; teardown also checks a snapshot round trip."""
-    shard = Shard(RULES)
+    """A shard with the latest apply version; teardown also checks a snapshot round trip."""
+    shard = Shard(APPLY_VERSION)
     yield shard
     shard.state.validate()
     copy = ShardState(shard.state.shard)
@@ -107,8 +107,8 @@ def test_an_operator_edits_a_failing_instance_that_never_had_an_owner(shard: Sha
 
 def test_checks_stored_under_older_rules_are_never_run(shard: Shard) -> None:
     """An older node stored checks without validating them, so they have no effect."""
-    shard.rules = 1
+    shard.apply_version = 1
     shard.apply(checked("s", origin="10.9.9.9"))
-    shard.rules = RULES
+    shard.apply_version = APPLY_VERSION
     shard.apply(updated("s", "a", weight=1.0))
     assert (told(shard).unhealthy, shard.state.checked) == (False, {})

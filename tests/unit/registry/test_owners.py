@@ -12,15 +12,15 @@ from ssgovern.errors import ErrorCode
 from ssgovern.registry.snapshot import capture, digest_chunks, encode_chunks, restore
 from ssgovern.registry.state import ShardState
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2
-from ssgovern.wire.records import RULES
+from ssgovern.wire.records import APPLY_VERSION
 
 DAY_MS = 24 * 3_600_000
 
 
 @pytest.fixture
 def shard() -> Iterator[Shard]:
-    """A shard with the latest rules; teardown also checks a snapshot round trip."""
-    shard = Shard(RULES)
+    """A shard with the latest apply version; teardown also checks a snapshot round trip."""
+    shard = Shard(APPLY_VERSION)
     yield shard
     shard.state.validate()
     copy = ShardState(shard.state.shard)

@@ -19,7 +19,7 @@ from ssgovern.model import LogPosition, ServiceKey, ShardId
 from ssgovern.registry.decisions import OUT_OF_SERVICE
 from ssgovern.registry.snapshot import capture, digest_chunks, encode_chunks, restore
 from ssgovern.registry.state import ShardState
-from ssgovern.wire.records import RULES
+from ssgovern.wire.records import APPLY_VERSION
 
 
 def restored(shard: Shard) -> ShardState:
@@ -68,7 +68,7 @@ def test_a_long_service_is_cut_into_chunks(shard: Shard) -> None:
 
 def test_owners_fill_chunks_too() -> None:
     """An instance's additional owners count towards the chunk size."""
-    shard = Shard(RULES)
+    shard = Shard(APPLY_VERSION)
     for n in range(100):
         for worker in range(5):
             shard.apply(registered(f"w{worker}", f"i{n}", metadata={"k": "v" * 4000}))
@@ -81,7 +81,7 @@ def test_owners_fill_chunks_too() -> None:
 def test_the_same_decision_is_forgotten_after_a_restore(monkeypatch: pytest.MonkeyPatch) -> None:
     """A restored replica evicts the same override as the original."""
     monkeypatch.setattr(limits, "ADMIN_STATES_PER_SERVICE_MAX", 2)
-    shard, copy = Shard(RULES), Shard(RULES)
+    shard, copy = Shard(APPLY_VERSION), Shard(APPLY_VERSION)
     shard.apply(registered("s", "a"), updated("operator", "a", any_owner=True, weight=1.0))
     shard.apply(registered("s", "b"), updated("operator", "b", any_owner=True, out_of_service=True))
     shard.apply(ended("s"))

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 from builders import BILLING, ORDERS, instance, session_of
-from rig import Answer, Follower, Rig, Wire
+from node_cores import Answer, Follower, Rig, Wire
 
 from ssgovern import limits
 from ssgovern.errors import OverloadedError

@@ -14,7 +14,7 @@ from ssgovern.errors import InvalidArgumentError, LimitExceededError, Unsupporte
 from ssgovern.model.health import parse_target
 from ssgovern.service.health import TargetPolicy, admit_checks
 from ssgovern.wire.pb import model_pb2
-from ssgovern.wire.records import RULES
+from ssgovern.wire.records import APPLY_VERSION
 
 POLICY = TargetPolicy(["192.0.2.0/24", "*.svc.test", "db.test"])
 
@@ -23,9 +23,9 @@ def check(kind: int = model_pb2.CHECK_KIND_HTTP, **fields: Any) -> model_pb2.Che
     return model_pb2.Check(**{"id": "c", "kind": kind, "interval_ms": 1_000, **fields})
 
 
-def admitted(*checks: model_pb2.Check, rules: int = RULES) -> model_pb2.Check:
+def admitted(*checks: model_pb2.Check, apply_version: int = APPLY_VERSION) -> model_pb2.Check:
     wanted = instance(host="10.0.0.1", checks=checks)
-    admit_checks(wanted, "::ffff:10.0.0.1", POLICY, rules)
+    admit_checks(wanted, "::ffff:10.0.0.1", POLICY, apply_version)
     return wanted.checks[0]
 
 
@@ -96,9 +96,9 @@ def test_invalid_checks_are_rejected(checks: list[model_pb2.Check]) -> None:
 
 
 def test_checks_wait_for_every_node() -> None:
-    """Under older rules, a registration with checks is rejected."""
+    """Under an older apply version, a registration with checks is rejected."""
     with pytest.raises(UnsupportedTypeError, match="upgrade all nodes"):
-        admitted(check(), rules=1)
+        admitted(check(), apply_version=1)
 
 
 _PIECES = ["http://", "//", "10.0.0.1", "[::1]", "[", "]", ":", "80", "/", "?", "#", "@", "%", "."]

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 from builders import BILLING, ORDERS, instance
-from rig import Answer, Follower, Rig
+from node_cores import Answer, Follower, Rig
 
 from ssgovern import limits
 from ssgovern.errors import LimitExceededError, OverloadedError

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 from builders import BILLING, ORDERS, instance, session_of
-from rig import Answer, Rig, Wire
+from node_cores import Answer, Rig, Wire
 
 from ssgovern import limits
 from ssgovern.errors import (
@@ -17,7 +17,7 @@ from ssgovern.errors import (
 )
 from ssgovern.model import ServiceKey, shard_of
 from ssgovern.registry.sessions import ServerSession
-from ssgovern.service import checks
+from ssgovern.service import validation
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import FrameReader, Kind, MessageType
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2
@@ -46,7 +46,7 @@ def two_shards() -> tuple[ServiceKey, ServiceKey]:
 def test_node_owned_fields_are_ignored_from_clients() -> None:
     """A client's values for `own` and `unhealthy_since_ms` are discarded."""
     lie = instance("a", own=model_pb2.Own(weight=5.0), unhealthy_since_ms=7)
-    said = checks.registered(ORDERS, lie, session_of("s"), 1)
+    said = validation.registered(ORDERS, lie, session_of("s"), 1)
     assert model_pb2.Instance.FromString(said.instance) == instance("a")
 
 

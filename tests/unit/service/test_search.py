@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from builders import instance
-from rig import Answer, Rig
+from node_cores import Answer, Rig
 
 from ssgovern import limits
 from ssgovern.model import Reach, ServiceKey

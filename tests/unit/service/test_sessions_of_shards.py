@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from builders import BILLING, ORDERS, instance, session_of
-from rig import Answer, RetryEnds, Rig, Wire
+from node_cores import Answer, RetryEnds, Rig, Wire
 
 from ssgovern import limits
 from ssgovern.errors import LimitExceededError, ShardMovedError, ShardUnavailableError

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from builders import registered
-from rig import Places
+from node_cores import Places
 
 from ssgovern import limits
 from ssgovern.errors import InvalidArgumentError, NotFoundError, OverloadedError

@@ -6,7 +6,7 @@ import gc
 
 import pytest
 from builders import BILLING, ORDERS, instance
-from rig import Answer, Follower, Rig
+from node_cores import Answer, Follower, Rig
 
 from ssgovern.errors import ShardMovedError
 from ssgovern.model import SHARDS, LogPosition, Pattern, ServiceKey, ShardId, shard_of

@@ -6,7 +6,7 @@ import logging
 
 import pytest
 from builders import ORDERS, instance
-from rig import Answer, Rig, Wire
+from node_cores import Answer, Rig, Wire
 
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import shard_of

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from builders import instance
 from google.protobuf.message import Message
-from rig import Answer, Follower, Rig, Wire
+from node_cores import Answer, Follower, Rig, Wire
 
 from ssgovern import limits
 from ssgovern.api.native.services import changes_of, page_of_namespaces
@@ -20,7 +20,7 @@ from ssgovern.errors import LimitExceededError
 from ssgovern.model import NodeId, Pattern, Reach, ServiceKey, shard_of
 from ssgovern.registry.sessions import ServerSession
 from ssgovern.registry.subscriptions import within
-from ssgovern.service import checks
+from ssgovern.service import validation
 from ssgovern.service.events import EventReads
 from ssgovern.wire.codec import key_to_wire, reach_to_wire
 from ssgovern.wire.pb import native_pb2
@@ -228,7 +228,7 @@ def test_a_reach_on_the_wire_is_bounded() -> None:
     """A reach has at most `REACH_PATTERNS_MAX` patterns, and an empty one is unrestricted."""
     most = limits.REACH_PATTERNS_MAX
     patterns = [ServiceKey("prod", "*", f"pay-{number}") for number in range(most + 1)]
-    assert checks.reach(reach_to_wire(Reach(patterns[:most]))) == Reach(patterns[:most])
+    assert validation.reach(reach_to_wire(Reach(patterns[:most]))) == Reach(patterns[:most])
     with pytest.raises(LimitExceededError):
-        checks.reach(reach_to_wire(Reach(patterns)))
-    assert checks.reach(reach_to_wire(None)) is None
+        validation.reach(reach_to_wire(Reach(patterns)))
+    assert validation.reach(reach_to_wire(None)) is None

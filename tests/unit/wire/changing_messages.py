@@ -105,7 +105,7 @@ def _registered_if(condition: native_pb2.Condition) -> log_pb2.Record:
 
 def _by_new_rules() -> log_pb2.Record:
     record = registered("s", "a")
-    record.rules = 1
+    record.apply_version = 1
     return record
 
 

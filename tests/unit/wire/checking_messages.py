@@ -31,7 +31,7 @@ DEFINITIONS = encode(model_pb2.Instance(checks=[CHECK]))
 
 RECORD = log_pb2.Record(
     time_ms=1_700_000_000_000,
-    rules=2,
+    apply_version=2,
     check_changed=log_pb2.CheckChanged(
         service=KEY,
         instance_id="a",

@@ -65,7 +65,7 @@ PUBLISHED = pb.ConfigEntry(
 )
 RECORD = log_pb2.Record(
     time_ms=1_700_000_000_000,
-    rules=1,
+    apply_version=1,
     capability=log_pb2.CapabilityEntry(name="config", body=encode(PUBLISHED)),
 )
 RELEASED = pb.ConfigReleased(

@@ -60,6 +60,16 @@ class ProtocolContext:
     """The number of responses with each outcome, for the metrics. Keep the set of outcomes small.
     """
 
+    @property
+    def catalogue(self) -> ServiceCache:
+        """The name that older packages use for `service_cache`."""
+        return self.service_cache
+
+    @property
+    def keeper(self) -> InstanceWriter:
+        """The name that older packages use for `instance_writer`."""
+        return self.instance_writer
+
     def check_read(self, caller: Caller, key: ServiceKey) -> None:
         """Raise unless the caller may read a service."""
         self.access.check(caller.principal, "read", *key)

@@ -1,7 +1,7 @@
 """A node's copy of the topics that its foreign clients read, wherever their shards are.
 
-A copy is an ordinary subscription of the node's gateway. It starts with the first read of a topic
-or group and ends when no client has used it for a while. Callers check access rights.
+A copy is an ordinary subscription of the node's cluster client. It starts with the first read of a
+topic or group and ends when no client has used it for a while. Callers check access rights.
 
 Invariants: a copy never reverts to an older state; an outage never empties a copy, so reads
 continue in a partition; a read that follows a write through this node includes that write.
@@ -18,7 +18,7 @@ from typing import Any, ClassVar, Generic, TypeAlias, TypeVar, cast
 from google.protobuf.message import Message
 
 from ssgovern import limits
-from ssgovern.api.gateway import Gateway
+from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.client.following.documents import ReceivedDocument
 from ssgovern.client.following.view import DocumentView
 from ssgovern.client.following.watch import Target
@@ -245,10 +245,10 @@ class TopicCache(Generic[M]):
     """
 
     def __init__(
-        self, gateway: Gateway, kind: type[TopicCopy[M]], wall_ms: Callable[[], int]
+        self, cluster_client: ClusterClient, kind: type[TopicCopy[M]], wall_ms: Callable[[], int]
     ) -> None:
         self.clock = ChangeClock(wall_ms)
-        self._gateway = gateway
+        self._cluster_client = cluster_client
         self._kind = kind
         self._loop = asyncio.get_running_loop()
         self._watches: Watches | None = None
@@ -297,7 +297,7 @@ class TopicCache(Generic[M]):
         Raises InvalidArgumentError for an invalid name, and OverloadedError.
         """
         if self._watches is None:
-            self._watches = await self._gateway.watches(self._kind)
+            self._watches = await self._cluster_client.watches(self._kind)
         found = self._topics.get(target)
         if found is None or found.watch.error is not None:
             if found is None:

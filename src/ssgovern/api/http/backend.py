@@ -1,7 +1,7 @@
 """The interface that the HTTP API needs from its node.
 
-Invariant: only calls through `gateway` can wait or change state. The other members return the
-node's current state, which is valid only until the caller's next await.
+Invariant: only calls through `cluster_client` can wait or change state. The other members return
+the node's current state, which is valid only until the caller's next await.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Protocol
 
-from ssgovern.api.gateway import Gateway
+from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.runtime import Runtime
 from ssgovern.service.push import PushService
 from ssgovern.service.registry import RegistryService
@@ -36,7 +36,7 @@ class Backend(Protocol):
         """The source of wall-clock time and of random bytes for secrets."""
 
     @property
-    def gateway(self) -> Gateway:
+    def cluster_client(self) -> ClusterClient:
         """The client for all writes and for requests to other nodes."""
 
     def not_ready(self) -> str:

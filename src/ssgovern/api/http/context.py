@@ -27,7 +27,7 @@ class ApiContext:
         self.pages = PageCache()
         self.watches = WaitingRequests()
         self.event_streams = WaitingRequests(limits.HTTP_EVENT_STREAMS_MAX)
-        self.lingering = Lingering()
+        self.lingering = IdleSubscriptions()
         self.worker_queue = WorkerQueue(backend.runtime)
 
     def stop(self) -> None:
@@ -36,11 +36,11 @@ class ApiContext:
         self.event_streams.stop()
 
 
-class Lingering:
-    """Keeps the gateway's recent subscriptions open for a while, one per target.
+class IdleSubscriptions:
+    """Keeps the cluster client's recent subscriptions open for a while, one per target.
 
-    The gateway keeps its copy of a target while a subscription to that target is open. The next
-    long poll can then reuse the copy instead of fetching everything again.
+    The cluster client keeps its copy of a target while a subscription to that target is open. The
+    next long poll can then reuse the copy instead of fetching everything again.
     """
 
     def __init__(self) -> None:

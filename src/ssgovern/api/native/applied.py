@@ -11,7 +11,7 @@ from ssgovern.api.native.connection import Handler, NativeConnection
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import LogPosition
 from ssgovern.registry.sessions import ServerSession
-from ssgovern.service import checks
+from ssgovern.service import validation
 from ssgovern.wire.codec import decode
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import applied_pb2
@@ -23,7 +23,7 @@ def _subscribers(
     if not connection.try_admit(MessageType.SUBSCRIBERS, request_id, body):
         return
     request = decode(applied_pb2.SubscribersRequest, body)
-    key = checks.topic(request.service)
+    key = validation.topic(request.service)
     most = limits.SUBSCRIBERS_PAGE_MAX
     host = connection.host
     response = host.push.applied.page(
@@ -36,7 +36,7 @@ def _await_applied(
     connection: NativeConnection, _session: ServerSession, request_id: int, body: bytes
 ) -> None:
     request = decode(applied_pb2.AwaitAppliedRequest, body)
-    key = checks.topic(request.service)
+    key = validation.topic(request.service)
     if not request.epoch:
         raise InvalidArgumentError("the position's epoch must not be 0", field="epoch")
     connection.take_slot()

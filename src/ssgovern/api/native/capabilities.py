@@ -18,7 +18,7 @@ from typing import Any, Generic, TypeVar, TypeVarTuple
 from google.protobuf.message import Message
 
 from ssgovern import limits
-from ssgovern.api.gateway import Gateway
+from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.api.native import audit
 from ssgovern.api.native.connection import NativeConnection
 from ssgovern.capability import with_component
@@ -136,9 +136,12 @@ class NativeRequest(Generic[R]):
         return self._connection.host.now_ms()
 
     @property
-    def gateway(self) -> Gateway:
+    def cluster_client(self) -> ClusterClient:
         """The client for calls to other nodes."""
-        return self._connection.host.offloader.gateway
+        return self._connection.host.offloader.cluster_client
+
+    gateway = cluster_client
+    """The name that older packages use."""
 
     @property
     def subscriptions(self) -> SubscriptionTable[PushReceiver]:

@@ -15,9 +15,9 @@ from typing import Any, Protocol
 from ssgovern import limits
 from ssgovern.api.native import replies
 from ssgovern.api.native.offloader import Offloader
+from ssgovern.api.native.pacer import RequestPacer
 from ssgovern.api.native.parking import is_idle_read
 from ssgovern.api.native.read_queue import ReadQueue
-from ssgovern.api.native.work_queue import WorkQueue
 from ssgovern.compiled import twin
 from ssgovern.errors import (
     HelloRequiredError,
@@ -48,7 +48,7 @@ from ssgovern.registry.entries import Service
 from ssgovern.registry.sessions import ServerSession
 from ssgovern.registry.state import ShardState
 from ssgovern.registry.subscriptions import Target
-from ssgovern.service import checks
+from ssgovern.service import validation
 from ssgovern.service.access import INTERNAL, Access, Principal
 from ssgovern.service.audit import Audit
 from ssgovern.service.push import PushService
@@ -93,7 +93,7 @@ class ConnectionHost(Protocol):
     access: Access
     """Access control. While it is on, `handlers` check each request against it."""
     audit: Audit
-    work_queue: WorkQueue
+    work_queue: RequestPacer
     """Spreads expensive requests over event loop iterations."""
     reads: ReadQueue
     offloader: Offloader
@@ -310,7 +310,7 @@ class NativeConnection(FrameConnection):
         ShardState,
         replies.SingleRegisterReply,
         SsGovernError,
-        place_of=checks.place_of,
+        place_of=validation.place_of,
     )
     def _handle_frames(self) -> None:
         reader = self._reader
@@ -501,7 +501,7 @@ class NativeConnection(FrameConnection):
         capability's read right. See `Access.reach_like`.
         """
         return self.host.access.reach_like(
-            self.principal, like, checks.reach(requested), under=under
+            self.principal, like, validation.reach(requested), under=under
         )
 
     @property
@@ -711,12 +711,12 @@ class NativeConnection(FrameConnection):
             MessageType.SUBSCRIBE, request_id, body
         ):
             return
-        checks.subscriptions(len(self.subscriptions))
+        validation.subscriptions(len(self.subscriptions))
         reach = None
         if request.HasField("pattern"):
             pattern = request.pattern
             reach = self.reach(like=pattern.group, under=(pattern.namespace, pattern.prefix))
-        target, known = checks.subscription(request, reach)
+        target, known = validation.subscription(request, reach)
         self.host.push.subscribe(self, target, known)
         subscription_id = next(self._subscription_ids)
         self.subscriptions[subscription_id] = target

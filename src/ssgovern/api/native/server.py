@@ -22,11 +22,11 @@ from ssgovern.api.native.connection import HANDLERS, Handler, NativeConnection
 from ssgovern.api.native.connection_limits import ConnectionLimits
 from ssgovern.api.native.map_followers import MapFollowers
 from ssgovern.api.native.offloader import Offloader
+from ssgovern.api.native.pacer import RequestPacer
 from ssgovern.api.native.parking import Parking
 from ssgovern.api.native.peer import PeerAcceptor
 from ssgovern.api.native.read_queue import ReadQueue
 from ssgovern.api.native.replies import RetryEnd
-from ssgovern.api.native.work_queue import WorkQueue
 from ssgovern.capability import with_component
 from ssgovern.errors import (
     InvalidArgumentError,
@@ -136,7 +136,7 @@ class NativeServer:
         self.access.listeners.append(self._on_access)
         self._guard()
         self._loop = asyncio.get_running_loop()
-        self.work_queue = WorkQueue()
+        self.work_queue = RequestPacer()
         self.reads = ReadQueue(is_backlogged)
         self.parking = Parking(hello.heartbeat_interval_ms)
         self._has_real_sockets = has_real_sockets
@@ -153,7 +153,7 @@ class NativeServer:
             descriptors=self._descriptors.most,
             spare=0 if peers is None else limits.PEER_CONNECTIONS_MAX,
         )
-        self._strangers: dict[NativeConnection, float] = {}
+        self._unauthenticated: dict[NativeConnection, float] = {}
         self._congested: dict[NativeConnection, tuple[float, int]] = {}
         self._quiet_unparked: dict[NativeConnection, None] = {}
         """The quiet connections (those with slow heartbeats) that are not parked yet.
@@ -264,12 +264,12 @@ class NativeServer:
             self._rights_due = False
             changed, self._rights_changed = list(self._rights_changed), {}
             rights.recheck_connections(self.access, list(self._connections), changed)
-        for connection, deadline_ms in list(self._strangers.items()):
+        for connection, deadline_ms in list(self._unauthenticated.items()):
             if now_ms < deadline_ms:
                 break
             log.info("closing %s: no session for %d ms", connection, limits.HELLO_TIMEOUT_MS)
             connection.abort()
-            del self._strangers[connection]
+            del self._unauthenticated[connection]
         for connection in list(self._congested):
             waiting = connection.outbound_bytes
             since_ms, before = self._congested[connection]
@@ -314,14 +314,14 @@ class NativeServer:
         self._limits.open(address)
         if self._has_real_sockets and self._tls is None and connection.transport is not None:
             connection.descriptor = connection.transport.get_extra_info("socket").fileno()
-        if self._strangers and self._descriptors.are_short(connection.transport):
+        if self._unauthenticated and self._descriptors.are_short(connection.transport):
             # Evict the oldest connection without a session, to free a descriptor for another node
             # or an HTTP health check.
             self._descriptors.on_turned_away("the native port")
-            stranger = next(iter(self._strangers))
-            del self._strangers[stranger]
+            stranger = next(iter(self._unauthenticated))
+            del self._unauthenticated[stranger]
             stranger.abort()
-        self._strangers[connection] = self.now_ms() + limits.HELLO_TIMEOUT_MS
+        self._unauthenticated[connection] = self.now_ms() + limits.HELLO_TIMEOUT_MS
 
     def check_room(self, connection: NativeConnection) -> None:
         self._limits.check(connection.address, self.now_ms())
@@ -345,7 +345,7 @@ class NativeServer:
         self._peers.take_over(connection, request_id, body)
 
     def closed(self, connection: NativeConnection) -> None:
-        self._strangers.pop(connection, None)
+        self._unauthenticated.pop(connection, None)
         self._congested.pop(connection, None)
         self.lacking.pop(connection, None)
         self._quiet_unparked.pop(connection, None)
@@ -362,15 +362,15 @@ class NativeServer:
         self._limits.close(connection.address)
 
     def welcomed(self, connection: NativeConnection) -> None:
-        self._strangers.pop(connection, None)
+        self._unauthenticated.pop(connection, None)
 
     def leaving(self, connection: NativeConnection) -> None:
         # Unpark the connection. Otherwise `Parking` would keep reading its socket after the
         # transport has stopped reading.
         self.parking.unpark(connection)
         # Reinsert at the end, to keep the dict ordered by deadline.
-        self._strangers.pop(connection, None)
-        self._strangers[connection] = self.now_ms() + limits.HELLO_TIMEOUT_MS
+        self._unauthenticated.pop(connection, None)
+        self._unauthenticated[connection] = self.now_ms() + limits.HELLO_TIMEOUT_MS
 
     def count_idle_read(self, connection: NativeConnection) -> None:
         # Never park a connection that has no session yet. It may turn out to come from another

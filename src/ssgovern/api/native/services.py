@@ -14,7 +14,7 @@ from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import SHARDS, LogPosition, Reach, ShardId, check_prefix
 from ssgovern.registry.directory import Directory
 from ssgovern.registry.sessions import ServerSession
-from ssgovern.service import checks
+from ssgovern.service import validation
 from ssgovern.service.changes import read_changes
 from ssgovern.service.registry import RegistryService
 from ssgovern.service.search import find
@@ -84,7 +84,7 @@ def changes_of(
 
     Raises InvalidArgumentError, or ShardMovedError for shards that this node does not hold.
     """
-    pattern = checks.pattern(request.pattern)
+    pattern = validation.pattern(request.pattern)
     known = {ShardId(at.shard): LogPosition(at.epoch, at.revision) for at in request.known}
     if len(known) != len(request.known) or any(shard >= SHARDS for shard in known):
         raise InvalidArgumentError(

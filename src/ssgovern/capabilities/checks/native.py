@@ -8,13 +8,13 @@ from typing import Any
 from ssgovern.api.native.capabilities import NativeOperation, NativeRequest
 from ssgovern.capabilities.checks.service import CheckService
 from ssgovern.errors import PermissionDeniedError
-from ssgovern.service import checks
+from ssgovern.service import validation
 from ssgovern.wire.pb import model_pb2, native_pb2
 
 
 def _report(call: NativeRequest[native_pb2.ReportCheckRequest]) -> None:
     service: CheckService = call.service
-    key = checks.service_key(call.request.service)
+    key = validation.service_key(call.request.service)
     try:
         call.check("read", key)
     except PermissionDeniedError:
@@ -39,7 +39,7 @@ def _report(call: NativeRequest[native_pb2.ReportCheckRequest]) -> None:
 
 def _admit(call: NativeRequest[native_pb2.Registration]) -> None:
     service: CheckService = call.service
-    service.check_primary(checks.service_key(call.request.service))
+    service.check_primary(validation.service_key(call.request.service))
     call.wait(
         lambda: service.admit(call.request.instance, call.address),
         then=lambda _: call.reply(native_pb2.RegisterResponse()),

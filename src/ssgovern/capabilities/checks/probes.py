@@ -19,7 +19,7 @@ from functools import cache
 from importlib import import_module
 
 from ssgovern.capabilities.checks import limits
-from ssgovern.capabilities.checks.timetable import CheckResult
+from ssgovern.capabilities.checks.scheduler import CheckResult
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model.health import ProbeTarget, parse_target
 from ssgovern.model.hosts import Address

@@ -22,14 +22,14 @@ from ssgovern.capabilities.checks.probes import (
     probe,
     timeout_ms_of,
 )
-from ssgovern.capabilities.checks.settings import ChecksSettings
-from ssgovern.capabilities.checks.timetable import (
+from ssgovern.capabilities.checks.scheduler import (
     CheckChange,
     CheckResult,
+    CheckScheduler,
     StallFreeClock,
     TimedCheck,
-    Timetable,
 )
+from ssgovern.capabilities.checks.settings import ChecksSettings
 from ssgovern.errors import InvalidArgumentError, NotFoundError, SsGovernError
 from ssgovern.model import Outcome, ServiceKey, ShardId, check_instance_id, shard_of
 from ssgovern.model.health import bounded_output, parse_target
@@ -66,7 +66,7 @@ class CheckService:
         self._clock = StallFreeClock(_TICK_MS + _USUAL_LATENESS_MS)
         self._lookups = NameLookups()
         self.resolve: Resolve = self._lookups.resolve
-        self.timetable = Timetable(lambda: 0.5)
+        self.timetable = CheckScheduler(lambda: 0.5)
         self.probes = 0
         self._led: dict[ShardId, None] = {}
         self._arriving: dict[ShardId, None] = {}
@@ -79,7 +79,7 @@ class CheckService:
 
     def attach(self, policy: TargetPolicy, runtime: Runtime) -> None:
         """Start following the registry. Call once, before the node leads a shard."""
-        self.timetable = Timetable(runtime.rng.random)
+        self.timetable = CheckScheduler(runtime.rng.random)
         self._registry.check_policy = policy
         self._registry.check_runner = self
 
@@ -142,7 +142,7 @@ class CheckService:
         accepted, because each probe resolves and checks it again.
         """
         policy = self._registry.check_policy
-        admit_checks(instance, origin, policy, self._registry.placement.rules)
+        admit_checks(instance, origin, policy, self._registry.placement.apply_version)
         deadline = asyncio.get_running_loop().time() + _LOOKUP_S
         for check in instance.checks:
             if check.kind == model_pb2.CHECK_KIND_TTL:

@@ -1,7 +1,7 @@
 """Reads and changes configuration items on behalf of a caller of a node's ports.
 
-The node's gateway has all rights, so HTTP, the console and the protocols of other registries reach
-items only through `ItemsFor`.
+The node's cluster client has all rights, so HTTP, the console and the protocols of other registries
+reach items only through `ItemsFor`.
 
 Invariants: each request is checked against the caller's present rights. A change names the caller
 as its author, and is audited. Secret content crosses the network encrypted, and is returned only
@@ -215,7 +215,7 @@ class ItemsFor:
             request.shards = shards
             return request_to(CONFIG, operation, request)
 
-        asking = Primaries(self._backend.gateway, MessageType.CAPABILITY, answer)
+        asking = Primaries(self._backend.cluster_client, MessageType.CAPABILITY, answer)
         return await asking.pages(of_shards)
 
     async def configuration(self, namespace: str) -> Configuration:
@@ -223,7 +223,9 @@ class ItemsFor:
 
         It can list, read, check and publish items, and list their followers.
         """
-        return Configuration(_CallerClient(self, await self._backend.gateway.registry(namespace)))
+        return Configuration(
+            _CallerClient(self, await self._backend.cluster_client.registry(namespace))
+        )
 
     # --- changing --------------------------------------------------------------------------
 
@@ -360,7 +362,7 @@ class ItemsFor:
         return keys
 
     async def _raw(self, namespace: str) -> Configuration:
-        return (await self._backend.gateway.registry(namespace)).configuration
+        return (await self._backend.cluster_client.registry(namespace)).configuration
 
     async def _ask(
         self,
@@ -373,7 +375,7 @@ class ItemsFor:
         repeatable: bool = True,
     ) -> M:
         self.check(right, key)
-        return await self._backend.gateway.call(
+        return await self._backend.cluster_client.call(
             MessageType.CAPABILITY,
             request_to(CONFIG, operation, request),
             answer,

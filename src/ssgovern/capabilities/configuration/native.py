@@ -135,7 +135,7 @@ async def _fetch_group_schema(call: NativeRequest[Any], topic: ServiceKey) -> No
     plain = topic._replace(group=split_group(topic.group)[1])
     request = pb.ReadConfigRequest(item=key_to_wire(plain))
     try:
-        response = await call.gateway.call(
+        response = await call.cluster_client.call(
             MessageType.CAPABILITY,
             request_to(CONFIG, "read", request),
             pb.ReadConfigResponse,

@@ -55,14 +55,14 @@ from ssgovern.model import (
 )
 from ssgovern.model.topics import SCHEMA, home_of, split_group, topic_of
 from ssgovern.replication.primary import Waiter
-from ssgovern.service import checks
+from ssgovern.service import validation
 from ssgovern.service.access import person_of
 from ssgovern.service.audit import Changed
 from ssgovern.service.placement import ALL_SHARDS, check_holds, mask_from_wire
 from ssgovern.service.registry import RegistryService
 from ssgovern.wire.codec import key_from_wire, key_to_wire
 from ssgovern.wire.pb import configuration_pb2 as pb
-from ssgovern.wire.records import RULES_WITH_PURGES
+from ssgovern.wire.records import APPLY_VERSION_WITH_PURGES
 
 if TYPE_CHECKING:
     from google.protobuf.internal.containers import RepeatedCompositeFieldContainer
@@ -442,7 +442,7 @@ class ConfigService:
 
     def proposal(self, request: pb.ReadConfigProposalRequest) -> pb.ConfigProposal:
         """Return a proposal with its content. Secret content stays encrypted."""
-        key = topic_of(CONFIG, checks.service_key(request.item))
+        key = topic_of(CONFIG, validation.service_key(request.item))
         shard = shard_of(*key)
         self._registry.placement.check_read(shard, replica_too=False)
         part = self._part(shard)
@@ -464,14 +464,14 @@ class ConfigService:
 
     def has_proposed(self, request: pb.DecideConfigRequest, author: str) -> bool:
         """Whether `author` made the proposal. A user and their tokens count as one person."""
-        key = topic_of(CONFIG, checks.service_key(request.item))
+        key = topic_of(CONFIG, validation.service_key(request.item))
         part = self._part(shard_of(*key))
         found = None if part is None else part.proposals.get(key, request.proposal)
         return found is not None and found.published.person == person_of(author)
 
     def decide(self, request: pb.DecideConfigRequest, author: str, waiter: Waiter) -> None:
         """Submit to the log a decision to approve or refuse a pending proposal."""
-        key = topic_of(CONFIG, checks.service_key(request.item))
+        key = topic_of(CONFIG, validation.service_key(request.item))
         check_text(
             "comment", request.comment.replace("\n", " "), config_limits.CONFIG_COMMENT_BYTES_MAX
         )
@@ -490,10 +490,10 @@ class ConfigService:
 
     def purge(self, request: pb.ConfigPurged, waiter: Waiter) -> None:
         """Propose to drop an item's old versions. No program is affected, so nobody approves."""
-        key = topic_of(CONFIG, checks.service_key(request.item))
+        key = topic_of(CONFIG, validation.service_key(request.item))
         shard = shard_of(*key)
         self._registry.placement.check_write(shard)
-        if self._registry.placement.rules < RULES_WITH_PURGES:
+        if self._registry.placement.apply_version < APPLY_VERSION_WITH_PURGES:
             raise UnsupportedTypeError("not every node of the cluster can purge yet: upgrade all")
         purged = pb.ConfigPurged(item=request.item, before=request.before)
         purged.DiscardUnknownFields()

@@ -167,7 +167,7 @@ class Resolver:
         loop = asyncio.get_running_loop()
         listing = self._listings.get(namespace)
         if listing is None or listing.until_s < loop.time():
-            registry = await self._context.backend.gateway.registry(namespace)
+            registry = await self._context.backend.cluster_client.registry(namespace)
             services = await registry.services(timeout=limits.FOREIGN_LOAD_MS / 1000.0)
             if len(self._listings) >= _LISTINGS_MAX:
                 self._listings.clear()

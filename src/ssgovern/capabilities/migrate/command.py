@@ -12,7 +12,7 @@ import click
 from click.core import ParameterSource
 
 from ssgovern import limits
-from ssgovern.capabilities.migrate.running import BridgeOptions, OldEnd, run_bridge
+from ssgovern.capabilities.migrate.running import BridgeOptions, OldRegistryLink, run_bridge
 from ssgovern.capabilities.migrate.sides.consul import ConsulSide
 from ssgovern.capabilities.migrate.sides.eureka import EurekaSide
 from ssgovern.capabilities.migrate.sides.http import OldRegistryHttp, parse_servers
@@ -143,7 +143,7 @@ async def from_nacos(
     end, credentials = _open("Nacos", url, (8848, "/nacos"), target, options)
     if (nacos_namespace, nacos_group) != (PUBLIC, NACOS_GROUP):
         part = f"/{nacos_namespace}/{nacos_group}"
-        end = OldEnd(end.http, end.origin + part, f"{end.shown} ({part[1:]})")
+        end = OldRegistryLink(end.http, end.origin + part, f"{end.shown} ({part[1:]})")
     old = NacosSide(end.http, credentials, options.ttl, scope)
     return await run_bridge(target, namespace, group, options, end, old, old)
 
@@ -182,7 +182,7 @@ def _open(
     target: Target,
     options: BridgeOptions,
     *variables: str,
-) -> tuple[OldEnd, str]:
+) -> tuple[OldRegistryLink, str]:
     """Validate the options; return the connection to the old registry, and its credentials."""
     if options.items and (options.direction == "out" or options.remove_copies):
         raise click.UsageError("--config only copies into ss-govern; leave it out here")
@@ -215,7 +215,7 @@ def _open(
             raise click.UsageError(f"--old-ca {options.old_ca}: {error.strerror}") from None
     http = OldRegistryHttp(title, servers, target.timeout_s, tls)
     name = options.name or min(each.authority for each in servers)
-    return OldEnd(http, f"{title.lower()}/{name}", f"{title} at {servers[0]}"), credentials
+    return OldRegistryLink(http, f"{title.lower()}/{name}", f"{title} at {servers[0]}"), credentials
 
 
 def _read_credentials(path: str | None) -> str:

@@ -10,7 +10,7 @@ from typing import NoReturn
 
 import click
 
-from ssgovern.api.gateway import Gateway
+from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.capabilities.migrate.bridge import Bridge, BridgeDirection
 from ssgovern.capabilities.migrate.configuration import ItemCopier
 from ssgovern.capabilities.migrate.mirror import Mirror
@@ -61,7 +61,7 @@ class BridgeOptions:
 
 
 @dataclass(frozen=True, slots=True)
-class OldEnd:
+class OldRegistryLink:
     """The connection to the old registry, and the name by which copies refer to that registry.
 
     That name is `origin`. Every copy of one of the old registry's instances is marked with it.
@@ -77,7 +77,7 @@ async def run_bridge(
     namespace: str,
     group: str,
     options: BridgeOptions,
-    end: OldEnd,
+    end: OldRegistryLink,
     old: RegistrySide,
     old_items: OldItemSource | None,
 ) -> int:
@@ -85,8 +85,8 @@ async def run_bridge(
     check_name("group", group)
     is_single = options.dry_run or options.once or options.remove_copies
     progress = BridgeProgress(as_json=target.json, with_time=not is_single)
-    gateway = Gateway(lambda: connected(target))
-    ours = OurSide(gateway, namespace, group, ttl_s=options.ttl, timeout_s=target.timeout_s)
+    cluster_client = ClusterClient(lambda: connected(target))
+    ours = OurSide(cluster_client, namespace, group, ttl_s=options.ttl, timeout_s=target.timeout_s)
     our_origin = "/".join(filter(None, ("ss-govern", namespace, group, options.name)))
     hold_s = 0.0 if options.dry_run or options.remove_copies else options.hold
     directions = [
@@ -104,7 +104,7 @@ async def run_bridge(
         is_dry=options.dry_run,
     )
     try:
-        configuration = (await gateway.registry(namespace)).configuration
+        configuration = (await cluster_client.registry(namespace)).configuration
         copier = None
         if old_items is not None and options.items:
             wanted = NameFilter(options.items)
@@ -133,7 +133,7 @@ async def run_bridge(
         return _fail(error, as_json=target.json)
     finally:
         await end.http.close()
-        await gateway.close()
+        await cluster_client.close()
 
 
 async def _run_once(

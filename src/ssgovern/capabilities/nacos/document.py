@@ -15,7 +15,7 @@ from ssgovern import limits
 from ssgovern.api.foreign.http import json_bytes, parse_json
 from ssgovern.api.foreign.instance_writer import Lifetime
 from ssgovern.capabilities.nacos.fields import Fields
-from ssgovern.capabilities.nacos.names import Spelled
+from ssgovern.capabilities.nacos.names import SpelledKey
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model.hosts import without_brackets
 from ssgovern.model.instance import instance_id
@@ -129,16 +129,16 @@ def _document(holder: str, weight: float, *, is_portless: bool) -> bytes:
     return json_bytes({name: value for name, value in extras.items() if value})
 
 
-class Beating(NamedTuple):
+class HeartbeatTimes(NamedTuple):
     """The heartbeat interval and timeouts of an instance."""
 
     interval_ms: int = 5_000
     lifetime: Lifetime = Lifetime(15_000, 30_000)
 
 
-def beating_of(metadata: Mapping[str, str]) -> Beating:
+def beating_of(metadata: Mapping[str, str]) -> HeartbeatTimes:
     """Read the heartbeat settings from an instance's metadata. Raises InvalidArgumentError."""
-    fields, usual = Fields(metadata), Beating()
+    fields, usual = Fields(metadata), HeartbeatTimes()
     interval_ms = fields.whole("preserved.heart.beat.interval", 0) or usual.interval_ms
     unhealthy_ms = fields.whole("preserved.heart.beat.timeout", 0)
     remove_ms = fields.whole("preserved.ip.delete.timeout", 0)
@@ -152,7 +152,7 @@ def beating_of(metadata: Mapping[str, str]) -> Beating:
             "preserved.ip.delete.timeout",
             field="metadata",
         )
-    return Beating(interval_ms, lifetime)
+    return HeartbeatTimes(interval_ms, lifetime)
 
 
 # --- to Nacos -----------------------------------------------------------------------------
@@ -186,7 +186,7 @@ def cluster_of(instance: model_pb2.Instance) -> str:
     return instance.zone or DEFAULT_CLUSTER
 
 
-def write_instance(service: Spelled, instance: model_pb2.Instance) -> dict[str, object]:
+def write_instance(service: SpelledKey, instance: model_pb2.Instance) -> dict[str, object]:
     """Return an instance as Nacos lists it."""
     port, weight = instance.port, round(instance.weight / _WEIGHT_FACTOR, 8)
     if port == _NO_PORT or instance.weight == limits.WEIGHT_MAX:

@@ -13,21 +13,21 @@ from ssgovern.api.foreign.callers import Caller
 from ssgovern.capabilities.configuration.cached_items import CachedItem
 from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity
 from ssgovern.capabilities.nacos.items import NacosItems
-from ssgovern.capabilities.nacos.names import Spelled
+from ssgovern.capabilities.nacos.names import SpelledKey
 from ssgovern.errors import PermissionDeniedError
 
 
 async def open_readable(
     items: NacosItems,
     caller: Caller,
-    known: Mapping[Spelled, str],
-    listen: Callable[[Spelled, CachedItem], None],
-) -> dict[Spelled, CachedItem]:
+    known: Mapping[SpelledKey, str],
+    listen: Callable[[SpelledKey, CachedItem], None],
+) -> dict[SpelledKey, CachedItem]:
     """Open the copy of each item that the caller may read, and pass it to `listen`.
 
     Raises PermissionDeniedError if the caller may read none of the items.
     """
-    found: dict[Spelled, CachedItem] = {}
+    found: dict[SpelledKey, CachedItem] = {}
     denied = None
     for item in known:
         try:
@@ -45,9 +45,9 @@ async def changed_items(
     items: NacosItems,
     caller: Caller,
     identity: AudienceIdentity,
-    known: Mapping[Spelled, str],
-    opened: Mapping[Spelled, CachedItem],
-) -> list[Spelled]:
+    known: Mapping[SpelledKey, str],
+    opened: Mapping[SpelledKey, CachedItem],
+) -> list[SpelledKey]:
     """Return the opened items whose MD5 differs from the one that the client knows."""
     changed = []
     for item, copy in opened.items():

@@ -13,7 +13,7 @@ PUBLIC = "public"
 NACOS_GROUP = "DEFAULT_GROUP"
 
 
-class Spelled(NamedTuple):
+class SpelledKey(NamedTuple):
     """A service or an item: our key, and the namespace and group as the client wrote them."""
 
     key: ServiceKey
@@ -39,12 +39,12 @@ class NacosNames(NamedTuple):
         """Return the ss-govern namespace for a namespace name that a Nacos client sent."""
         return self.public if written in ("", PUBLIC) else written
 
-    def item(self, namespace: str, group: str, name: str) -> Spelled:
+    def item(self, namespace: str, group: str, name: str) -> SpelledKey:
         """Translate the name that a Nacos client gave to a configuration item."""
         key = valid_key(self.namespace(namespace), our_group(group), name)
-        return Spelled(key, namespace, group or NACOS_GROUP)
+        return SpelledKey(key, namespace, group or NACOS_GROUP)
 
-    def service(self, namespace: str, group: str, name: str) -> Spelled:
+    def service(self, namespace: str, group: str, name: str) -> SpelledKey:
         """Return the name of a service. A `GROUP@@` prefix in `name` overrides `group`."""
         inner_group, joint, service = name.partition("@@")
         if joint:

@@ -20,7 +20,7 @@ from ssgovern.api.foreign.topic_cache import TopicCopy
 from ssgovern.capabilities.nacos import document
 from ssgovern.capabilities.nacos import limits as nacos_limits
 from ssgovern.capabilities.nacos.fields import Fields
-from ssgovern.capabilities.nacos.names import Spelled, our_group
+from ssgovern.capabilities.nacos.names import SpelledKey, our_group
 from ssgovern.client.operating.listing import list_services
 from ssgovern.errors import NotFoundError
 from ssgovern.model import ServiceKey, check_name
@@ -38,7 +38,7 @@ ChangeOf = Callable[[model_pb2.Instance], native_pb2.InstanceChange]
 class ServiceSelection(NamedTuple):
     """The part of a service's list that a client asks for."""
 
-    service: Spelled
+    service: SpelledKey
     clusters: str = ""
     """Cluster names separated by commas; empty for all clusters."""
     healthy_only: bool = False
@@ -82,7 +82,7 @@ class ServiceSelection(NamedTuple):
 
 
 def selection_of(
-    service: Spelled, clusters: str, *, healthy_only: bool = False
+    service: SpelledKey, clusters: str, *, healthy_only: bool = False
 ) -> ServiceSelection:
     """Return a selection. Raises InvalidArgumentError for an overlong list of clusters."""
     if clusters:
@@ -124,7 +124,7 @@ class Naming:
         start = max(fields.whole("pageNo", 1) - 1, 0) * size
         check_name("namespace", namespace)
         check_name("group", group)
-        session = await self._context.backend.gateway.session()
+        session = await self._context.backend.cluster_client.session()
         found = await list_services(session, namespace, group, "", limits.HTTP_FORWARD_MS / 1000.0)
         names = [each.key.service for each in found if reach is None or reach.matches(each.key)]
         return len(names), names[start : start + size]
@@ -155,7 +155,7 @@ class Naming:
         await self._writer.register(caller, key, instance, lifetime)
 
     async def beat(
-        self, caller: Caller, key: ServiceKey, fields: Fields, beating: document.Beating
+        self, caller: Caller, key: ServiceKey, fields: Fields, beating: document.HeartbeatTimes
     ) -> bool:
         """Renew an instance; return False if it must be registered again."""
         name = LeaseName(key, instance_id(*document.address_in(fields)))

@@ -97,14 +97,14 @@ class ReleasedDocument(NamedTuple):
     if_version: int
 
 
-class UnableClient(NamedTuple):
+class OutdatedClient(NamedTuple):
     """A live client that would ignore some rules."""
 
     client: Subscriber
     reason: str
 
 
-class ThrownSwitch(NamedTuple):
+class SwitchChange(NamedTuple):
     """The result of setting a switch."""
 
     checked: CheckedDocument
@@ -326,7 +326,7 @@ class RuleStore:
 
     async def set_switch(
         self, service: str, switch: str, *, on: bool, comment: str = ""
-    ) -> ThrownSwitch:
+    ) -> SwitchChange:
         """Turn a switch on or off for all clients, keeping the rest of its document's text.
 
         `switch` is its name, or `DOCUMENT#NAME`. This ends any trial of that document.
@@ -336,7 +336,7 @@ class RuleStore:
             after = await self._compute(with_switch, stored.text, before.position, on)
             rule = after.document.rules[before.position - 1]
             if rule == before and not stored.trial:
-                return ThrownSwitch(after, rule, stored.version, is_changed=False)
+                return SwitchChange(after, rule, stored.version, is_changed=False)
             try:
                 version = await self.publish(
                     after,
@@ -348,7 +348,7 @@ class RuleStore:
                 if not tries_left:
                     raise
             else:
-                return ThrownSwitch(after, rule, version, is_changed=True)
+                return SwitchChange(after, rule, version, is_changed=True)
         raise AssertionError("the last try returns or raises")
 
     async def _compute(
@@ -380,7 +380,7 @@ class RuleStore:
             name.item, group=self.group_of(name), timeout=timeout_s, deleted_too=True
         )
 
-    async def unable(self, document: RuleDocument) -> list[UnableClient]:
+    async def unable(self, document: RuleDocument) -> list[OutdatedClient]:
         """List the live clients that would ignore some rules of a document.
 
         This includes clients that follow no rules at all, but only if the document is for a single
@@ -391,7 +391,7 @@ class RuleStore:
             return []
         following = await self._following(name)
         found = [
-            UnableClient(each, f"it does not know {', '.join(sorted(unknown))}")
+            OutdatedClient(each, f"it does not know {', '.join(sorted(unknown))}")
             for each in following
             # Skip a client that reports no features. It either reads the item as plain text, or is
             # connected to an older node.
@@ -399,7 +399,7 @@ class RuleStore:
         ]
         if not all(isinstance(each, LimitRule) and each.at != "caller" for each in document.rules):
             callers = await self._ungoverned(document.service, following)
-            found += [UnableClient(each, _NO_RULES) for each in callers]
+            found += [OutdatedClient(each, _NO_RULES) for each in callers]
         return found
 
     async def followers(self, service: str) -> list[RuleFollower]:

@@ -25,7 +25,7 @@ from ssgovern.wire.pb.telemetry_pb2 import CollectorAddress
 
 QUERY_PATH = "/ssg/v1/query"
 """A query to this path is answered with the data of all collectors."""
-PART_PATH = "/ssg/v1/part"
+PARTIAL_PATH = "/ssg/v1/part"
 """A query to this path is answered from one collector's own store."""
 TEST_RECEIVER_PATH = "/ssg/v1/test-receiver"
 """A request to this path sends a test message to the alarm receiver named in its body."""

@@ -37,7 +37,7 @@ async def ask(backend: Backend, who: Principal | None, query: queries.TelemetryQ
     Raises PermissionDeniedError, UnavailableError if no collector answers, or the query's error.
     """
     service: TelemetryService = backend.services["telemetry"]
-    return await service.ask(backend.gateway, query, service.access.reach(who, query.action))
+    return await service.ask(backend.cluster_client, query, service.access.reach(who, query.action))
 
 
 async def _answer(context: ApiContext, request: ApiRequest) -> Answer | Stream:
@@ -54,7 +54,7 @@ async def _answer(context: ApiContext, request: ApiRequest) -> Answer | Stream:
     if isinstance(query, queries.TotalsQuery) and (query.raw or _is_scrape(accepted)):
         query, media_type = query.model_copy(update={"raw": True}), _EXPOSITION
     service: TelemetryService = context.backend.services["telemetry"]
-    body = await service.ask_json(context.backend.gateway, query, request.reach)
+    body = await service.ask_json(context.backend.cluster_client, query, request.reach)
     return Answer(body, media_type=media_type)
 
 
@@ -71,7 +71,7 @@ def _search_stream(
         request.give_time(limits.HTTP_REQUEST_MS)
         one = type(query).model_validate(fields)
         page: Document = json.loads(
-            await service.ask_json(context.backend.gateway, one, request.reach)
+            await service.ask_json(context.backend.cluster_client, one, request.reach)
         )
         return page
 

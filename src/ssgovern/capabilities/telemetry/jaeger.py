@@ -253,7 +253,7 @@ async def _ask(
         raise InvalidArgumentError(f"{name}: {fault['msg']}", field=name) from None
     request.give_time(3 * limits.TELEMETRY_QUERY_MS)
     service: TelemetryService = context.backend.services["telemetry"]
-    return await service.ask(context.backend.gateway, query, request.reach)
+    return await service.ask(context.backend.cluster_client, query, request.reach)
 
 
 def _answer(body: JaegerBody) -> Answer:

@@ -21,7 +21,7 @@ from ssgovern.wire.pb import telemetry_pb2 as pb
 def _collectors(call: NativeRequest[pb.CollectorsRequest]) -> None:
     service: TelemetryService = call.service
     call.wait(
-        lambda: service.collectors(call.gateway),
+        lambda: service.collectors(call.cluster_client),
         then=lambda found: call.reply(pb.CollectorsResponse(collectors=found)),
     )
 
@@ -60,7 +60,7 @@ def _query(call: NativeRequest[pb.TelemetryQueryRequest]) -> None:
 
     async def ask() -> bytes:
         with as_final():
-            return await service.ask_json(call.gateway, query, reach)
+            return await service.ask_json(call.cluster_client, query, reach)
 
     call.wait(ask, then=reply)
 

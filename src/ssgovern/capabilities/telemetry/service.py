@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
-from ssgovern.api.gateway import Gateway
+from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.exchange import QUERY_PATH, AnswerBytes, post
 from ssgovern.capabilities.telemetry.sdk.collectors import COLLECTORS
@@ -106,9 +106,9 @@ class TelemetryService:
                 patterns += principal.somewhere[action].patterns
         return pb.SenderRightsResponse(services=map(key_to_wire, patterns))
 
-    async def collectors(self, gateway: Gateway) -> list[pb.CollectorAddress]:
+    async def collectors(self, cluster_client: ClusterClient) -> list[pb.CollectorAddress]:
         """Return the admitted collectors by id, including those that are down."""
-        registry = await gateway.registry(COLLECTORS.namespace)
+        registry = await cluster_client.registry(COLLECTORS.namespace)
         instances = await registry.get(COLLECTORS.service, stale_ok=True)
         found = {each.id: _address_of(each) for each in instances if self._is_admitted(each)}
         if self.has_child:
@@ -135,16 +135,18 @@ class TelemetryService:
 
     # --- queries ---------------------------------------------------------------------------
 
-    async def ask(self, gateway: Gateway, query: TelemetryQuery[A], reach: Reach | None) -> A:
+    async def ask(
+        self, cluster_client: ClusterClient, query: TelemetryQuery[A], reach: Reach | None
+    ) -> A:
         """Answer a query for a caller that has the right `query.action` within `reach`.
 
         Raises UnavailableError if no collector answers, or the collector's error.
         """
-        answer = await self.ask_json(gateway, query, reach)
+        answer = await self.ask_json(cluster_client, query, reach)
         return cast("A", query.answer.model_validate_json(answer))
 
     async def ask_json(
-        self, gateway: Gateway, query: TelemetryQuery[Any], reach: Reach | None
+        self, cluster_client: ClusterClient, query: TelemetryQuery[Any], reach: Reach | None
     ) -> bytes:
         """Like `ask`, but return the answer as JSON without parsing it."""
         visible = None if reach is None else visible_in(reach, query.namespace)
@@ -153,13 +155,13 @@ class TelemetryService:
             raise OverloadedError(f"{self._queries} telemetry queries are waiting: try again")
         self._queries += 1
         try:
-            return await self.send(gateway, question.model_dump_json().encode())
+            return await self.send(cluster_client, question.model_dump_json().encode())
         finally:
             self._queries -= 1
 
-    async def send(self, gateway: Gateway, question: bytes) -> bytes:
+    async def send(self, cluster_client: ClusterClient, question: bytes) -> bytes:
         """Return the answer of the first collector that can be reached."""
-        collectors = await self.collectors(gateway)
+        collectors = await self.collectors(cluster_client)
         down = ", ".join(each.id for each in collectors)
         why = (
             f"the telemetry collector is starting or down ({down}): see its log"

@@ -49,7 +49,7 @@ AdmitChecks = Callable[[model_pb2.Instance, str], Awaitable[None]]
 
 
 class PrimaryCaller(Protocol):
-    """Sends requests to shard primaries; implemented by `api.gateway.Gateway`."""
+    """Sends requests to shard primaries; implemented by `api.cluster_client.ClusterClient`."""
 
     async def call(
         self,

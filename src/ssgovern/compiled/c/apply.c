@@ -162,7 +162,7 @@ static PyObject *apply_to_part(PyObject *state, PyObject *position, PyObject *re
     OWNED part = Py_XNewRef(PyDict_GetItemWithError(get(state, ShardState.parts), capability));
     if (part == NULL) return DECLINED;
     set(state, ShardState.position, position);
-    set(state, ShardState._rules, get(record, PartRecord.rules));
+    set(state, ShardState._apply_version, get(record, PartRecord.apply_version));
     return CALL(
         part, names.apply, position, get(record, PartRecord.time_ms), get(record, PartRecord.body)
     );

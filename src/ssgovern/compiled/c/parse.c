@@ -194,7 +194,7 @@ bool parse_registered_record(Span body, RegisteredRecord *record) {
     Span fields;
     return read_tag(&body, TAG_VARINT(RECORD_TIME_MS)) && read_varint(&body, &record->time_ms) &&
            read_bytes_field(&body, RECORD_REGISTERED, &fields) &&
-           read_optional_number(&body, RECORD_RULES, UINT32_MAX, &record->rules) &&
+           read_optional_number(&body, RECORD_APPLY_VERSION, UINT32_MAX, &record->apply_version) &&
            body.size == 0 && read_bytes_field(&fields, REGISTERED_SERVICE, &record->service) &&
            read_bytes_field(&fields, REGISTERED_INSTANCE, &record->encoded_instance) &&
            read_bytes_field(&fields, REGISTERED_SESSION_ID, &record->session_id) &&

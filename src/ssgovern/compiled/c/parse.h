@@ -11,7 +11,7 @@
 enum { KIND_REQUEST = 1, KIND_RESPONSE = 2, KIND_PUSH = 4 };
 enum { TYPE_HEARTBEAT = 2, TYPE_REGISTER = 10, TYPE_APPLIED = 43 };
 enum { REQUEST_REGISTRATIONS = 1, REGISTRATION_SERVICE = 1, REGISTRATION_INSTANCE = 2 };
-enum { RECORD_TIME_MS = 1, RECORD_REGISTERED = 2, RECORD_RULES = 7, RECORD_CAPABILITY = 8 };
+enum { RECORD_TIME_MS = 1, RECORD_REGISTERED = 2, RECORD_APPLY_VERSION = 7, RECORD_CAPABILITY = 8 };
 enum { CAPABILITY_NAME = 1, CAPABILITY_BODY = 2 };
 enum { REGISTERED_SERVICE = 1, REGISTERED_INSTANCE = 2, REGISTERED_SESSION_ID = 3 };
 enum {
@@ -74,7 +74,7 @@ typedef struct {
 } Registration;
 
 typedef struct {
-    uint64_t time_ms, rules;
+    uint64_t time_ms, apply_version;
     Span service, encoded_instance, session_id;
     Instance instance;
 } RegisteredRecord;

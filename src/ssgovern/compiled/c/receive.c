@@ -18,7 +18,7 @@ typedef struct {
     // Owned; the tuple that `_begin_streak` returned, or NULL outside a streak.
     PyObject *context;
     // Its items.
-    PyObject *registry, *proposer, *states, *session_id, *time_ms, *rules;
+    PyObject *registry, *proposer, *states, *session_id, *time_ms, *apply_version;
     // Owned; the place that was last admitted, or NULL.
     PyObject *admitted;
     // Owned; the encoded service key of the last registration and its place, or NULL.
@@ -77,7 +77,7 @@ static Handling begin_streak(Streak *streak) {
     if (context == Py_None) return UNUSUAL;
     int is_unpacked = PyArg_UnpackTuple(
         context, "_begin_streak", 6, 6, &streak->registry, &streak->proposer, &streak->states,
-        &streak->session_id, &streak->time_ms, &streak->rules
+        &streak->session_id, &streak->time_ms, &streak->apply_version
     );
     if (!is_unpacked) return FAILED;
     streak->context = Py_NewRef(context);
@@ -179,7 +179,7 @@ static Handling handle_registration(Streak *streak, uint64_t request_id, PyObjec
     OWNED record =
         NEW(InstanceToRegister, PyTuple_GetItem(place, PLACE_KEY), id, encoded, streak->session_id,
             streak->time_ms, boolean(instance->persistent), boolean(instance->in_traffic), lease_ms,
-            Py_None, streak->rules, Py_False);
+            Py_None, streak->apply_version, Py_False);
     if (record == NULL) return FAILED;
     return propose(streak, PyTuple_GetItem(place, PLACE_SHARD), record, request_id) ? HANDLED
                                                                                     : FAILED;

@@ -8,7 +8,7 @@
     X(FrameReader, false, S(_buffer) S(_offset) S(body_bytes_max)) \
     X(InstanceToRegister, true, \
       S(key) S(instance_id) S(instance) S(session_id) S(time_ms) S(persistent) S(in_traffic) \
-      S(lease_ms) S(condition) S(rules) S(has_checks)) \
+      S(lease_ms) S(condition) S(apply_version) S(has_checks)) \
     X(LogDriver, false, \
       S(_closing) S(_epoch_starts) S(_epochs_refused) S(_primaries) S(_queue) S(_uncommitted) \
       S(_uncommitted_bytes)) \
@@ -16,7 +16,7 @@
       S(_output) S(_output_bytes) S(_reader) S(_write_paused) S(behind) S(descriptor) S(host) \
       S(in_flight) S(session) S(transport)) \
     X(Outcome, true, S(error) S(removed) S(owners) S(encoded) S(before) S(instance_revision)) \
-    X(PartRecord, false, S(capability) S(body) S(time_ms) S(rules)) \
+    X(PartRecord, false, S(capability) S(body) S(time_ms) S(apply_version)) \
     X(Proposal, true, S(shard) S(epoch) S(revision) S(body) S(record) S(waiter)) \
     X(RecentEvents, false, S(_events) S(_bytes) S(_entries_max) S(_bytes_max) S(last)) \
     X(ReplicatedPrimary, false, \
@@ -25,7 +25,7 @@
     X(Service, false, S(key) S(instances) S(available) S(size_bytes) S(decisions)) \
     X(ShardLog, false, S(_entries)) \
     X(ShardState, false, \
-      S(position) S(services) S(owned) S(instances) S(events) S(parts) S(_rules)) \
+      S(position) S(services) S(owned) S(instances) S(events) S(parts) S(_apply_version)) \
     X(SingleRegisterReply, true, S(_connection) S(_request_id) S(_tell_before)) \
     X(StoredInstance, true, \
       S(key) S(id) S(encoded) S(session_id) S(persistent) S(available) S(lease_ms)) \

@@ -36,7 +36,7 @@ class AuditLog:
         self._audit = audit
         self._disk: Disk | None = None
         self._files = _Files("audit", file_bytes)
-        self._strangers = _Files("audit.strangers", file_bytes)
+        self._unauthenticated = _Files("audit.strangers", file_bytes)
         self._woken = asyncio.Event()
         audit.on_entry = self._on_entry
 
@@ -44,13 +44,13 @@ class AuditLog:
         """Load the newest entries of earlier runs, skipping torn lines."""
         self._disk = disk
         self._audit.node_id = node_id
-        entries = [*self._files.open(disk), *self._strangers.open(disk)]
+        entries = [*self._files.open(disk), *self._unauthenticated.open(disk)]
         self._audit.restore(sorted(entries, key=lambda entry: entry.number))
-        if self._files.queued or self._strangers.queued:
+        if self._files.queued or self._unauthenticated.queued:
             self._woken.set()
 
     def _on_entry(self, entry: native_pb2.AuditEntry) -> None:
-        queued = (self._strangers if is_anonymous_failure(entry) else self._files).queued
+        queued = (self._unauthenticated if is_anonymous_failure(entry) else self._files).queued
         if len(queued) >= limits.AUDIT_WAITING_MAX:
             self._audit.lost += 1
             return
@@ -68,7 +68,7 @@ class AuditLog:
         """Write the queued entries."""
         if self._disk is None:
             return
-        for files in (self._files, self._strangers):
+        for files in (self._files, self._unauthenticated):
             self._audit.lost += await files.flush(self._disk)
 
 

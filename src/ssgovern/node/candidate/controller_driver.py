@@ -39,7 +39,7 @@ from ssgovern.controller.nodes import NodeRegistration, NodeStopping
 from ssgovern.controller.replicas import InSyncRequest, Resigned
 from ssgovern.controller.requests import Candidates, Request, sentences
 from ssgovern.controller.rows import NOBODY, first_epoch
-from ssgovern.controller.rules import Decision
+from ssgovern.controller.safety import Decision
 from ssgovern.controller.state import ClusterSettings, NodesFenced, Record
 from ssgovern.errors import (
     ConfigError,

@@ -13,7 +13,13 @@ from ssgovern.controller.settings import check_settings
 from ssgovern.controller.state import AccessChanged, ClusterSettings
 from ssgovern.errors import ConfigError, SsGovernError
 from ssgovern.model import NodeId, ShardMap
-from ssgovern.node.candidate.founding import Claim, FoundAs, LetFound, Waits, decide_founding_step
+from ssgovern.node.candidate.founding import (
+    Claim,
+    FoundAs,
+    TransferToFounder,
+    Waits,
+    decide_founding_step,
+)
 from ssgovern.node.candidate.interfaces import ConsensusLog
 from ssgovern.node.membership.metadata import Metadata
 from ssgovern.runtime import Runtime
@@ -70,7 +76,7 @@ class Founder:
         match step:
             case Waits():
                 self._report_trouble(step.why, loud=step.for_ever)
-            case LetFound():
+            case TransferToFounder():
                 self._report_trouble(
                     f"node {step.node} has single-node data, so it must found the cluster",
                     loud=False,

@@ -38,7 +38,7 @@ class FoundAs(NamedTuple):
     inherits: bool
 
 
-class LetFound(NamedTuple):
+class TransferToFounder(NamedTuple):
     """The decision to transfer leadership to the candidate that must found the cluster."""
 
     node: NodeId
@@ -67,7 +67,7 @@ def decide_founding_step(
     candidates: tuple[NodeId, ...],
     claims: Mapping[NodeId, Claim],
     new_cluster_id: bytes,
-) -> FoundAs | LetFound | Waits:
+) -> FoundAs | TransferToFounder | Waits:
     """Decide the next step for the leader of an empty metadata log.
 
     `claims` includes the leader's own claim.
@@ -100,7 +100,7 @@ def decide_founding_step(
     if not alone:
         return FoundAs(new_cluster_id, inherits=False)
     if alone[0] != me:
-        return LetFound(alone[0])
+        return TransferToFounder(alone[0])
     return FoundAs(claims[me].single_node_cluster_id, inherits=True)
 
 

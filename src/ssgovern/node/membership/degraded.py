@@ -15,7 +15,7 @@ from collections.abc import Callable
 from typing import Final, Protocol
 
 from ssgovern import limits
-from ssgovern.controller.rules import can_spare, misses
+from ssgovern.controller.safety import can_spare, misses
 from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.model import NodeId
 from ssgovern.node.candidate.candidate import Candidate

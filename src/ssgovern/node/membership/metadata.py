@@ -17,7 +17,7 @@ from ssgovern import limits
 from ssgovern.controller.codec import decode_snapshot, decode_timed_entry, encode_snapshot
 from ssgovern.controller.log import MetadataEntry
 from ssgovern.controller.rows import NOBODY, PlacementRow
-from ssgovern.controller.rules import unavailable
+from ssgovern.controller.safety import unavailable
 from ssgovern.controller.state import ClusterState, NodeRow, Record
 from ssgovern.errors import PeerRefusedError
 from ssgovern.model import SHARDS, NodeId, ShardId

@@ -65,7 +65,7 @@ async def read_directory(
     return DirectoryRead(identity, states, max(epochs, default=0))
 
 
-class Longest(NamedTuple):
+class BestCopies(NamedTuple):
     """The best copy of each shard among several directories of one cluster."""
 
     cluster_id: bytes
@@ -75,7 +75,7 @@ class Longest(NamedTuple):
     directories: int
 
 
-def longest_of(read: Sequence[DirectoryRead]) -> Longest:
+def longest_of(read: Sequence[DirectoryRead]) -> BestCopies:
     """Choose each shard's longest log. Raises ConfigError if the directories' clusters differ."""
     assert read, "at least one directory"
     first = read[0].identity
@@ -92,7 +92,7 @@ def longest_of(read: Sequence[DirectoryRead]) -> Longest:
             known = best.get(state.shard)
             if state.position != ORIGIN and (known is None or known.position < state.position):
                 best[state.shard] = state
-    return Longest(
+    return BestCopies(
         first.cluster_id,
         [best[shard] for shard in sorted(best)],
         max(directory.epoch_max for directory in read),
@@ -101,7 +101,7 @@ def longest_of(read: Sequence[DirectoryRead]) -> Longest:
     )
 
 
-def source_of(found: Longest) -> str:
+def source_of(found: BestCopies) -> str:
     """Describe the source of an offline backup and its limitations."""
     if not found.clustered:
         return "the data directory of a single node"
@@ -114,7 +114,7 @@ def source_of(found: Longest) -> str:
 
 async def write_states(
     writer: BackupWriter,
-    found: Longest,
+    found: BestCopies,
     access: AccessFound,
     taken_at_ms: int,
     on_shard: OnShard,

@@ -31,8 +31,8 @@ class ShardPlacement:
         return self._metadata.map_version
 
     @property
-    def rules(self) -> int:
-        return self._metadata.state.settings.rules
+    def apply_version(self) -> int:
+        return self._metadata.state.settings.apply_version
 
     @property
     def capabilities(self) -> Collection[str]:

@@ -44,7 +44,7 @@ _VERIFY_MODES = {
 
 
 @dataclass(frozen=True, slots=True)
-class Material:
+class TlsContexts:
     """The TLS contexts and the certificate from one load of the files."""
 
     listening: ssl.SSLContext
@@ -53,7 +53,7 @@ class Material:
     facts: CertificateFields
 
 
-def read_material(config: TlsConfig, wall_ms: int) -> Material:
+def read_material(config: TlsConfig, wall_ms: int) -> TlsContexts:
     """Read the files and check that they can be used now.
 
     Raises InvalidArgumentError, whose `field` is the key of `[tls]` at fault.
@@ -91,7 +91,7 @@ def read_material(config: TlsConfig, wall_ms: int) -> Material:
             "issue one with the extended key usages serverAuth and clientAuth",
             field="cert",
         )
-    return Material(listening, dialling_context(ca, own), pinned_context(facts.pem, own), facts)
+    return TlsContexts(listening, dialling_context(ca, own), pinned_context(facts.pem, own), facts)
 
 
 class NodeTls:

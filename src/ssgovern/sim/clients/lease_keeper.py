@@ -1,4 +1,4 @@
-"""A client that keeps leases through `Registrar` and `Gateway`, as the HTTP API does.
+"""A client that keeps leases through `Registrar` and `ClusterClient`, as the HTTP API does.
 
 It renews some leases, deregisters some and abandons others. The lease judge then compares the log
 with the simulated time, without relying on the nodes. It checks that a renewed lease lasts its full
@@ -13,7 +13,7 @@ from contextlib import AsyncExitStack
 from dataclasses import dataclass
 
 from ssgovern import limits
-from ssgovern.api.gateway import Gateway
+from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.client.registering.registrar import InstanceRef, LeaseGrant, Registrar
 from ssgovern.client.registry import connect
 from ssgovern.errors import ErrorCode, SsGovernError
@@ -52,15 +52,15 @@ class LeaseKeeper(RawClient):
         self.promises = stage.checker.promises
         self.held: dict[bytes, Held] = {}
         self._number = 0
-        self._gateway = Gateway(
+        self._cluster_client = ClusterClient(
             lambda: connect(stage.addresses, client_name=plan.name, runtime=runtime)
         )
-        self._registrar = Registrar(self._gateway, timeout_ms=2_000)
-        self._renewer = Registrar(self._gateway, timeout_ms=1_000)
+        self._registrar = Registrar(self._cluster_client, timeout_ms=2_000)
+        self._renewer = Registrar(self._cluster_client, timeout_ms=1_000)
 
     async def run(self) -> None:
         async with AsyncExitStack() as cleanup, TaskGroup() as tasks:
-            cleanup.push_async_callback(self._gateway.close)
+            cleanup.push_async_callback(self._cluster_client.close)
             tasks.create_task(self._renew_for_ever())
             while True:
                 await asyncio.sleep(self.rng.expovariate(1.0 / self.plan.pace_s))

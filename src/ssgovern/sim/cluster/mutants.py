@@ -34,7 +34,7 @@ from ssgovern.client.connecting.shard_map import NOTHING, ClientMap, MapChange
 from ssgovern.client.following.acknowledged import Acknowledged
 from ssgovern.client.registering.claims import ShardClaims
 from ssgovern.controller.rows import PlacementRow
-from ssgovern.controller.rules import Rules
+from ssgovern.controller.safety import SafetyRules
 from ssgovern.controller.state import ClusterState
 from ssgovern.model import ORIGIN, ShardId
 from ssgovern.node.membership.member_driver import MemberDriver, _Target
@@ -213,14 +213,14 @@ def unclean_election(taps: Taps) -> None:
     """If no node is eligible, the controller promotes any live holder of the shard."""
 
     def make(candidates: Method) -> object:
-        def anybody(self: Rules, state: ClusterState, row: PlacementRow) -> object:
+        def anybody(self: SafetyRules, state: ClusterState, row: PlacementRow) -> object:
             return candidates(self, state, row) or tuple(
                 node for node in row.holders if state.is_live(node)
             )
 
         return anybody
 
-    taps.replace(Rules, "candidates", make)
+    taps.replace(SafetyRules, "candidates", make)
 
 
 def promoted_forgets_tail(taps: Taps) -> None:
@@ -354,7 +354,7 @@ def owner_stays_quiet(taps: Taps) -> None:
 def fences_early(taps: Taps) -> None:
     """The controller replaces a silent primary before its lease has expired."""
     taps.replace(
-        Rules,
+        SafetyRules,
         "must_fence",
         lambda _: lambda _self, silence_ms, _settings: silence_ms >= limits.NODE_LEASE_MS / 2,
     )

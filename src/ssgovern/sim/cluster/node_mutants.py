@@ -19,7 +19,7 @@ from ssgovern.registry.state import ShardState
 from ssgovern.registry.topics import CatchUp, TopicChange
 from ssgovern.replication.primary import NO_WAITER, Waiter
 from ssgovern.replication.replicated import ReplicatedPrimary
-from ssgovern.service import checks
+from ssgovern.service import validation
 from ssgovern.service.push import PushService
 from ssgovern.service.receiver import PushReceiver
 from ssgovern.service.registry import RegistryService
@@ -81,7 +81,7 @@ def deregister_acked_early(taps: Taps) -> None:
         request: native_pb2.DeregisterRequest,
         waiter: Waiter,
     ) -> None:
-        key = checks.service_key(request.service)
+        key = validation.service_key(request.service)
         record = log_pb2.Record()
         record.deregistered.service.CopyFrom(request.service)
         record.deregistered.instance_id = request.instance_id

@@ -1,4 +1,4 @@
-"""Planted bugs in the controller; each overrides one of its `Rules`."""
+"""Planted bugs in the controller; each overrides one of its `SafetyRules`."""
 
 from __future__ import annotations
 
@@ -8,27 +8,27 @@ from typing import Final
 
 from ssgovern.controller import rows
 from ssgovern.controller.rows import PlacementRow
-from ssgovern.controller.rules import Rules
+from ssgovern.controller.safety import SafetyRules
 from ssgovern.controller.state import ClusterSettings, ClusterState, NodeRow
 from ssgovern.model import NodeId
 
 
-class _EpochNotRaised(Rules):
+class _EpochNotRaised(SafetyRules):
     def promoted(self, row: PlacementRow, node: NodeId, min_in_sync: int) -> PlacementRow:
         return replace(rows.promoted(row, node, min_in_sync), epoch=row.epoch)
 
 
-class _AnyHolderPromoted(Rules):
+class _AnyHolderPromoted(SafetyRules):
     def candidates(self, state: ClusterState, row: PlacementRow) -> tuple[NodeId, ...]:
         return tuple(node for node in row.holders if state.is_live(node))
 
 
-class _NobodyEligible(Rules):
+class _NobodyEligible(SafetyRules):
     def candidates(self, state: ClusterState, row: PlacementRow) -> tuple[NodeId, ...]:
         return tuple(node for node in row.in_sync if state.is_live(node))
 
 
-class _EligibleThoughWritesWentOn(Rules):
+class _EligibleThoughWritesWentOn(SafetyRules):
     def with_in_sync(
         self, row: PlacementRow, in_sync: Iterable[NodeId], min_in_sync: int
     ) -> PlacementRow:
@@ -39,37 +39,37 @@ class _EligibleThoughWritesWentOn(Rules):
         return changed if now else replace(changed, eligible=row.holders)
 
 
-class _StaleSessionAccepted(Rules):
+class _StaleSessionAccepted(SafetyRules):
     def session_is_current(self, node: NodeRow | None, session: int) -> bool:
         return node is not None and node.live
 
 
-class _BalanceIgnored(Rules):
+class _BalanceIgnored(SafetyRules):
     def balances(self, state: ClusterState) -> bool:
         return False
 
 
-class _DropBeforeCatchUp(Rules):
+class _DropBeforeCatchUp(SafetyRules):
     def caught_up(self, row: PlacementRow, node: NodeId) -> bool:
         return True
 
 
-class _ThrottleIgnored(Rules):
+class _ThrottleIgnored(SafetyRules):
     def room(self, state: ClusterState) -> int:
         return 1000
 
 
-class _FencedTooEarly(Rules):
+class _FencedTooEarly(SafetyRules):
     def must_fence(self, silence_ms: float, settings: ClusterSettings) -> bool:
         return silence_ms >= settings.fence_after_ms / 2
 
 
-class _GoneIsNotAwaited(Rules):
+class _GoneIsNotAwaited(SafetyRules):
     def must_fence_gone(self, silence_ms: float) -> bool:
         return True
 
 
-MUTANTS: Final[dict[str, type[Rules]]] = {
+MUTANTS: Final[dict[str, type[SafetyRules]]] = {
     "epoch-not-raised": _EpochNotRaised,
     "promotion-of-any-holder": _AnyHolderPromoted,
     "eligible-forgotten": _NobodyEligible,

@@ -19,7 +19,7 @@ from ssgovern.controller.nodes import NodeRegistration
 from ssgovern.controller.replicas import InSyncRequest, Resigned
 from ssgovern.controller.requests import Request
 from ssgovern.controller.rows import NOBODY
-from ssgovern.controller.rules import Decision
+from ssgovern.controller.safety import Decision
 from ssgovern.controller.state import ClusterSettings, ClusterState
 from ssgovern.errors import SsGovernError
 from ssgovern.model import SHARDS, NodeId, ShardId

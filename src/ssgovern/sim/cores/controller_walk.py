@@ -41,7 +41,7 @@ from ssgovern.controller.nodes import NodeRegistration
 from ssgovern.controller.replicas import InSyncRequest, Resigned
 from ssgovern.controller.requests import ChangeSettings, Leave, Request, Stay, Transfer
 from ssgovern.controller.rows import NOBODY, PlacementRow
-from ssgovern.controller.rules import Decision, Rules
+from ssgovern.controller.safety import Decision, SafetyRules
 from ssgovern.controller.state import (
     ClusterSettings,
     ClusterState,
@@ -85,7 +85,7 @@ class NodeProcess:
 class ControllerWalk:
     """One random walk over one cluster."""
 
-    def __init__(self, seed: int, mutant: type[Rules] = Rules) -> None:
+    def __init__(self, seed: int, mutant: type[SafetyRules] = SafetyRules) -> None:
         self.rng = random.Random(f"controller-walk-{seed}")
         self.report = WalkReport(seed)
         self.rules = mutant()
@@ -543,10 +543,10 @@ class ControllerWalk:
         self.judge.at_rest(self.state, self.judge.moves - moves)
 
 
-WALKS: Walks[type[Rules]] = Walks(
+WALKS: Walks[type[SafetyRules]] = Walks(
     "ssgovern.sim.cores.controller_walk",
     lambda seed, rules: ControllerWalk(seed, rules).run(),
-    Rules,
+    SafetyRules,
     MUTANTS,
     count=1000,
 )

@@ -198,7 +198,7 @@ class ShardLedger:
         name = instance.id
         current = history.now.get(name)
         joins = (
-            record.rules > 0
+            record.apply_version > 0
             and current is not None
             and current.instance.healthy
             and (current.instance.host, current.instance.port) == (instance.host, instance.port)
@@ -210,7 +210,7 @@ class ShardLedger:
         decided = history.decided.get(name)
         if decided is not None:
             gone_ms = record.time_ms - decided.left_ms if decided.left_ms else 0
-            if record.rules and gone_ms > limits.DECISION_KEPT_MS:
+            if record.apply_version and gone_ms > limits.DECISION_KEPT_MS:
                 del history.decided[name]
             decided.left_ms = 0
         mine = Owned(instance, change.session_id)
@@ -241,7 +241,9 @@ class ShardLedger:
         else:
             acting = _acting_owner(history, name, change.session_id)
             history.owners[name] = [o for o in history.owners[name] if o.session_id != acting]
-        self._recompute(history, revision, name, time_ms=record.time_ms if record.rules else 0)
+        self._recompute(
+            history, revision, name, time_ms=record.time_ms if record.apply_version else 0
+        )
 
     def _updated(self, revision: int, record: log_pb2.Record) -> None:
         change, wanted = record.updated, record.updated.change
@@ -258,7 +260,7 @@ class ShardLedger:
         is_owner = any(each.session_id == change.session_id for each in owners)
         visible = history.now[name]
         has_owner = any(each.session_id for each in owners) or not visible.instance.healthy
-        if not is_owner and change.any_owner and record.rules and has_owner:
+        if not is_owner and change.any_owner and record.apply_version and has_owner:
             _decide(decided, wanted, visible.session_id, owners)
             wanted = native_pb2.InstanceChange(
                 status=wanted.status if wanted.HasField("status") else None
@@ -288,7 +290,7 @@ class ShardLedger:
                     left = [Owned(lost, b"")]
                 history.owners[name] = left
                 self._recompute(
-                    history, revision, name, time_ms=record.time_ms if record.rules else 0
+                    history, revision, name, time_ms=record.time_ms if record.apply_version else 0
                 )
 
     def _recompute(

@@ -17,7 +17,7 @@ SESSION_END_EXPIRED: SessionEnd
 SESSION_END_GOODBYE: SessionEnd
 
 class Record(_message.Message):
-    __slots__ = ("time_ms", "registered", "deregistered", "updated", "session_ended", "epoch_started", "capability", "check_changed", "rules")
+    __slots__ = ("time_ms", "registered", "deregistered", "updated", "session_ended", "epoch_started", "capability", "check_changed", "apply_version")
     TIME_MS_FIELD_NUMBER: _ClassVar[int]
     REGISTERED_FIELD_NUMBER: _ClassVar[int]
     DEREGISTERED_FIELD_NUMBER: _ClassVar[int]
@@ -26,7 +26,7 @@ class Record(_message.Message):
     EPOCH_STARTED_FIELD_NUMBER: _ClassVar[int]
     CAPABILITY_FIELD_NUMBER: _ClassVar[int]
     CHECK_CHANGED_FIELD_NUMBER: _ClassVar[int]
-    RULES_FIELD_NUMBER: _ClassVar[int]
+    APPLY_VERSION_FIELD_NUMBER: _ClassVar[int]
     time_ms: int
     registered: InstanceRegistered
     deregistered: InstanceDeregistered
@@ -35,8 +35,8 @@ class Record(_message.Message):
     epoch_started: EpochStarted
     capability: CapabilityEntry
     check_changed: CheckChanged
-    rules: int
-    def __init__(self, time_ms: _Optional[int] = ..., registered: _Optional[_Union[InstanceRegistered, _Mapping]] = ..., deregistered: _Optional[_Union[InstanceDeregistered, _Mapping]] = ..., updated: _Optional[_Union[InstanceUpdated, _Mapping]] = ..., session_ended: _Optional[_Union[SessionEnded, _Mapping]] = ..., epoch_started: _Optional[_Union[EpochStarted, _Mapping]] = ..., capability: _Optional[_Union[CapabilityEntry, _Mapping]] = ..., check_changed: _Optional[_Union[CheckChanged, _Mapping]] = ..., rules: _Optional[int] = ...) -> None: ...
+    apply_version: int
+    def __init__(self, time_ms: _Optional[int] = ..., registered: _Optional[_Union[InstanceRegistered, _Mapping]] = ..., deregistered: _Optional[_Union[InstanceDeregistered, _Mapping]] = ..., updated: _Optional[_Union[InstanceUpdated, _Mapping]] = ..., session_ended: _Optional[_Union[SessionEnded, _Mapping]] = ..., epoch_started: _Optional[_Union[EpochStarted, _Mapping]] = ..., capability: _Optional[_Union[CapabilityEntry, _Mapping]] = ..., check_changed: _Optional[_Union[CheckChanged, _Mapping]] = ..., apply_version: _Optional[int] = ...) -> None: ...
 
 class InstanceRegistered(_message.Message):
     __slots__ = ("service", "instance", "session_id", "condition")

@@ -69,14 +69,14 @@ class RawChangesResponse(_message.Message):
     def __init__(self, told: _Optional[_Iterable[_Union[_native_pb2.KnownShard, _Mapping]]] = ..., whole: _Optional[_Iterable[int]] = ..., services: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class RawRecord(_message.Message):
-    __slots__ = ("time_ms", "registered", "rules")
+    __slots__ = ("time_ms", "registered", "apply_version")
     TIME_MS_FIELD_NUMBER: _ClassVar[int]
     REGISTERED_FIELD_NUMBER: _ClassVar[int]
-    RULES_FIELD_NUMBER: _ClassVar[int]
+    APPLY_VERSION_FIELD_NUMBER: _ClassVar[int]
     time_ms: int
     registered: RawInstanceRegistered
-    rules: int
-    def __init__(self, time_ms: _Optional[int] = ..., registered: _Optional[_Union[RawInstanceRegistered, _Mapping]] = ..., rules: _Optional[int] = ...) -> None: ...
+    apply_version: int
+    def __init__(self, time_ms: _Optional[int] = ..., registered: _Optional[_Union[RawInstanceRegistered, _Mapping]] = ..., apply_version: _Optional[int] = ...) -> None: ...
 
 class RawInstanceRegistered(_message.Message):
     __slots__ = ("service", "instance", "session_id", "condition")

@@ -170,7 +170,7 @@ def test_the_copy_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setattr(limits, "FOREIGN_FOLLOWED_MAX", 2)
 
     async def body(served: Served) -> None:
-        cache = TopicCache(served.node.gateway, ServiceCopy, RealRuntime().wall_ms)
+        cache = TopicCache(served.node.cluster_client, ServiceCopy, RealRuntime().wall_ms)
         a, b, c, d = (ServiceKey("default", "default", name) for name in "abcd")
         for key in (a, b, a, c):
             await cache.read(key)

@@ -1,4 +1,4 @@
-"""TTL checks on a whole node in virtual time, registered and reported through the gateway."""
+"""TTL checks on a whole node in virtual time, used through the cluster client."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from nodes import RefusedError, Stage, config_of, for_real, run_world, serving, 
 
 from ssgovern import HealthCheck, connect, limits
 from ssgovern.capabilities.checks import limits as check_limits
-from ssgovern.capabilities.checks.timetable import CheckChange, CheckResult
+from ssgovern.capabilities.checks.scheduler import CheckChange, CheckResult
 from ssgovern.client.registering.registrar import LeaseGrant, Registrar
 from ssgovern.errors import InvalidArgumentError, NotFoundError
 from ssgovern.model import SessionId, shard_of
@@ -45,7 +45,7 @@ def test_a_ttl_check_decides_health_whoever_owns_the_instance(owner: str) -> Non
     """An instance is healthy while its check is reported, and unhealthy after a silent TTL."""
 
     async def body(stage: Stage) -> None:
-        registrar = Registrar(stage.node.gateway)
+        registrar = Registrar(stage.node.cluster_client)
         wanted = instance(checks=[ttl()], persistent=owner == "nobody")
         if owner == "session":
             await (await stage.client("s")).register("a", checks=[ttl()])
@@ -70,7 +70,7 @@ def test_repeated_reports_do_not_fill_the_log() -> None:
     """An unchanged report writes nothing, and a changing output only a few entries."""
 
     async def body(stage: Stage) -> None:
-        registrar = Registrar(stage.node.gateway)
+        registrar = Registrar(stage.node.cluster_client)
         await registrar.register(ORDERS, instance(checks=[ttl()], persistent=True), None)
 
         async def entries_of(outputs: list[str]) -> int:
@@ -93,7 +93,7 @@ def test_only_existing_ttl_checks_can_be_reported(tmp_path: Path) -> None:
     """An unknown instance or check is not found, and a probed check takes no report."""
 
     async def body(stage: Stage) -> None:
-        registrar = Registrar(stage.node.gateway)
+        registrar = Registrar(stage.node.cluster_client)
         tcp = model_pb2.Check(id="tcp", kind=CHECK_KIND_TCP, interval_ms=60_000)
         tcp.target = f"127.0.0.1:{stage.ready.port}"
         await (await stage.client("s")).register("a", host="127.0.0.1", checks=[tcp])
@@ -123,7 +123,7 @@ def test_a_persistent_instance_that_keeps_failing_is_removed_after_its_own_time(
     """`remove_after_ms` counts from when a check turned critical; without it the instance stays."""
 
     async def body(stage: Stage) -> None:
-        registrar = Registrar(stage.node.gateway)
+        registrar = Registrar(stage.node.cluster_client)
         check = ttl(20, state=CHECK_STATE_PASSING)
         for name, after_ms in (("a", 30_000), ("b", 0)):
             wanted = instance(name, checks=[check], persistent=True, remove_after_ms=after_ms)
@@ -142,11 +142,11 @@ def test_a_restarted_node_waits_for_clients_to_find_it() -> None:
     async def first(runtime: SimRuntime) -> None:
         async with serving(config_of("/data"), runtime) as stage:
             wanted = instance(checks=[ttl(state=CHECK_STATE_PASSING)], persistent=True)
-            await Registrar(stage.node.gateway).register(ORDERS, wanted, None)
+            await Registrar(stage.node.cluster_client).register(ORDERS, wanted, None)
 
     async def second(runtime: SimRuntime) -> None:
         async with serving(config_of("/data"), runtime) as stage:
-            registrar = Registrar(stage.node.gateway)
+            registrar = Registrar(stage.node.cluster_client)
             await asyncio.sleep(check_limits.CHECK_TAKEOVER_MS / 1000.0)
             assert not (await stored(registrar)).unhealthy
             await asyncio.sleep(2.0)
@@ -159,7 +159,10 @@ def test_a_report_that_follows_an_expiry_in_flight_wins() -> None:
     """A report is logged, though it equals the committed state, if an expiry is not applied yet."""
 
     async def body(stage: Stage) -> None:
-        registrar, service = Registrar(stage.node.gateway), stage.node.server.services["checks"]
+        registrar, service = (
+            Registrar(stage.node.cluster_client),
+            stage.node.server.services["checks"],
+        )
         wanted = instance(checks=[ttl(state=CHECK_STATE_PASSING)], persistent=True)
         await registrar.register(ORDERS, wanted, None)
         report = native_pb2.ReportCheckRequest(
@@ -182,7 +185,7 @@ def test_a_stalled_node_fails_no_check(stall_s: float) -> None:
 
     async def life(runtime: SimRuntime) -> None:
         async with serving(config_of(), runtime) as stage:
-            registrar = Registrar(stage.node.gateway)
+            registrar = Registrar(stage.node.cluster_client)
             wanted = instance(checks=[ttl(2, state=CHECK_STATE_PASSING)], persistent=True)
             await registrar.register(ORDERS, wanted, None)
             states.append((await stored(registrar)).unhealthy)

@@ -8,7 +8,7 @@ from typing import Any
 from builders import ORDERS
 
 from ssgovern.capabilities.checks import limits
-from ssgovern.capabilities.checks.timetable import CheckResult, StallFreeClock, Timetable
+from ssgovern.capabilities.checks.scheduler import CheckResult, CheckScheduler, StallFreeClock
 from ssgovern.wire.pb import model_pb2
 
 PASSING = CheckResult(model_pb2.CHECK_STATE_PASSING, "")
@@ -21,8 +21,8 @@ def check(kind: str = "TCP", **fields: Any) -> model_pb2.Check:
     return model_pb2.Check(id="c", kind=f"CHECK_KIND_{kind}", **given)
 
 
-def timetable() -> Timetable:
-    return Timetable(random.Random(0).random)
+def timetable() -> CheckScheduler:
+    return CheckScheduler(random.Random(0).random)
 
 
 def test_a_state_changes_only_after_consecutive_results() -> None:

@@ -203,7 +203,7 @@ def test_key_rights_secrets_and_approval(tmp_path: Path) -> None:
         await put(http, "app/password", b"changed")
         assert (await items.get("app/password")).secret
         assert (await http.get(f"/v1/kv/app/password?raw&token={ADMIN.text}")).text == "changed"
-        entries = (await served.node.gateway.audit("", "", 100)).entries
+        entries = (await served.node.cluster_client.audit("", "", 100)).entries
         noted = {(each.who, each.action) for each in entries if each.way == "consul"}
         assert {(author, "publish"), (author, "propose")} <= noted
         assert "read-secret" in {action for _, action in noted}

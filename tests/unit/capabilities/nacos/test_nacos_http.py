@@ -232,7 +232,7 @@ def test_the_centres_rules_hold_for_nacos_clients(tmp_path: Path) -> None:
 
         assert (await http.post(CONFIGS, data=item("app-a", content="1", **ann))).text == "true"
         assert (await centre.get("app-a")).author == "ann"
-        audit = await served.node.gateway.audit("ann", "", 10)
+        audit = await served.node.cluster_client.audit("ann", "", 10)
         assert "default/default/app-a" in repr(audit)
         for name in ("other", "app-db"):
             for path, more in ((CONFIGS, {}), (CONFIGS, {"show": "all"}), (HISTORY, {"nid": "1"})):
@@ -253,7 +253,7 @@ def test_the_centres_rules_hold_for_nacos_clients(tmp_path: Path) -> None:
         assert (await centre.get("app-db")).secret
         secret = await http.get(CONFIGS, params=item("app-db", accessToken=ADMIN.text))
         assert secret.text == "hunter3"
-        assert "hunter" not in repr(await served.node.gateway.audit("", "", 100))
+        assert "hunter" not in repr(await served.node.cluster_client.audit("", "", 100))
 
         await access.set_role("gate", [("default", "app-*", ["config-approve"])])
         proposed = await http.post(CONFIGS, data=item("app-a", content="2", **ann))

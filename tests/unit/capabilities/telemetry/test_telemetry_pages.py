@@ -52,7 +52,7 @@ class StoredTelemetry(TelemetryService):
     absent: tuple[MissingCollector, ...] = ()
     fails: SsGovernError | None = None
 
-    async def send(self, gateway: Any, question: bytes) -> bytes:
+    async def send(self, cluster_client: Any, question: bytes) -> bytes:
         if self.fails is not None:
             raise self.fails
         query, parsed = parse_question(question)
@@ -75,7 +75,7 @@ class Visitor:
         self.listeners: list[Callable[[], None]] = []
         self.rights = rights
         site = Site()
-        site.gateway = NodesWithoutClients(site.rig)
+        site.cluster_client = NodesWithoutClients(site.rig)
         site.telemetry = self.telemetry = StoredTelemetry(site.rig.registry)  # type: ignore[assignment]
         self.telemetry.stores, self.telemetry.access = stores, self.access
         self.telemetry.runtime = site.runtime

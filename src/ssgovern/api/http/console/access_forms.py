@@ -53,7 +53,7 @@ class FormResult(NamedTuple):
     """A generated token or password, shown only once."""
 
 
-class Sheet(NamedTuple):
+class FormValues(NamedTuple):
     """The current values and the choices that a form dialog shows."""
 
     kind: str
@@ -68,7 +68,7 @@ class Sheet(NamedTuple):
     """Whether access control has not been set up yet."""
 
 
-def sheet_of(state: AccessState, kind: str, name: str, action: str) -> Sheet:
+def sheet_of(state: AccessState, kind: str, name: str, action: str) -> FormValues:
     """Return a form's content. Raises NotFoundError for an unknown form, user or role."""
     user, role = state.users.get(name), state.role(name)
     is_new = kind in ("users", "tokens", "roles") and not name and action == "add"
@@ -78,7 +78,7 @@ def sheet_of(state: AccessState, kind: str, name: str, action: str) -> Sheet:
         or (kind == "roles" and role is not None and action == "set")
     ):
         raise NotFoundError(f"there is no form for {kind[:20]} {name}", field="name")
-    return Sheet(
+    return FormValues(
         kind,
         name,
         action,

@@ -1,4 +1,4 @@
-"""The actions of an operator in the console: each sends requests through the node's gateway.
+"""The actions of an operator in the console: each sends requests through the node's cluster client.
 
 Independent of HTTP. Every action is idempotent and returns a one-sentence result.
 """
@@ -11,9 +11,9 @@ from typing import NamedTuple
 from starlette.types import Scope
 
 from ssgovern import limits
-from ssgovern.api.gateway import Gateway
+from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.api.http.console.texts import Language, say
-from ssgovern.api.http.endpoints.draining import drain_via_gateway
+from ssgovern.api.http.endpoints.draining import drain_via_cluster_client
 from ssgovern.api.http.endpoints.writes import change
 from ssgovern.api.http.problems import RefusedError
 from ssgovern.api.http.request import CHANGED, WANTED, noted
@@ -26,7 +26,12 @@ from ssgovern.wire.pb import native_pb2
 
 
 async def on_instance(
-    gateway: Gateway, scope: Scope, language: Language, target: InstanceRef, action: str, value: str
+    cluster_client: ClusterClient,
+    scope: Scope,
+    language: Language,
+    target: InstanceRef,
+    action: str,
+    value: str,
 ) -> str:
     """Act on an instance and return a result message; record the changes in `scope`."""
     id_ = target.id
@@ -38,19 +43,19 @@ async def on_instance(
                 raise InvalidArgumentError(
                     f"weight {value[:50]!r} is not a number", field="weight"
                 ) from None
-            await change(gateway, scope, target, native_pb2.InstanceChange(weight=weight))
+            await change(cluster_client, scope, target, native_pb2.InstanceChange(weight=weight))
             return say(language, "did_weight", id=id_, weight=f"{weight:g}")
         case "reset":
-            await change(gateway, scope, target, native_pb2.InstanceChange(reset=True))
+            await change(cluster_client, scope, target, native_pb2.InstanceChange(reset=True))
             return say(language, "did_reset", id=id_)
         case "enable" | "disable":
             wanted = native_pb2.InstanceChange(out_of_service=action == "disable")
-            await change(gateway, scope, target, wanted)
+            await change(cluster_client, scope, target, wanted)
             return say(language, f"did_{action}", id=id_)
         case "drain":
             patience_ms = limits.CONSOLE_DRAIN_MS
-            delivery, removed = await drain_via_gateway(
-                gateway, scope, target, patience_ms, deregister=True
+            delivery, removed = await drain_via_cluster_client(
+                cluster_client, scope, target, patience_ms, deregister=True
             )
             if removed:
                 return say(language, "did_drain", id=id_)
@@ -70,7 +75,7 @@ class ActionResult(NamedTuple):
 
 
 async def on_instances(
-    gateway: Gateway, scope: Scope, key: ServiceKey, ids: Sequence[str], action: str
+    cluster_client: ClusterClient, scope: Scope, key: ServiceKey, ids: Sequence[str], action: str
 ) -> list[ActionResult]:
     """Act on several instances concurrently; one failure does not affect the others."""
     outcomes: dict[str, ActionResult] = {}
@@ -80,7 +85,7 @@ async def on_instances(
         own = {name: value for name, value in scope.items() if name not in (WANTED, CHANGED)}
         error: SsGovernError | None = None
         try:
-            await on_instance(gateway, own, "en", InstanceRef(key, id_), action, "")
+            await on_instance(cluster_client, own, "en", InstanceRef(key, id_), action, "")
         except RefusedError as refused:
             error = refused.error
         except SsGovernError as failed:
@@ -93,9 +98,11 @@ async def on_instances(
     return [outcomes[id_] for id_ in dict.fromkeys(ids)]
 
 
-async def on_node(gateway: Gateway, language: Language, node_id: int, action: str) -> str:
+async def on_node(
+    cluster_client: ClusterClient, language: Language, node_id: int, action: str
+) -> str:
     """Act on a node; return the controller's decision."""
-    registry = await gateway.registry()
+    registry = await cluster_client.registry()
     match action:
         case "leave":
             decided = await registry.cluster_leave(node_id)
@@ -108,9 +115,9 @@ async def on_node(gateway: Gateway, language: Language, node_id: int, action: st
     return _decided(language, decided, f"did_node_{action}", node=node_id)
 
 
-async def transfer(gateway: Gateway, language: Language, shard: int, to: int) -> str:
+async def transfer(cluster_client: ClusterClient, language: Language, shard: int, to: int) -> str:
     """Make a node the primary of a shard; return the controller's decision."""
-    decided = await (await gateway.registry()).cluster_transfer(shard, to)
+    decided = await (await cluster_client.registry()).cluster_transfer(shard, to)
     return _decided(language, decided, "did_transfer", shard=shard, node=to)
 
 

@@ -140,7 +140,7 @@ class Console:
         self._backend = backend
         self._outside = outside or ProxySettings()
         self._gate = gate
-        self._queries = QueryCache(backend.gateway)
+        self._queries = QueryCache(backend.cluster_client)
         self._wall_ms = wall_ms
         self._renderers = renderers()
         self._assets = self._renderers["en"].assets
@@ -433,7 +433,7 @@ class Console:
         if names["action"] == "weight":
             call.scope[reading.WANTED] = [("weight", "", weight)]
         did = await actions.on_instance(
-            self._backend.gateway,
+            self._backend.cluster_client,
             call.scope,
             call.renderer.language,
             InstanceRef(key_of(call), names["instance"]),
@@ -449,7 +449,9 @@ class Console:
             raise NotFoundError(renderer.say("not_found_text"))
         ids = (await form_of(call, limits.CONSOLE_PAGE)).get("id", [])
         call.scope[reading.WANTED] = [("instances", "", str(len(ids)))]
-        outcomes = await actions.on_instances(self._backend.gateway, call.scope, key, ids, action)
+        outcomes = await actions.on_instances(
+            self._backend.cluster_client, call.scope, key, ids, action
+        )
         if self._gate is not None:
             self._note_each(self._gate, call, key, outcomes)
         failed = [f"{each.id}: {renderer.fault(each.error)}" for each in outcomes if each.error]
@@ -473,13 +475,17 @@ class Console:
         self._check_everywhere(call, "admin")
         node, action = number_of(call, "node"), call.names["action"]
         language = call.renderer.language
-        return action_response(await actions.on_node(self._backend.gateway, language, node, action))
+        return action_response(
+            await actions.on_node(self._backend.cluster_client, language, node, action)
+        )
 
     async def _transfer(self, call: ConsoleCall) -> Response:
         self._check_everywhere(call, "admin")
         shard, node = number_of(call, "shard"), number_of(call, "node")
         return action_response(
-            await actions.transfer(self._backend.gateway, call.renderer.language, shard, node)
+            await actions.transfer(
+                self._backend.cluster_client, call.renderer.language, shard, node
+            )
         )
 
     async def _access_form(self, call: ConsoleCall) -> Response:
@@ -504,7 +510,7 @@ class Console:
         call.scope[reading.WANTED] = access_forms.noted(wanted, self._access_state())
         done = await access_forms.change(
             wanted,
-            AccessAdministration(await self._backend.gateway.registry()),
+            AccessAdministration(await self._backend.cluster_client.registry()),
             call.renderer,
             self._wall_ms(),
             self._backend.runtime.random_bytes,
@@ -524,7 +530,7 @@ class Console:
         await access_forms.change_own_password(
             wanted,
             lambda password: gate.confirm(user, password, call.scope),
-            AccessAdministration(await self._backend.gateway.registry()),
+            AccessAdministration(await self._backend.cluster_client.registry()),
             call.renderer,
         )
         return Response(status_code=204)

@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable
 from typing import NamedTuple, TypeVar, cast
 
 from ssgovern import limits
-from ssgovern.api.gateway import Gateway
+from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.client.operating.access import TokenUses, merged_uses
 from ssgovern.client.operating.all_nodes import ask_nodes, split_errors
 from ssgovern.client.operating.audit import AuditPage
@@ -45,8 +45,8 @@ class Instances(NamedTuple):
 class QueryCache:
     """Queries the nodes and caches the latest results."""
 
-    def __init__(self, gateway: Gateway) -> None:
-        self.gateway = gateway
+    def __init__(self, cluster_client: ClusterClient) -> None:
+        self.cluster_client = cluster_client
         self._results: OrderedDict[tuple[object, ...], _CachedResult] = OrderedDict()
         self._timeout_s: float | None = None
 
@@ -73,7 +73,7 @@ class QueryCache:
         """Return the newest events of a service, a namespace, or all services in `reach`."""
 
         async def ask() -> EventPage:
-            client = await self.gateway.registry(key.namespace if key else namespace, reach)
+            client = await self.cluster_client.registry(key.namespace if key else namespace, reach)
             registry = client._filtered(only)
             if key is not None:
                 return await registry.events(
@@ -101,7 +101,7 @@ class QueryCache:
         )
 
         async def ask() -> Instances:
-            by_node = await self.gateway.primaries_of(map(ShardId, range(SHARDS)))
+            by_node = await self.cluster_client.primaries_of(map(ShardId, range(SHARDS)))
             outcomes = await ask_nodes(
                 by_node, lambda node: self._find(node, by_node[node], request)
             )
@@ -121,7 +121,7 @@ class QueryCache:
         request.shards = mask_to_wire(mask_of(shards))
         found: list[tuple[ServiceKey, model_pb2.Instance]] = []
         while True:
-            page = await self.gateway.ask(
+            page = await self.cluster_client.ask(
                 node,
                 MessageType.FIND_INSTANCES,
                 request,
@@ -137,7 +137,7 @@ class QueryCache:
         """Return the first sessions that match."""
 
         async def ask() -> SessionPage:
-            registry = await self.gateway.registry()
+            registry = await self.cluster_client.registry()
             return await registry.sessions(
                 id_prefix=id_prefix,
                 client_name=client_name,
@@ -151,7 +151,7 @@ class QueryCache:
         """Return the subscribers of a service."""
 
         async def ask() -> ServiceSubscribers:
-            registry = await self.gateway.registry(key.namespace)
+            registry = await self.cluster_client.registry(key.namespace)
             return await registry.subscribers(key.service, group=key.group, timeout=_TIMEOUT_S)
 
         return await self.fetch(("subscribers", key), ask)
@@ -160,7 +160,7 @@ class QueryCache:
         """Return a page of the audit, the newest entries first."""
 
         async def ask() -> AuditPage:
-            return await self.gateway.audit(who, after, limits.CONSOLE_ROWS_MAX)
+            return await self.cluster_client.audit(who, after, limits.CONSOLE_ROWS_MAX)
 
         return await self.fetch(("audit", who, after), ask)
 
@@ -168,7 +168,7 @@ class QueryCache:
         """Return users, tokens and roles."""
 
         async def ask() -> native_pb2.AccessResponse:
-            return await self.gateway.call(
+            return await self.cluster_client.call(
                 MessageType.ACCESS,
                 native_pb2.AccessRequest(question=native_pb2.AccessQuestion()),
                 native_pb2.AccessResponse,
@@ -182,7 +182,7 @@ class QueryCache:
         """Return when each token was last used; empty if no node responds."""
 
         async def ask() -> TokenUses:
-            answers = await self.gateway.ask_all(
+            answers = await self.cluster_client.ask_all(
                 MessageType.ACCESS,
                 native_pb2.AccessRequest(question=native_pb2.AccessQuestion(uses=True)),
                 native_pb2.AccessResponse,

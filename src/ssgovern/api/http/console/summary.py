@@ -154,7 +154,7 @@ class ClusterSummary:
         )
 
     async def _fetch_statuses(self, lately_ms: int) -> None:
-        answers = await self._backend.gateway.ask_all(
+        answers = await self._backend.cluster_client.ask_all(
             MessageType.STATUS,
             native_pb2.StatusRequest(lately_ms=lately_ms),
             native_pb2.StatusResponse,
@@ -200,7 +200,7 @@ class ClusterSummary:
         for namespace in await self._namespaces_at(node_id):
             request = native_pb2.ListServicesRequest(namespace=namespace, shards=mask)
             while len(found) < limits.CONSOLE_SERVICES_MAX:
-                page = await self._backend.gateway.ask(
+                page = await self._backend.cluster_client.ask(
                     node_id,
                     MessageType.LIST_SERVICES,
                     request,
@@ -227,7 +227,7 @@ class ClusterSummary:
         found: list[str] = []
         request = native_pb2.NamespacesRequest()
         while len(found) < limits.CONSOLE_SERVICES_MAX:
-            page = await self._backend.gateway.ask(
+            page = await self._backend.cluster_client.ask(
                 node_id,
                 MessageType.NAMESPACES,
                 request,

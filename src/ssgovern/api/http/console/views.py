@@ -354,7 +354,7 @@ async def read_service(backend: Backend, key: ServiceKey, filters: TableQuery) -
         epoch = state.position.epoch
         names = list(entries)
     else:
-        answer = await backend.gateway.call(
+        answer = await backend.cluster_client.call(
             MessageType.GET,
             native_pb2.GetRequest(
                 service=model_pb2.ServiceKey(

@@ -28,7 +28,7 @@ async def sessions(context: ApiContext, request: ApiRequest) -> Answer:
     """Return a page of the sessions that nodes know."""
     query = request.query
     assert isinstance(query, parameters.SessionsQuery), "the operation declares this type"
-    registry = await context.backend.gateway.registry()
+    registry = await context.backend.cluster_client.registry()
     page = await registry.sessions(
         id_prefix=query.id_prefix,
         client_name=query.client_name,
@@ -78,7 +78,7 @@ async def events(context: ApiContext, request: ApiRequest) -> Answer | Stream:
     if EVENTS_MEDIA_TYPE in request.headers.get("accept", ""):
         context.event_streams.check_room(request.caller)
         return Stream(_followed(context, request, query))
-    registry = await context.backend.gateway.registry(query.namespace, request.reach)
+    registry = await context.backend.cluster_client.registry(query.namespace, request.reach)
     page = await registry.events(
         query.service,
         group=query.group,
@@ -100,7 +100,7 @@ async def _followed(
     reach = request.reach
     with context.event_streams.one_more(asyncio.Event(), request.caller):
         try:
-            registry = await context.backend.gateway.registry(query.namespace, reach)
+            registry = await context.backend.cluster_client.registry(query.namespace, reach)
             feed = registry.follow_events(
                 query.service,
                 group=query.group,
@@ -158,7 +158,7 @@ async def audit(context: ApiContext, request: ApiRequest) -> Answer:
     """Return a page of the audit entries of all nodes."""
     query = request.query
     assert isinstance(query, parameters.AuditQuery), "the operation declares this type"
-    page = await context.backend.gateway.audit(query.who, query.page_token, query.page_size)
+    page = await context.backend.cluster_client.audit(query.who, query.page_token, query.page_size)
     return Answer(
         bodies.AuditPage(
             entries=[_entry(each) for each in page.entries],

@@ -172,7 +172,7 @@ async def settings(context: ApiContext, request: ApiRequest) -> Answer:
 async def _command(
     context: ApiContext, request: ApiRequest, command: native_pb2.ClusterCommandRequest
 ) -> Answer:
-    decided = await context.backend.gateway.call(
+    decided = await context.backend.cluster_client.call(
         MessageType.CLUSTER_COMMAND,
         command,
         native_pb2.ClusterCommandResponse,

@@ -9,7 +9,7 @@ from __future__ import annotations
 from starlette.types import Scope
 
 from ssgovern import limits
-from ssgovern.api.gateway import Gateway
+from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.api.http import bodies, parameters
 from ssgovern.api.http.answers import Answer
 from ssgovern.api.http.context import ApiContext
@@ -30,7 +30,7 @@ async def subscribers(context: ApiContext, request: ApiRequest) -> Answer:
     query = request.query
     assert isinstance(query, parameters.SubscribersQuery), "the operation declares this type"
     key = key_of(request)
-    registry = await context.backend.gateway.registry(key.namespace)
+    registry = await context.backend.cluster_client.registry(key.namespace)
     found = await registry.subscribers(
         key.service, group=key.group, timeout=limits.HTTP_FORWARD_MS / 1000.0
     )
@@ -69,8 +69,8 @@ async def drain(context: ApiContext, request: ApiRequest) -> Answer:
     body = request.body
     assert isinstance(body, parameters.DrainAsk), "the operation declares this type"
     request.give_time(body.timeout_ms + 4 * limits.HTTP_FORWARD_MS)
-    delivery, removed = await drain_via_gateway(
-        context.backend.gateway,
+    delivery, removed = await drain_via_cluster_client(
+        context.backend.cluster_client,
         request.scope,
         writes.target_of(request),
         body.timeout_ms,
@@ -94,8 +94,13 @@ async def drain(context: ApiContext, request: ApiRequest) -> Answer:
     )
 
 
-async def drain_via_gateway(
-    gateway: Gateway, scope: Scope, target: InstanceRef, timeout_ms: int, *, deregister: bool
+async def drain_via_cluster_client(
+    cluster_client: ClusterClient,
+    scope: Scope,
+    target: InstanceRef,
+    timeout_ms: int,
+    *,
+    deregister: bool,
 ) -> tuple[Delivery, bool]:
     """Take an instance out of service and wait for subscribers to apply that change.
 
@@ -106,16 +111,16 @@ async def drain_via_gateway(
     key = target.key
 
     async def wait(position: LogPosition) -> Delivery:
-        registry = await gateway.registry(key.namespace)
+        registry = await cluster_client.registry(key.namespace)
         return await registry.await_applied(
             key.service, position, group=key.group, timeout=timeout_ms / 1000.0 + _ANSWER_S
         )
 
     caller = caller_of(scope)
-    gateway.drains.check(caller, "requests to drain an instance wait at this node")
-    gateway.drains.acquire(caller)
+    cluster_client.drains.check(caller, "requests to drain an instance wait at this node")
+    cluster_client.drains.acquire(caller)
     try:
-        with writes.changing(gateway, scope, target) as registrar:
+        with writes.changing(cluster_client, scope, target) as registrar:
             return await registrar.drain(target, wait, deregister=deregister)
     finally:
-        gateway.drains.release(caller)
+        cluster_client.drains.release(caller)

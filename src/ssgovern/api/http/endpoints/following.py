@@ -2,8 +2,8 @@
 
 A reader's only state is its position token (see `positions`). For each shard, the reader receives
 the changes since that position, or all matching topics if the shard's history is too short. A node
-that holds all shards reads locally; any other node queries the primaries when its gateway reports a
-change.
+that holds all shards reads locally; any other node queries the primaries when its cluster client
+reports a change.
 
 Invariants: if a reader applies all events up to an id and then resumes from that id, it receives
 every change that it is allowed to read; changes in quick succession are batched.
@@ -133,7 +133,8 @@ class _LocalChanges:
 
 
 class _PrimaryChanges:
-    """Reads changes from the primaries, for the shards in which the gateway reports a change.
+    """Reads changes from the primaries, for the shards in which the cluster client reports a
+    change.
 
     An unavailable shard never blocks the changes of other shards.
     """
@@ -142,7 +143,7 @@ class _PrimaryChanges:
 
     def __init__(self, context: ApiContext, pattern: Pattern, reach: Reach | None) -> None:
         self._context = context
-        self._gateway = context.backend.gateway
+        self._cluster_client = context.backend.cluster_client
         self._pattern = pattern
         self._reach = reach
         self._notifications: RemoteChanges | None = None
@@ -169,7 +170,7 @@ class _PrimaryChanges:
         if now_s - self._all_read_s >= _REFRESH_S or (is_current and not self._was_current):
             # Read all shards, even those with no notification. This keeps the reader's position
             # recent, so that little is resent when it resumes. It also finds changes that were made
-            # while the gateway's subscription was out of date, which caused no notification.
+            # while the cluster client's subscription was out of date, which caused no notification.
             self._unread = dict.fromkeys(known)
             self._all_read_s = now_s
         self._was_current = is_current
@@ -193,7 +194,7 @@ class _PrimaryChanges:
         Return the last retryable error from a node, if any.
         """
         failed: SsGovernError | None = None
-        by_node = await self._gateway.primaries_of(self._unread)
+        by_node = await self._cluster_client.primaries_of(self._unread)
         # Query previously failing nodes last, so that they do not delay healthy ones.
         left = sorted(by_node, key=lambda node: not self._failing.keys().isdisjoint(by_node[node]))
         while left and _size_of(found) < limits.CHANGES_INSTANCES_MAX:
@@ -225,7 +226,7 @@ class _PrimaryChanges:
             ],
             reach=reach_to_wire(self._reach),
         )
-        return await self._gateway.ask(
+        return await self._cluster_client.ask(
             node,
             MessageType.CHANGES,
             request,
@@ -236,7 +237,7 @@ class _PrimaryChanges:
     @asynccontextmanager
     async def following(self) -> AsyncIterator[None]:
         # Do not wait for the subscription to catch up: one unavailable shard would block it.
-        self._notifications = await self._gateway.notifications(self._pattern, self._reach)
+        self._notifications = await self._cluster_client.notifications(self._pattern, self._reach)
         self._all_read_s = -_REFRESH_S
         try:
             yield

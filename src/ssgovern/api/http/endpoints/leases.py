@@ -95,7 +95,7 @@ async def _why_unknown(context: ApiContext, key: ServiceKey, instance_id: str) -
     If another owner has since registered the same instance id, the error says so and includes that
     instance's address. The caller should then register again only if that address is its own.
     """
-    there = await Registrar(context.backend.gateway).find(key, instance_id)
+    there = await Registrar(context.backend.cluster_client).find(key, instance_id)
     if there is None or has_lost_owner(there):
         return _unknown()
     return SessionUnknownError(
@@ -129,7 +129,7 @@ def _result(outcome: int | SsGovernError) -> bodies.RenewalResult:
 def registrar_of(backend: Backend) -> Registrar:
     """Return a registrar that renews leases locally if this node leads the shard.
 
-    Other renewals go through the gateway.
+    Other renewals go through the cluster client.
     """
 
     def renew_locally(
@@ -152,7 +152,7 @@ def registrar_of(backend: Backend) -> Registrar:
                 raise UnavailableError(f"this node is not ready: {why}") from None
             raise
 
-    return Registrar(backend.gateway, renew_locally=renew_locally, admit_checks=admit_checks)
+    return Registrar(backend.cluster_client, renew_locally=renew_locally, admit_checks=admit_checks)
 
 
 def _unknown() -> SsGovernError:

@@ -14,7 +14,7 @@ from typing import Generic, Protocol, TypeVar
 from google.protobuf.message import Message
 
 from ssgovern import limits
-from ssgovern.api.gateway import Gateway
+from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.api.http import bodies, parameters
 from ssgovern.api.http.answers import Answer
 from ssgovern.api.http.context import ApiContext
@@ -200,7 +200,9 @@ class _PrimaryPages:
 
     def __init__(self, context: ApiContext) -> None:
         self._primaries = Primaries(
-            context.backend.gateway, MessageType.LIST_SERVICES, native_pb2.ListServicesResponse
+            context.backend.cluster_client,
+            MessageType.LIST_SERVICES,
+            native_pb2.ListServicesResponse,
         )
 
     async def page(
@@ -218,8 +220,8 @@ class _PrimaryPages:
 class Primaries(Generic[P]):
     """Fetches a page from every primary. All fetches and retries share one deadline."""
 
-    def __init__(self, gateway: Gateway, type_: MessageType, answer: type[P]) -> None:
-        self._gateway = gateway
+    def __init__(self, cluster_client: ClusterClient, type_: MessageType, answer: type[P]) -> None:
+        self._cluster_client = cluster_client
         self._type = type_
         self._answer = answer
         self._deadline_s = asyncio.get_running_loop().time() + limits.HTTP_FORWARD_MS / 1000.0
@@ -236,7 +238,7 @@ class Primaries(Generic[P]):
                 raise ShardUnavailableError(f"shard {shards[0]} currently has no primary")
             request = of_shards(mask_to_wire(mask_of(shards)))
             left_ms = max(1, int((self._deadline_s - loop.time()) * 1000.0))
-            return await self._gateway.ask(
+            return await self._cluster_client.ask(
                 node, self._type, request, self._answer, timeout_ms=left_ms
             )
 
@@ -247,7 +249,7 @@ class Primaries(Generic[P]):
             return True
 
         shards = [ShardId(shard) for shard in range(SHARDS)]
-        return await ask_primaries(shards, self._gateway.primaries_of, ask, pause)
+        return await ask_primaries(shards, self._cluster_client.primaries_of, ask, pause)
 
 
 def _merged(
@@ -335,7 +337,7 @@ async def _of_all_nodes(
     A node's failure is ignored if another in-sync copy of each of its shards responded. Otherwise
     the node's error is raised.
     """
-    outcomes = await context.backend.gateway.ask_all(
+    outcomes = await context.backend.cluster_client.ask_all(
         MessageType.NAMESPACES, request, native_pb2.NamespacesResponse
     )
     pages, failed = split_errors(outcomes)

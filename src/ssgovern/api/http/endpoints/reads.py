@@ -12,7 +12,7 @@ from itertools import islice
 from typing import NamedTuple, Protocol, get_args
 
 from ssgovern import limits
-from ssgovern.api.gateway import Gateway
+from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.api.http import bodies, parameters
 from ssgovern.api.http.answers import Answer
 from ssgovern.api.http.backend import Backend
@@ -92,7 +92,7 @@ async def instances(context: ApiContext, request: ApiRequest) -> Answer:
     key = key_of(request)
     if is_here(context.backend, key, fresh=query.fresh):
         return page_here(context, key, query)
-    found = await _read_from_primary(context.backend.gateway, key)
+    found = await _read_from_primary(context.backend.cluster_client, key)
     position = LogPosition(found.epoch, found.service_revision)
     return page_of(InstanceList(key, position, found.instances), query)
 
@@ -100,14 +100,16 @@ async def instances(context: ApiContext, request: ApiRequest) -> Answer:
 async def encoded_instances(context: ApiContext, key: ServiceKey) -> Sequence[bytes]:
     """Return a service's instances, as a list that later changes do not modify."""
     if not is_here(context.backend, key):
-        return (await _read_from_primary(context.backend.gateway, key)).instances
+        return (await _read_from_primary(context.backend.cluster_client, key)).instances
     service = context.backend.registry.state_of(key).services.get(key)
     return [] if service is None else list(_Entries(service.instances))
 
 
-async def _read_from_primary(gateway: Gateway, key: ServiceKey) -> raw_pb2.RawGetResponse:
+async def _read_from_primary(
+    cluster_client: ClusterClient, key: ServiceKey
+) -> raw_pb2.RawGetResponse:
     """Fetch the whole list undecoded: decoding a large one would stall the event loop."""
-    return await gateway.call(
+    return await cluster_client.call(
         MessageType.GET,
         native_pb2.GetRequest(service=key_to_wire(key)),
         raw_pb2.RawGetResponse,
@@ -118,7 +120,7 @@ async def _read_from_primary(gateway: Gateway, key: ServiceKey) -> raw_pb2.RawGe
 
 async def positions_there(context: ApiContext, key: ServiceKey) -> tuple[LogPosition, LogPosition]:
     """Ask the primary for two positions: of the service's last change, and of the shard's."""
-    found = await _read_from_primary(context.backend.gateway, key)
+    found = await _read_from_primary(context.backend.cluster_client, key)
     epoch = found.epoch
     return LogPosition(epoch, found.service_revision), LogPosition(epoch, found.revision)
 
@@ -299,7 +301,7 @@ async def find_instance(
         service = context.backend.registry.state_of(key).services.get(key)
         entry = None if service is None else service.instances.get(instance_id)
         return None if entry is None else model_pb2.Instance.FromString(entry.encoded)
-    return await Registrar(context.backend.gateway).find(key, instance_id)
+    return await Registrar(context.backend.cluster_client).find(key, instance_id)
 
 
 def no_such_instance(key: ServiceKey, instance_id: str) -> NotFoundError:

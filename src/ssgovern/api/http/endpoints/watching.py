@@ -195,7 +195,7 @@ async def _changed_there(
     `_changed_here` does the same for a service that this node holds.
     """
     loop = asyncio.get_running_loop()
-    notifications = await context.backend.gateway.notifications(key)
+    notifications = await context.backend.cluster_client.notifications(key)
     try:
         while True:
             # Discard pending notifications: the position fetched next includes those changes.
@@ -311,7 +311,7 @@ async def _reached(context: ApiContext, key: ServiceKey, known: LogPosition) -> 
 
 async def _there(context: ApiContext, key: ServiceKey, known: LogPosition) -> AsyncGenerator[bytes]:
     """Yield the stream events of a service whose shard is held only by other nodes."""
-    registry = await context.backend.gateway.registry(key.namespace)
+    registry = await context.backend.cluster_client.registry(key.namespace)
     async with registry.subscribe(key.service, group=key.group) as subscription:
         position = subscription.position
         kind = "current" if known == position and position != ORIGIN else "snapshot"

@@ -12,7 +12,7 @@ from contextlib import contextmanager
 
 from starlette.types import Scope
 
-from ssgovern.api.gateway import Gateway
+from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.api.http import bodies, parameters
 from ssgovern.api.http.answers import Answer
 from ssgovern.api.http.context import ApiContext
@@ -122,7 +122,7 @@ async def report_check(context: ApiContext, request: ApiRequest) -> Answer:
     assert isinstance(body, parameters.CheckReportAsk), "the operation declares this type"
     name, state = request.path["id"], CheckState[body.state.upper()]
     check_instance_id(name)
-    instance = await Registrar(context.backend.gateway).report_check(
+    instance = await Registrar(context.backend.cluster_client).report_check(
         key_of(request), name, request.path["check"], state, body.output
     )
     shown = instance_body(instance) if request.may_read else None
@@ -157,7 +157,7 @@ async def update(context: ApiContext, request: ApiRequest) -> Answer:
     if not body.model_fields_set:
         raise InvalidArgumentError("no field to change was given", field="body")
     changed = await change(
-        context.backend.gateway, request.scope, target_of(request), _change_of(body)
+        context.backend.cluster_client, request.scope, target_of(request), _change_of(body)
     )
     instance = changed.instance
     return Answer(
@@ -205,14 +205,16 @@ def target_of(request: ApiRequest) -> InstanceRef:
 
 
 @contextmanager
-def changing(gateway: Gateway, scope: Scope, target: InstanceRef) -> Iterator[Registrar]:
+def changing(
+    cluster_client: ClusterClient, scope: Scope, target: InstanceRef
+) -> Iterator[Registrar]:
     """Yield a `Registrar` whose changes are recorded for the audit.
 
     If a precondition of the request fails inside the block, the response is HTTP 412.
     """
     try:
         yield Registrar(
-            gateway,
+            cluster_client,
             on_changed=lambda before, after: note_changed(scope, changes_between(before, after)),
         )
     except RevisionConflictError as error:
@@ -224,10 +226,13 @@ def changing(gateway: Gateway, scope: Scope, target: InstanceRef) -> Iterator[Re
 
 
 async def change(
-    gateway: Gateway, scope: Scope, target: InstanceRef, wanted: native_pb2.InstanceChange
+    cluster_client: ClusterClient,
+    scope: Scope,
+    target: InstanceRef,
+    wanted: native_pb2.InstanceChange,
 ) -> native_pb2.UpdateResponse:
     """Change an instance, and note the changed fields for the audit."""
-    with changing(gateway, scope, target) as registrar:
+    with changing(cluster_client, scope, target) as registrar:
         return await registrar.update(target, wanted)
 
 
@@ -237,7 +242,7 @@ async def change(
 async def deregister(context: ApiContext, request: ApiRequest) -> Answer:
     """Remove an instance. A missing instance is an error only if the request has If-Match."""
     target = target_of(request)
-    with changing(context.backend.gateway, request.scope, target) as registrar:
+    with changing(context.backend.cluster_client, request.scope, target) as registrar:
         answer = await registrar.deregister(target)
         if target.must_exist and not answer.removed:
             raise no_such_instance(target.key, target.id)

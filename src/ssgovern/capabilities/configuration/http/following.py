@@ -1,9 +1,9 @@
 """Follows items over HTTP, by long poll or event stream.
 
-Following a prefix works as it does for services. For a single item, the gateway subscribes, and
-rereads the item from the primary on each change. HTTP clients never take part in trials. Invariant:
-a client that sends the last version number it saw always gets the newest version, but may skip
-versions that were published in quick succession.
+Following a prefix works as it does for services. For a single item, the cluster client subscribes,
+and rereads the item from the primary on each change. HTTP clients never take part in trials.
+Invariant: a client that sends the last version number it saw always gets the newest version, but
+may skip versions that were published in quick succession.
 """
 
 from __future__ import annotations
@@ -113,7 +113,7 @@ async def _subscribed(
 ) -> AsyncIterator[RemoteChanges]:
     topic = topic_of(CONFIG, key)
     with context.watches.one_more(asyncio.Event(), request.caller):
-        notifications = await context.backend.gateway.notifications(topic)
+        notifications = await context.backend.cluster_client.notifications(topic)
         try:
             yield notifications
         finally:

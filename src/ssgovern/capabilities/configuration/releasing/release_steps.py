@@ -19,7 +19,7 @@ from ssgovern.errors import LimitExceededError, SsGovernError
 from ssgovern.model import SHARDS, ServiceKey, ShardId, check_name, check_text, shard_of
 from ssgovern.model.topics import topic_of
 from ssgovern.replication.primary import Waiter
-from ssgovern.service import checks
+from ssgovern.service import validation
 from ssgovern.service.registry import RegistryService
 from ssgovern.wire.pb import configuration_pb2 as pb
 from ssgovern.wire.pb import model_pb2
@@ -55,13 +55,13 @@ class ReleaseSteps:
     def _write(
         self, key: model_pb2.ServiceKey, entry: pb.ConfigReleaseEntry, waiter: Waiter
     ) -> None:
-        shard = _shard_of(checks.service_key(key))
+        shard = _shard_of(validation.service_key(key))
         self._registry.placement.check_write(shard)
         self._propose(shard, pb.ConfigEntry(release=entry), waiter)
 
     def read(self, request: pb.ReadConfigReleaseRequest) -> pb.ReadConfigReleaseResponse:
         """Return the state of a release, with the log position at which it was read."""
-        key = checks.service_key(request.release)
+        key = validation.service_key(request.release)
         shard = _shard_of(key)
         self._registry.placement.check_read(shard, replica_too=False)
         position = self._registry.state_at(shard).position

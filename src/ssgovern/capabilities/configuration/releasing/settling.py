@@ -11,7 +11,7 @@ import asyncio
 import logging
 from collections.abc import Hashable
 
-from ssgovern.api.gateway import Gateway
+from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.item import CONFIG
 from ssgovern.capabilities.configuration.releasing.releases import (
@@ -40,7 +40,7 @@ within this time.
 """
 
 
-async def settle_releases(service: ConfigService, gateway: Gateway) -> None:
+async def settle_releases(service: ConfigService, cluster_client: ClusterClient) -> None:
     """Scan for unfinished releases until cancelled."""
     loop = asyncio.get_running_loop()
     since: dict[Hashable, float] = {}
@@ -62,7 +62,7 @@ async def settle_releases(service: ConfigService, gateway: Gateway) -> None:
         since = seen
         for key, attempt in waiting:
             try:
-                await _settle(service, gateway, key, attempt)
+                await _settle(service, cluster_client, key, attempt)
             except SsGovernError as error:
                 _logger.info("%s waits for release %s: %s", key, attempt, error)
 
@@ -77,11 +77,11 @@ def _abandon(service: ConfigService, key: ServiceKey, attempt: Attempt) -> None:
 
 
 async def _settle(
-    service: ConfigService, gateway: Gateway, key: ServiceKey, attempt: Attempt
+    service: ConfigService, cluster_client: ClusterClient, key: ServiceKey, attempt: Attempt
 ) -> None:
     """Publish or discard an item's prepared version, if its release has been decided."""
     release = key._replace(service=attempt.release)
-    found = await gateway.call(
+    found = await cluster_client.call(
         MessageType.CAPABILITY,
         request_to(
             CONFIG, "read_release", pb.ReadConfigReleaseRequest(release=key_to_wire(release))

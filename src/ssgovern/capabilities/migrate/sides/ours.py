@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 
-from ssgovern.api.gateway import Gateway
+from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.capabilities.migrate.copies import DIGEST, SideInstance
 from ssgovern.capabilities.migrate.mirror import TargetTraits
 from ssgovern.capabilities.migrate.sides.side import NameFilter, for_each
@@ -34,10 +34,16 @@ class OurSide:
     traits = TargetTraits()
 
     def __init__(
-        self, gateway: Gateway, namespace: str, group: str, *, ttl_s: float, timeout_s: float
+        self,
+        cluster_client: ClusterClient,
+        namespace: str,
+        group: str,
+        *,
+        ttl_s: float,
+        timeout_s: float,
     ) -> None:
-        self._gateway = gateway
-        self._registrar = Registrar(gateway, timeout_ms=round(timeout_s * 1000))
+        self._cluster_client = cluster_client
+        self._registrar = Registrar(cluster_client, timeout_ms=round(timeout_s * 1000))
         self._namespace = namespace
         self._group = group
         self._ttl_ms = round(ttl_s * 1000)
@@ -50,7 +56,7 @@ class OurSide:
 
     async def read(self, wanted: NameFilter) -> list[SideInstance]:
         """Return the instances of the wanted services. Only changed services are read again."""
-        registry = await self._gateway.registry(self._namespace)
+        registry = await self._cluster_client.registry(self._namespace)
         # Clear the cache first, so that it stays empty if this read fails. A failure may mean an
         # outage, after which the node may have been restored from a backup and may reuse revisions.
         known, self._unchanged = self._unchanged, {}

@@ -20,7 +20,7 @@ from ssgovern.capabilities.nacos.grpc.payload import Payload, read_payload, writ
 from ssgovern.capabilities.nacos.grpc.session import NacosSession
 from ssgovern.capabilities.nacos.grpc.subscriptions import NacosSubscriptions, item_fields
 from ssgovern.capabilities.nacos.items import KEY_LABEL, md5_of, read_publication
-from ssgovern.capabilities.nacos.names import Spelled
+from ssgovern.capabilities.nacos.names import SpelledKey
 from ssgovern.capabilities.nacos.naming import selection_of
 from ssgovern.capabilities.nacos.shared import NacosParts
 from ssgovern.errors import (
@@ -134,7 +134,7 @@ class GrpcRequests:
 
     # --- naming ----------------------------------------------------------------------------
 
-    def _service(self, body: Fields) -> Spelled:
+    def _service(self, body: Fields) -> SpelledKey:
         name = body.required("serviceName")
         return self._parts.names.service(body.text("namespace"), body.text("groupName"), name)
 
@@ -188,7 +188,7 @@ class GrpcRequests:
 
     # --- configuration ---------------------------------------------------------------------
 
-    def _item(self, body: Fields) -> Spelled:
+    def _item(self, body: Fields) -> SpelledKey:
         name = body.required("dataId")
         return self._parts.names.item(body.text("tenant"), body.text("group"), name)
 

@@ -23,7 +23,7 @@ from ssgovern.capabilities.nacos import limits
 from ssgovern.capabilities.nacos.grpc.payload import write_payload
 from ssgovern.capabilities.nacos.grpc.session import NacosPush, NacosSession
 from ssgovern.capabilities.nacos.listening import changed_items, open_readable
-from ssgovern.capabilities.nacos.names import Spelled
+from ssgovern.capabilities.nacos.names import SpelledKey
 from ssgovern.capabilities.nacos.naming import ServiceSelection
 from ssgovern.capabilities.nacos.shared import NacosParts
 from ssgovern.errors import LimitExceededError
@@ -48,7 +48,7 @@ class _Listened(NamedTuple):
     listener: Callable[[], None]
 
 
-def item_fields(item: Spelled) -> dict[str, str]:
+def item_fields(item: SpelledKey) -> dict[str, str]:
     """Return an item's name as the client wrote it."""
     tenant = {"tenant": item.namespace} if item.namespace else {}
     return {"dataId": item.key.service, "group": item.group, **tenant}
@@ -64,7 +64,7 @@ class NacosSubscriptions:
         self._ids = itertools.count(1)
         self._selected: dict[ServiceSelection, _Selected] = {}
         self._services: dict[NacosSession, dict[ServiceSelection, Caller]] = {}
-        self._items: dict[NacosSession, dict[Spelled, _Listened]] = {}
+        self._items: dict[NacosSession, dict[SpelledKey, _Listened]] = {}
         self._due: dict[ServiceSelection, None] = {}
         self._has_due = asyncio.Event()
 
@@ -153,11 +153,11 @@ class NacosSubscriptions:
     # --- items -----------------------------------------------------------------------------
 
     async def listen(
-        self, session: NacosSession, caller: Caller, known: Mapping[Spelled, str]
-    ) -> list[Spelled]:
+        self, session: NacosSession, caller: Caller, known: Mapping[SpelledKey, str]
+    ) -> list[SpelledKey]:
         """Listen to items; return those whose MD5 differs from the client's MD5 in `known`."""
 
-        def add(item: Spelled, copy: CachedItem) -> None:
+        def add(item: SpelledKey, copy: CachedItem) -> None:
             if session.is_open:
                 mine = self._items.setdefault(session, {})
                 _check_room(mine, item)
@@ -169,7 +169,7 @@ class NacosSubscriptions:
         opened = await open_readable(self._stored, caller, known, add)
         return await changed_items(self._stored, caller, session.identity, known, opened)
 
-    def stop_listening(self, session: NacosSession, items: Iterable[Spelled]) -> None:
+    def stop_listening(self, session: NacosSession, items: Iterable[SpelledKey]) -> None:
         """Stop listening to items."""
         mine = self._items.get(session, {})
         for item in items:
@@ -177,7 +177,7 @@ class NacosSubscriptions:
                 del listened.copy.topic.observers[listened.listener]
                 session.forget(item)
 
-    def _notify(self, session: NacosSession, item: Spelled) -> None:
+    def _notify(self, session: NacosSession, item: SpelledKey) -> None:
         # Do not compare MD5s here. The client reacts to the push with a new listen request, and the
         # node compares them then.
         push = self.new_push("ConfigChangeNotifyRequest", item_fields(item))
@@ -212,7 +212,7 @@ class NacosSubscriptions:
 
 
 def _check_room(
-    subscribed: Mapping[ServiceSelection, object] | Mapping[Spelled, object], new: object
+    subscribed: Mapping[ServiceSelection, object] | Mapping[SpelledKey, object], new: object
 ) -> None:
     most = limits.NACOS_SUBSCRIPTIONS_MAX
     if len(subscribed) >= most and new not in subscribed:

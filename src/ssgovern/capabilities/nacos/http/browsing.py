@@ -16,7 +16,7 @@ from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capabilities.nacos import limits as nacos_limits
 from ssgovern.capabilities.nacos.http.call import NacosCall
 from ssgovern.capabilities.nacos.items import APP_LABEL, KEY_LABEL, TAGS_LABEL, md5_of
-from ssgovern.capabilities.nacos.names import Spelled, our_group, their_group
+from ssgovern.capabilities.nacos.names import SpelledKey, our_group, their_group
 from ssgovern.errors import LimitExceededError, NotFoundError
 from ssgovern.model import ServiceKey
 
@@ -39,7 +39,7 @@ def matches(pattern: str, name: str) -> bool:
     return name[at:].endswith(rest[-1])
 
 
-def _described(item: Spelled, version: ConfigVersion) -> dict[str, object]:
+def _described(item: SpelledKey, version: ConfigVersion) -> dict[str, object]:
     content = version.content
     return {
         "id": str(version.version),
@@ -68,7 +68,7 @@ def _page_of(call: NacosCall, rows: Sequence[T]) -> tuple[dict[str, object], Seq
 # --- items --------------------------------------------------------------------------------
 
 
-async def _listed(call: NacosCall) -> list[tuple[Spelled, ConfigVersion]]:
+async def _listed(call: NacosCall) -> list[tuple[SpelledKey, ConfigVersion]]:
     """Return the readable items that match the request's dataId, group and appName."""
     namespace, fields = call.namespace, call.fields
     pattern, groups = fields.text("dataId") or "*", fields.text("group") or "*"
@@ -84,7 +84,7 @@ async def _listed(call: NacosCall) -> list[tuple[Spelled, ConfigVersion]]:
             key = ServiceKey(namespace, group, each.name)
             is_of_app = fields.text("appName") in ("", each.version.labels.get(APP_LABEL))
             if is_of_app and matches(pattern, each.name):
-                item = Spelled(key, call.written_namespace, their_group(group))
+                item = SpelledKey(key, call.written_namespace, their_group(group))
                 found.append((item, each.version))
     return found
 
@@ -134,7 +134,7 @@ async def beta(call: NacosCall) -> Response:
 # --- history ------------------------------------------------------------------------------
 
 
-def _entry(item: Spelled, version: ConfigVersion) -> dict[str, object]:
+def _entry(item: SpelledKey, version: ConfigVersion) -> dict[str, object]:
     time = version.published_at.isoformat(timespec="milliseconds")
     return _described(item, version) | {
         "lastId": -1,

@@ -8,7 +8,7 @@ from typing import NamedTuple, TypeAlias
 from ssgovern.api.foreign.callers import Caller
 from ssgovern.api.foreign.http import JSON, Request, Response, json_bytes, text_response
 from ssgovern.capabilities.nacos.fields import Fields
-from ssgovern.capabilities.nacos.names import Spelled
+from ssgovern.capabilities.nacos.names import SpelledKey
 from ssgovern.capabilities.nacos.shared import NacosParts
 
 NO_RESOURCE, NO_INSTANCE, NO_SERVICE = 20004, 21003, 21008
@@ -35,12 +35,12 @@ class NacosCall(NamedTuple):
         """Our name of the namespace."""
         return self.parts.names.namespace(self.written_namespace)
 
-    def service(self) -> Spelled:
+    def service(self) -> SpelledKey:
         """Return the service that the request names. Raises InvalidArgumentError."""
         group, name = self.fields.text("groupName"), self.fields.required("serviceName")
         return self.parts.names.service(self.written_namespace, group, name)
 
-    def item(self) -> Spelled:
+    def item(self) -> SpelledKey:
         """Return the item that the request names. Raises InvalidArgumentError."""
         group, name = self.fields.required("group", "groupName"), self.fields.required("dataId")
         return self.parts.names.item(self.written_namespace, group, name)

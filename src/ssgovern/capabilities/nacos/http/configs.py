@@ -17,7 +17,7 @@ from ssgovern.capabilities.nacos.http import browsing
 from ssgovern.capabilities.nacos.http.call import NO_RESOURCE, NacosCall, coded
 from ssgovern.capabilities.nacos.items import KEY_LABEL, identity_of, md5_of, read_publication
 from ssgovern.capabilities.nacos.listening import changed_items, open_readable
-from ssgovern.capabilities.nacos.names import NacosNames, Spelled
+from ssgovern.capabilities.nacos.names import NacosNames, SpelledKey
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, NotFoundError
 
 _WORD, _LINE = "\x02", "\x01"
@@ -93,7 +93,7 @@ async def delete(call: NacosCall) -> Response:
 # --- long polling -------------------------------------------------------------------------
 
 
-def read_listened(names: NacosNames, text: str) -> dict[Spelled, str]:
+def read_listened(names: NacosNames, text: str) -> dict[SpelledKey, str]:
     """Parse a long poll's `Listening-Configs` field. Raises InvalidArgumentError.
 
     Returns each item that the client listens to, with the MD5 of the content that it has.
@@ -124,9 +124,9 @@ async def listen(call: NacosCall) -> Response:
     until_s = asyncio.get_running_loop().time() + wait_ms / 1000.0
     compare = partial(changed_items, parts.items, caller, identity_of(caller.address), known)
     woken = asyncio.Event()
-    opened: dict[Spelled, CachedItem] = {}
+    opened: dict[SpelledKey, CachedItem] = {}
 
-    def add(item: Spelled, copy: CachedItem) -> None:
+    def add(item: SpelledKey, copy: CachedItem) -> None:
         opened[item] = copy
         copy.topic.observers[woken.set] = None
 

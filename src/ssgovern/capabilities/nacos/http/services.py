@@ -53,7 +53,7 @@ async def beat(call: NacosCall) -> Response:
         "code": _BEAT_OK if is_known else _BEAT_UNKNOWN,
         # A light beat is a heartbeat without the instance's metadata. Custom heartbeat settings are
         # in that metadata, so allow light beats only with the default settings.
-        "lightBeatEnabled": beating == document.Beating(),
+        "lightBeatEnabled": beating == document.HeartbeatTimes(),
     }
     return call._replace(version=1).json(answer)
 

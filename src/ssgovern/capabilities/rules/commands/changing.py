@@ -18,10 +18,10 @@ from ssgovern.capabilities.rules.commands.advice import warnings_for
 from ssgovern.capabilities.rules.commands.files import LocalDocument, check_together, read_documents
 from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.capabilities.rules.store import (
+    OutdatedClient,
     ReleasedDocument,
     RuleStore,
     StoredDocument,
-    UnableClient,
 )
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
@@ -68,7 +68,7 @@ class _RuleChange:
     name: DocumentName
     action: str
     version: ConfigVersion | None = None
-    unable: Sequence[UnableClient] = field(default_factory=list)
+    unable: Sequence[OutdatedClient] = field(default_factory=list)
 
 
 async def _plan(

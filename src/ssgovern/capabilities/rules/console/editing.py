@@ -32,7 +32,7 @@ from ssgovern.capabilities.rules.console.queries import RuleQueries, rules_key
 from ssgovern.capabilities.rules.console.rows import written_rules
 from ssgovern.capabilities.rules.language.items import DocumentName, check_service
 from ssgovern.capabilities.rules.language.model import EVERY_SERVICE
-from ssgovern.capabilities.rules.store import RuleStore, StoredDocument, UnableClient
+from ssgovern.capabilities.rules.store import OutdatedClient, RuleStore, StoredDocument
 from ssgovern.errors import (
     InvalidArgumentError,
     LimitExceededError,
@@ -62,7 +62,7 @@ class RuleReview(NamedTuple):
     text: str = ""
     compared: Diff | None = None
     error: InvalidArgumentError | LimitExceededError | RevisionConflictError | None = None
-    unable: tuple[UnableClient, ...] = ()
+    unable: tuple[OutdatedClient, ...] = ()
     warnings: tuple[str, ...] = ()
 
     @property

@@ -65,7 +65,7 @@ class RuleQueries:
     async def _store(self, stored: ItemsFor) -> RuleStore:
         namespace, who = self.key.namespace, self._call.who
         return RuleStore(
-            await self._site.backend.gateway.registry(namespace),
+            await self._site.backend.cluster_client.registry(namespace),
             self.key.group,
             author="" if who is None else who.name,
             items=await stored.configuration(namespace),
@@ -151,7 +151,7 @@ class RuleQueries:
         """Count the service's available instances by version, except instances in a lane."""
 
         async def ask() -> Counter[str]:
-            registry = await self._site.backend.gateway.registry(self.key.namespace)
+            registry = await self._site.backend.cluster_client.registry(self.key.namespace)
             found = await registry.get(self.key.service, group=self.key.group)
             return Counter(e.version for e in found if e.available and "lane" not in e.metadata)
 

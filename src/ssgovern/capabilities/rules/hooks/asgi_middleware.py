@@ -21,7 +21,7 @@ from ssgovern.capabilities.rules.sdk.context import (
     note_raised,
 )
 from ssgovern.capabilities.rules.sdk.guard import Admission, ServiceGuard
-from ssgovern.capabilities.rules.sdk.passage import GovernedFacts
+from ssgovern.capabilities.rules.sdk.limited_request import GovernedFacts
 from ssgovern.capabilities.rules.sdk.refusal import CallRefusal
 from ssgovern.capabilities.rules.sdk.waiting import wait
 

@@ -25,7 +25,7 @@ async def store_of(context: ApiContext, request: ApiRequest, reading_with: str =
     # The audit entry names the document and its version instead (`_published`).
     stored = ItemsFor.request(context, request.scope, with_changes=False)
     return RuleStore(
-        await context.backend.gateway.registry(namespace),
+        await context.backend.cluster_client.registry(namespace),
         request.path["group"],
         author="" if principal is None else principal.name,
         items=await stored.reading_with(reading_with).configuration(namespace),

@@ -80,7 +80,7 @@ class JavaItems:
     """The derived items of one node."""
 
     def __init__(self, context: ProtocolContext) -> None:
-        self._gateway = context.backend.gateway
+        self._cluster_client = context.backend.cluster_client
         self._cache = context.item_cache
         self._wall_ms = context.backend.runtime.wall_ms
         self._sources: dict[Target, StoredItems] = {}
@@ -112,7 +112,9 @@ class JavaItems:
         """Return an item's present content. Raises `SsGovernError`s."""
         name, application = item.name, item.name.subject
         rules = Pattern(item.namespace, DEFAULT_GROUP, "@")
-        book = await (await self._source(item, rules)).book(self._gateway, self._wall_ms() / 1000.0)
+        book = await (await self._source(item, rules)).book(
+            self._cluster_client, self._wall_ms() / 1000.0
+        )
         if book.ends_s is not None:
             self._woken.set()
         if book.is_empty:

@@ -10,8 +10,8 @@ import asyncio
 from collections.abc import Callable, Iterator
 
 from ssgovern import limits
+from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.api.foreign.topic_cache import CachedTopic, ItemCache
-from ssgovern.api.gateway import Gateway
 from ssgovern.capabilities.configuration.sdk.documents import versions_in
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capabilities.rules.java.items import RuleBook
@@ -75,7 +75,7 @@ class StoredItems:
                     if version.audience is None:
                         yield copy.key.service, version
 
-    async def book(self, gateway: Gateway, now_s: float) -> RuleBook:
+    async def book(self, cluster_client: ClusterClient, now_s: float) -> RuleBook:
         """Return the rules in these items. Raises if a long document cannot be fetched."""
         async with self._building:
             changes = self._changes
@@ -84,16 +84,18 @@ class StoredItems:
                 for name, version in list(self.present(DocumentName.from_item)):
                     at = name, version.revision
                     if at not in self._documents:
-                        self._documents[at] = await self._read(gateway, name, version)
+                        self._documents[at] = await self._read(cluster_client, name, version)
                     documents[at] = self._documents[at]
                 self._documents = documents
                 self._book = RuleBook(filter(None, documents.values()), now_s)
                 self._book_changes = changes
             return self._book
 
-    async def _read(self, gateway: Gateway, name: str, at: ConfigVersion) -> RuleDocument | None:
+    async def _read(
+        self, cluster_client: ClusterClient, name: str, at: ConfigVersion
+    ) -> RuleDocument | None:
         if at.content is None and not at.secret:
-            configuration = (await gateway.registry(self._target.namespace)).configuration
+            configuration = (await cluster_client.registry(self._target.namespace)).configuration
             at = await configuration.get(name, at.version, timeout=_LOAD_S)
         # Yield to the event loop before each document, so that parsing all the documents of a large
         # namespace does not stall the node.

@@ -13,7 +13,7 @@ from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
 from operator import attrgetter, is_not, methodcaller
 from typing import TypeVar
 
-from ssgovern.capabilities.rules.language.model import Key, Labels, Match, Patterns, Portion
+from ssgovern.capabilities.rules.language.model import Key, Labels, Match, Patterns, SplitSide
 from ssgovern.capabilities.rules.language.request import RequestFacts
 from ssgovern.model.instance import Instance
 
@@ -130,7 +130,7 @@ def sticky_point(value: str, salt: str = "") -> float:
     return int.from_bytes(digest) / 2**32
 
 
-def portion_at(split: Sequence[Portion], point: float) -> int:
+def portion_at(split: Sequence[SplitSide], point: float) -> int:
     """Return the index of the portion that a point in [0, 1) falls into."""
     left = point * sum(portion.weight for portion in split)
     for index, portion in enumerate(split):

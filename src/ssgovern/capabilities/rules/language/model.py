@@ -92,7 +92,7 @@ class Rule:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Portion:
+class SplitSide:
     """One side of a split."""
 
     to: Labels
@@ -124,7 +124,7 @@ class RouteRule(Rule):
     """
 
     to: Labels = ()
-    split: tuple[Portion, ...] = ()
+    split: tuple[SplitSide, ...] = ()
     sticky: Key = ""
     otherwise: Literal["any", "fail"] = "any"
     mirror: Mirroring | None = None

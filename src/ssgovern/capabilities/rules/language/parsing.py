@@ -319,7 +319,7 @@ _FAULT: Fields = {
 _ROUTE: Fields = {
     **_RULE,
     "to": ("to", _labels),
-    "split": ("split", several(record(model.Portion, _PORTION, "to", "weight"))),
+    "split": ("split", several(record(model.SplitSide, _PORTION, "to", "weight"))),
     "sticky": ("sticky", _key),
     "otherwise": ("otherwise", choice("any", "fail")),
     "mirror": ("mirror", record(model.Mirroring, _MIRROR, "to")),

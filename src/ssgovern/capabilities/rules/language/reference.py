@@ -25,10 +25,10 @@ from ssgovern.capabilities.rules.language.model import (
     LimitRule,
     Match,
     Patterns,
-    Portion,
     RouteRule,
     Rule,
     RuleSet,
+    SplitSide,
     SwitchRule,
 )
 from ssgovern.capabilities.rules.language.request import PlainRequest, RequestFacts
@@ -98,7 +98,7 @@ def holds(match: Match, request: RequestFacts) -> bool:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Way:
+class RouteBranch:
     """One destination of a route: its share of the calls, and the instances that receive them."""
 
     share: float
@@ -130,7 +130,7 @@ class RuleDecision:
     If the service has no available instance, this holds the unhealthy ones instead.
     """
     route: RouteRule | None
-    ways: tuple[Way, ...]
+    ways: tuple[RouteBranch, ...]
     """The possible destinations; several if a split is decided at random."""
     call: CallRule | None
     callee_limits: tuple[LimitRule, ...]
@@ -228,16 +228,22 @@ def _scope(
     return "all", ()
 
 
-def _ways(route: RouteRule, request: RequestFacts, scope: tuple[Instance, ...]) -> tuple[Way, ...]:
-    portions = route.split or (Portion(to=route.to, weight=1),)
+def _ways(
+    route: RouteRule, request: RequestFacts, scope: tuple[Instance, ...]
+) -> tuple[RouteBranch, ...]:
+    portions = route.split or (SplitSide(to=route.to, weight=1),)
     if value := _value_of(route.sticky, request):
         portions = (portions[matching.portion_at(portions, matching.sticky_point(value))],)
     total = sum(each.weight for each in portions)
     return tuple(_way(route, each, each.weight / total, scope) for each in portions if each.weight)
 
 
-def _way(route: RouteRule, portion: Portion, share: float, scope: tuple[Instance, ...]) -> Way:
+def _way(
+    route: RouteRule, portion: SplitSide, share: float, scope: tuple[Instance, ...]
+) -> RouteBranch:
     chosen = tuple(each for each in scope if has_labels(portion.to, matching.labels_of(each)))
     if route.otherwise == "fail":
-        return Way(share=share, to=portion.to, instances=tuple(e for e in chosen if e.available))
-    return Way(share=share, to=portion.to, instances=chosen or scope, is_widened=not chosen)
+        return RouteBranch(
+            share=share, to=portion.to, instances=tuple(e for e in chosen if e.available)
+        )
+    return RouteBranch(share=share, to=portion.to, instances=chosen or scope, is_widened=not chosen)

@@ -14,7 +14,7 @@ from ssgovern.capabilities.rules.quota.counters import CounterState, CounterTabl
 from ssgovern.capabilities.rules.quota.shares import NO_GRANT, ShareTable
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
 from ssgovern.model import ServiceKey, shard_of
-from ssgovern.service import checks
+from ssgovern.service import validation
 from ssgovern.service.registry import RegistryService
 from ssgovern.wire.pb import model_pb2, quota_pb2
 
@@ -88,7 +88,7 @@ class QuotaService:
 
     def _checked_key(self, service: model_pb2.ServiceKey) -> ServiceKey:
         """Return the key of a service, or raise unless this node is the primary of its shard."""
-        key = checks.service_key(service)
+        key = validation.service_key(service)
         self._registry.placement.check_read(shard_of(*key), replica_too=False)
         return key
 

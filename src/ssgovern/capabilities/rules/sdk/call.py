@@ -37,9 +37,9 @@ from ssgovern.capabilities.rules.sdk.counts import (
     SeriesKey,
     template_of,
 )
+from ssgovern.capabilities.rules.sdk.limited_request import GovernedFacts, LimitedRequest
 from ssgovern.capabilities.rules.sdk.limiting import Ticket
 from ssgovern.capabilities.rules.sdk.names import NameForm
-from ssgovern.capabilities.rules.sdk.passage import GovernedFacts, Passage
 from ssgovern.capabilities.rules.sdk.plans import (
     ANYWHERE,
     CallPlan,
@@ -52,8 +52,8 @@ from ssgovern.capabilities.rules.sdk.plans import (
 from ssgovern.capabilities.rules.sdk.refusal import CallRefusal, refusal_by
 from ssgovern.capabilities.rules.sdk.retry_after import retry_after_s
 from ssgovern.capabilities.rules.sdk.routing import LaneMap, Selection
+from ssgovern.capabilities.rules.sdk.runtime import GovernorRuntime
 from ssgovern.capabilities.rules.sdk.spans import RELATED_CALLS_MAX, span_of_call
-from ssgovern.capabilities.rules.sdk.surroundings import Surroundings
 
 AttemptError = Literal["connect", "refused", "reset", "timeout"]
 """The ways in which an attempt can fail without a response.
@@ -89,7 +89,7 @@ class CalledService(Protocol):
     name: str
     form: NameForm
     usual_s: float
-    surroundings: Surroundings
+    runtime: GovernorRuntime
     entrances: tuple[EntrancePlan, ...]
     switches: Sequence[tuple[Predicate, CallRefusal]]
     limits: tuple[LimitPlan, ...]
@@ -120,7 +120,7 @@ class CalledService(Protocol):
         """Group the given instances into a pool that the balancer can choose from."""
 
 
-class GovernedCall(Passage):
+class GovernedCall(LimitedRequest):
     """The state of one outgoing call. A hook drives it as follows.
 
     If `ticket` is set, the call has to wait. If `refusal` is set, the hook stops. Otherwise the
@@ -201,7 +201,7 @@ class GovernedCall(Passage):
         replayable: bool,
     ) -> None:
         self._target = target
-        self._surroundings = surroundings = target.surroundings
+        self._runtime = runtime = target.runtime
         self._facts = facts
         self._route = route or facts.rpc or template_of(facts.path)
         self._idempotent = idempotent
@@ -221,17 +221,17 @@ class GovernedCall(Passage):
         self._inherited = None if target.form == "block" else context.deadline
         identity = context.identity
         if identity is None or not identity.name:
-            identity = surroundings.identity
+            identity = runtime.identity
         self._identity = identity
         facts.caller = identity.name
         facts.caller_labels = identity.labels
         facts.lane = context.lane
-        lock = surroundings.lock
+        lock = runtime.lock
         try:
             lock.acquire()
-            self._started_s = self._admitted_s = now_s = surroundings.clock()
+            self._started_s = self._admitted_s = now_s = runtime.clock()
             if target.entrances and not context.lane:
-                random = surroundings.rng.random if context.identity is None else None
+                random = runtime.rng.random if context.identity is None else None
                 facts.lane = lane_entered(target.entrances, identity.name, facts, random)
             for plan in target.calls:
                 if plan.matches is always or plan.matches(facts):
@@ -345,9 +345,7 @@ class GovernedCall(Passage):
             group = target.default_ejection
         self._ejection = group
         self._destination = (
-            ANYWHERE
-            if route is None
-            else route.only or route.side(facts, self._surroundings.rng.random)
+            ANYWHERE if route is None else route.only or route.side(facts, self._runtime.rng.random)
         )
         retries = target.retries
         if now_s >= retries.slice_ends_s:
@@ -410,7 +408,7 @@ class GovernedCall(Passage):
 
     def _maybe_inject(self, route: RoutePlan, now_s: float) -> bool:
         fault = route.rule.fault
-        if fault is None or self._surroundings.rng.random() >= fault.share:
+        if fault is None or self._runtime.rng.random() >= fault.share:
             return False
         if fault.delay_s:
             self._stalled = route
@@ -439,7 +437,7 @@ class GovernedCall(Passage):
 
     def _maybe_mirror(self, route: RoutePlan, destination: Destination, now_s: float) -> None:
         assert route.rule.mirror is not None, "the destination comes from the rule's mirror"
-        if self._replayable and self._surroundings.rng.random() < route.rule.mirror.share:
+        if self._replayable and self._runtime.rng.random() < route.rule.mirror.share:
             facts = self._facts
             pool = self._target.select(
                 facts.lane, destination, self._plan, self._ejection, now_s
@@ -513,7 +511,7 @@ class GovernedCall(Passage):
         return headers
 
     def _start_trace(self) -> str:
-        context, surroundings = self._context, self._surroundings
+        context, runtime = self._context, self._runtime
         own = self._facts.header("traceparent")
         # A handler that forwards all its request's headers does not mean to name a parent.
         parent = contexts.explicit_parent(own) if own and not context.came_with(own) else None
@@ -527,15 +525,13 @@ class GovernedCall(Passage):
             served = context.span()
             if context.baggage or served.tracestate or context.attempt > 1:
                 self._has_rare_headers = True
-            span_id = surroundings.rng.getrandbits(64).to_bytes(8).hex()
+            span_id = runtime.rng.getrandbits(64).to_bytes(8).hex()
             traceparent = served.header(span_id)
         else:
-            rng = surroundings.rng
+            rng = runtime.rng
             # 16 bytes for the trace, a dash, and 8 bytes for the span.
             ids = rng.getrandbits(192).to_bytes(24).hex("-", -16)
-            traceparent = (
-                f"00-{ids}-{'01' if rng.random() < surroundings.counts.sample_share else '00'}"
-            )
+            traceparent = f"00-{ids}-{'01' if rng.random() < runtime.counts.sample_share else '00'}"
         if self._facts.lane or self._target.sent_labels:
             self._has_rare_headers = True
         self._traceparent = traceparent
@@ -548,10 +544,10 @@ class GovernedCall(Passage):
 
         Return the seconds to wait before calling `retry`, or None if the call is not retried.
         """
-        target, surroundings = self._target, self._surroundings
+        target, runtime = self._target, self._runtime
         if status < 500 and status != 429:
             # These are estimates, so a race between threads does no harm.
-            target.usual_s += (surroundings.clock() - self._attempt_s - target.usual_s) / 8.0
+            target.usual_s += (runtime.clock() - self._attempt_s - target.usual_s) / 8.0
             if self.upstream.distrust > 0:
                 self.upstream.distrust -= 1
         if status in target.plain_statuses:
@@ -559,7 +555,7 @@ class GovernedCall(Passage):
             self._status = status
             return None
         if retry_after:
-            self._retry_after_s = retry_after_s(retry_after, surroundings.wall_s())
+            self._retry_after_s = retry_after_s(retry_after, runtime.wall_s())
         return self._on_outcome(status, "")
 
     def cancelled(self) -> None:
@@ -569,7 +565,7 @@ class GovernedCall(Passage):
         already taken clearly longer than usual counts as timed out.
         """
         usual_s = self._target.usual_s
-        took_s = self._surroundings.clock() - self._attempt_s
+        took_s = self._runtime.clock() - self._attempt_s
         if took_s >= max(HUNG_S_MIN, usual_s + min(usual_s, FAIR_ATTEMPT_S)):
             self._replayable = False
             self._on_outcome(0, "timeout")
@@ -588,10 +584,10 @@ class GovernedCall(Passage):
         If no attempt can be made, set `refusal` instead.
         """
         target, facts = self._target, self._facts
-        with self._surroundings.lock:
+        with self._runtime.lock:
             if self._is_ended:
                 return
-            now_s = self._surroundings.clock()
+            now_s = self._runtime.clock()
             self._update_deadline()
             found = self._retry_candidates(now_s)
             if now_s >= self._deadline_s:
@@ -611,14 +607,14 @@ class GovernedCall(Passage):
 
         A call without a reported outcome counts as cancelled.
         """
-        surroundings = self._surroundings
-        lock = surroundings.lock
+        runtime = self._runtime
+        lock = runtime.lock
         try:
             lock.acquire()
             if self._is_ended:
                 return
             self._is_ended = True
-            now_s = surroundings.clock()
+            now_s = runtime.clock()
             if self._status and self._is_loading:
                 self._is_loading = False
                 self.upstream.in_flight -= 1
@@ -633,10 +629,10 @@ class GovernedCall(Passage):
                 if limit.bulkhead is not None:
                     limit.bulkhead.release(counter, now_s, now_s - self._admitted_s)
             key = self._series(outcome_class, CALLER_SIDE)
-            surroundings.counts.add(key, now_s - self._started_s)
+            runtime.counts.add(key, now_s - self._started_s)
         finally:
             lock.release()
-        if surroundings.counts.span_sink is not None and not self._is_traced_elsewhere:
+        if runtime.counts.span_sink is not None and not self._is_traced_elsewhere:
             self._maybe_send_span(key, now_s - self._started_s)
 
     def _end_unanswered(self, now_s: float) -> int:
@@ -659,12 +655,12 @@ class GovernedCall(Passage):
         return SWITCHED if self.refusal.kind == "switch" else REFUSED
 
     def _on_outcome(self, status: int, error: str) -> float | None:
-        with self._surroundings.lock:
+        with self._runtime.lock:
             is_final, is_answered = self._error or not self._is_loading, self._status
             self._status, self._error = status, error
             if is_final:
                 return None
-            now_s = self._surroundings.clock()
+            now_s = self._runtime.clock()
             self._update_deadline()
             if status >= 500 or status == 429 or error not in ("", "timeout"):
                 self.upstream.distrust = REFUSAL_MEMORY
@@ -755,7 +751,7 @@ class GovernedCall(Passage):
             # does not use the retry budget.
             pause_s = 0.0
         else:
-            jitter = self._surroundings.rng.uniform(0.5, 1.5)
+            jitter = self._runtime.rng.uniform(0.5, 1.5)
             pause_s = policy.backoff_s * 2.0 ** len(self._tried) * jitter
             asked_s = self._asked_pause_s(now_s)
             if asked_s > RETRY_AFTER_S_MAX and self._deadline_s == inf:
@@ -769,7 +765,7 @@ class GovernedCall(Passage):
             self._target.retries.marked += 1
 
         key = self._series(STATUS_CLASSES.get(self._status, NO_ANSWER), RETRIED_SIDE)
-        self._surroundings.counts.add(key, now_s - self._attempt_s)
+        self._runtime.counts.add(key, now_s - self._attempt_s)
         self._tried += (self.upstream.id,)
         self._has_rare_headers = True
         self._is_loading = False
@@ -805,7 +801,7 @@ class GovernedCall(Passage):
         target, lane, group = self._target, self._facts.lane, self._ejection
         tried = tried or self._tried
         if self._routes is not target.routes:
-            route, random = self._present_route(), self._surroundings.rng.random
+            route, random = self._present_route(), self._runtime.rng.random
             self._destination = (
                 ANYWHERE if route is None else route.only or route.side(self._facts, random)
             )
@@ -836,9 +832,9 @@ class GovernedCall(Passage):
         )
 
     def _maybe_send_span(self, key: SeriesKey, duration_s: float) -> None:
-        surroundings, context = self._surroundings, self._context
+        runtime, context = self._runtime, self._context
         traceparent = self._traceparent or self._start_trace()
-        kept = surroundings.counts.why_kept(key, duration_s, traceparent[-1] in "13")
+        kept = runtime.counts.why_kept(key, duration_s, traceparent[-1] in "13")
         if self._parent is not None or (not kept and context.identity is None):
             return
         ended = (
@@ -857,8 +853,8 @@ class GovernedCall(Passage):
         if not kept:
             if len(calls) < RELATED_CALLS_MAX:
                 calls.append(ended)
-        elif (sink := surroundings.counts.span_sink) is not None:
+        elif (sink := runtime.counts.span_sink) is not None:
             parent_id = context.span().span_id if context.identity else ""
             if parent_id and not (calls and calls[0][0]):
                 calls.insert(0, ended)
-            sink(span_of_call(ended, parent_id, surroundings.wall_s() - surroundings.clock()))
+            sink(span_of_call(ended, parent_id, runtime.wall_s() - runtime.clock()))

@@ -140,7 +140,7 @@ class ServiceFollower:
         subject = self.subject
         # New rules may come with a new instance list. Apply both under one lock, so that a call in
         # another thread never sees one without the other.
-        with subject.surroundings.lock:
+        with subject.runtime.lock:
             subject.set_rules(rules, self._limiter_for)
             if self._pairing is not None:
                 self._pairing.pass_list()

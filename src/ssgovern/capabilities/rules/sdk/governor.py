@@ -28,8 +28,8 @@ from ssgovern.capabilities.rules.sdk.guard import ServiceGuard
 from ssgovern.capabilities.rules.sdk.link import RegistryLink
 from ssgovern.capabilities.rules.sdk.names import parse_name
 from ssgovern.capabilities.rules.sdk.probing import LoopLag
+from ssgovern.capabilities.rules.sdk.runtime import GovernorRuntime
 from ssgovern.capabilities.rules.sdk.state import GovernorState, ServedPlace, loads_of, state_of
-from ssgovern.capabilities.rules.sdk.surroundings import Surroundings
 from ssgovern.capabilities.rules.sdk.target import CallTarget
 from ssgovern.capabilities.rules.sdk.unknown import UnknownNames
 from ssgovern.capability import built_in_by_package
@@ -65,7 +65,7 @@ class Governor:
         self._registry = registry
         self._options: Mapping[str, Any] = {}
         self._identities: dict[str, CallerIdentity] = {}
-        self._surroundings = Surroundings(
+        self._runtime = GovernorRuntime(
             clock=monotonic_s,
             wall_s=time.time,  # noqa: TID251 - for the age of instances and the start of spans
             rng=Random(),
@@ -79,7 +79,7 @@ class Governor:
         _governors.add(self)
 
     def __repr__(self) -> str:
-        return f"<Governor {self._surroundings.identity.name!r} hosts={len(self.targets)}>"
+        return f"<Governor {self._runtime.identity.name!r} hosts={len(self.targets)}>"
 
     def _start_afresh(self) -> None:
         self._link = RegistryLink(self._registry, self._options)
@@ -123,10 +123,10 @@ class Governor:
                     other._adopt(identity)  # noqa: SLF001
 
     def _adopt(self, identity: CallerIdentity) -> None:
-        surroundings = self._surroundings
-        with surroundings.lock:
-            surroundings.identity = identity
-            surroundings.zone = identity.labels.get("zone", surroundings.zone)
+        runtime = self._runtime
+        with runtime.lock:
+            runtime.identity = identity
+            runtime.zone = identity.labels.get("zone", runtime.zone)
             for target in self.targets.values():
                 target.selections.clear()
 
@@ -135,7 +135,7 @@ class Governor:
 
         The governor can be used again afterwards.
         """
-        with self._surroundings.lock:
+        with self._runtime.lock:
             link, followers = (
                 self._link,
                 [*self._followers.values(), *self._guard_followers.values()],
@@ -171,11 +171,11 @@ class Governor:
         name = parse_name(host)
         link = self._link
         registry = self._open(link) if name.service else None
-        with self._surroundings.lock:
+        with self._runtime.lock:
             follower = self._followers.get(host)
             if follower is not None and isinstance(follower.subject, CallTarget):
                 return follower.subject, follower
-            target = CallTarget(name.shown, self._surroundings, name.form)
+            target = CallTarget(name.shown, self._runtime, name.form)
             if link is not self._link:
                 # The governor was closed in the meantime. Return a target for this call only, and
                 # do not store it.
@@ -183,7 +183,7 @@ class Governor:
             self._make_room()
             if registry is not None:
                 key = ServiceKey(registry.namespace, name.group, name.service)
-                labels = self._surroundings.identity.labels
+                labels = self._runtime.identity.labels
                 follower = ServiceFollower(link, registry, key, target, labels)
                 follower.start()
             self._followers[host] = follower
@@ -192,7 +192,7 @@ class Governor:
     def _publish(
         self, host: str, target: CallTarget, follower: ServiceFollower | None
     ) -> CallTarget:
-        with self._surroundings.lock:
+        with self._runtime.lock:
             if host in self._followers and self._followers[host] is follower:
                 self.targets[host] = target
         return target
@@ -245,10 +245,10 @@ class Governor:
             _logger.error("%s is serving requests without its rules: %s", service, error)
             registry = None
         identity = self._identities.get(service) or CallerIdentity(service)
-        with self._surroundings.lock:
+        with self._runtime.lock:
             guard = self.guards.get((service, group))
             if guard is None:
-                guard = self.guards[service, group] = ServiceGuard(identity, self._surroundings)
+                guard = self.guards[service, group] = ServiceGuard(identity, self._runtime)
                 if registry is not None:
                     key = ServiceKey(registry.namespace, group, service)
                     follower = ServiceFollower(link, registry, key, guard, identity.labels)
@@ -260,32 +260,32 @@ class Governor:
 
     def state(self) -> GovernorState:
         """Return the open breakers, ejected instances and limits of this process."""
-        with self._surroundings.lock:
+        with self._runtime.lock:
             return state_of(self.targets.values(), self.guards.values(), monotonic_s())
 
     def loads(self) -> dict[str, float]:
         """Return how much of its concurrency limit each service of this process is using, as a
         fraction. Services without such a limit are left out.
         """
-        with self._surroundings.lock:
+        with self._runtime.lock:
             return loads_of(self.guards.values())
 
     def identity(self, service: str = "") -> CallerIdentity:
         """Return the identity under which this process serves `service`. If it does not serve that
         service, return the identity of the process itself.
         """
-        return self._identities.get(service) or self._surroundings.identity
+        return self._identities.get(service) or self._runtime.identity
 
     def _open(self, link: RegistryLink) -> Registry | None:
         if self._registry is None and is_offline():
             return None
         registry = self.unknown.registry = link.open()
-        surroundings = self._surroundings
+        runtime = self._runtime
         client = registry.capability("rules")
-        surroundings.zone = surroundings.zone or client.zone
+        runtime.zone = runtime.zone or client.zone
         name = client.client_name
-        if not surroundings.identity.name and not name.startswith(_DEFAULT_CLIENT_NAME):
-            surroundings.identity = CallerIdentity(name)
+        if not runtime.identity.name and not name.startswith(_DEFAULT_CLIENT_NAME):
+            runtime.identity = CallerIdentity(name)
         for observe in _OBSERVERS:
             observe(self, link, registry)
         return registry
@@ -301,11 +301,11 @@ class Governor:
     def restart_in_child(self) -> None:
         """Drop the state that a forked child has inherited."""
         self.counts.restart_in_child()
-        self._surroundings.lock = self.counts.lock
+        self._runtime.lock = self.counts.lock
         # Reseed after the fork. Otherwise all worker processes would make the same random choices
         # and generate the same trace ids.
-        self._surroundings.rng.seed()
-        self._surroundings.loop_lag_s = LoopLag().read
+        self._runtime.rng.seed()
+        self._runtime.loop_lag_s = LoopLag().read
         # Keep the parent's connection object alive, because it references the parent's tasks. If
         # those tasks were garbage-collected, their clean-up code would run in this child.
         _inherited.append(self._link)

@@ -27,8 +27,8 @@ from ssgovern.capabilities.rules.sdk.counts import (
     SeriesKey,
     template_of,
 )
+from ssgovern.capabilities.rules.sdk.limited_request import GovernedFacts, LimitedRequest
 from ssgovern.capabilities.rules.sdk.limiting import RateLimiter, Ticket
-from ssgovern.capabilities.rules.sdk.passage import GovernedFacts, Passage
 from ssgovern.capabilities.rules.sdk.plans import (
     EntrancePlan,
     LimitPlan,
@@ -38,8 +38,8 @@ from ssgovern.capabilities.rules.sdk.plans import (
     plan_limits,
 )
 from ssgovern.capabilities.rules.sdk.refusal import CallRefusal
+from ssgovern.capabilities.rules.sdk.runtime import GovernorRuntime
 from ssgovern.capabilities.rules.sdk.spans import RELATED, span_of_call
-from ssgovern.capabilities.rules.sdk.surroundings import Surroundings
 
 _TOO_LATE = CannedAnswer(status=504)
 
@@ -53,14 +53,14 @@ class ServiceGuard:
         "limits",
         "name",
         "rules",
-        "surroundings",
+        "runtime",
         "version",
         "watches_lag",
     )
 
-    def __init__(self, identity: CallerIdentity, surroundings: Surroundings) -> None:
+    def __init__(self, identity: CallerIdentity, runtime: GovernorRuntime) -> None:
         self.name = identity.name
-        self.surroundings = surroundings
+        self.runtime = runtime
         self.rules = NO_RULES
         self.limits: tuple[LimitPlan, ...] = ()
         self.entrances: tuple[EntrancePlan, ...] = ()
@@ -79,8 +79,8 @@ class ServiceGuard:
         """Obey these rules from the next request on."""
         own = [rule for rule in rules.limits if rule.at == "callee"]
         entrances = tuple(each for each in plan_entrances(rules.lanes) if each.at(self.name))
-        with self.surroundings.lock:
-            self.limits = plan_limits(self.name, own, self.limits, self.surroundings, shared)
+        with self.runtime.lock:
+            self.limits = plan_limits(self.name, own, self.limits, self.runtime, shared)
             self.rules, self.entrances = rules, entrances
             self.watches_lag = any(rule.adaptive and rule.adaptive.loop_lag_s for rule in own)
 
@@ -92,7 +92,7 @@ class ServiceGuard:
         return Admission(self, facts, carried)
 
 
-class Admission(Passage):
+class Admission(LimitedRequest):
     """Tracks one incoming request from its admission to its end.
 
     If `ticket` is set, the request is queued for a limit and the middleware must wait. If `refusal`
@@ -105,9 +105,9 @@ class Admission(Passage):
         self, guard: ServiceGuard, facts: GovernedFacts, carried: Mapping[str, str]
     ) -> None:
         self._guard = guard
-        self._surroundings = surroundings = guard.surroundings
+        self._runtime = runtime = guard.runtime
         self._facts = facts
-        self._started_s = now_s = surroundings.clock()
+        self._started_s = now_s = runtime.clock()
         self._is_ended = False
         self.has_other_span = False
         """Whether the middleware found an OpenTelemetry span for this request.
@@ -118,10 +118,10 @@ class Admission(Passage):
         self._taken = []
         self.ticket = self.refusal = None
 
-        rng = surroundings.rng
+        rng = runtime.rng
         self.context = context = CallContext(guard.identity, carried, now_s, rng.getrandbits(192))
         if "traceparent" not in carried:
-            context.is_sampled = rng.random() < surroundings.counts.sample_share
+            context.is_sampled = rng.random() < runtime.counts.sample_share
         facts.caller = read_caller(carried["ssg-caller"]) if "ssg-caller" in carried else ""
         facts.caller_labels = (
             read_labels(carried["ssg-labels"]) if "ssg-labels" in carried else NO_LABELS
@@ -132,7 +132,7 @@ class Admission(Passage):
 
         if guard.limits:
             self._deadline_s = context.deadline[0] if context.deadline else inf
-            lock = surroundings.lock
+            lock = runtime.lock
             try:
                 lock.acquire()
                 self._limits = iter(guard.limits)
@@ -149,8 +149,8 @@ class Admission(Passage):
 
         Calling this method again does nothing.
         """
-        surroundings, guard, facts = self._surroundings, self._guard, self._facts
-        now_s = surroundings.clock()
+        runtime, guard, facts = self._runtime, self._guard, self._facts
+        now_s = runtime.clock()
         if not route:
             # Do not count unknown paths by name: scanners send arbitrary ones.
             route = OTHER if status == 404 else facts.rpc or template_of(facts.path)
@@ -164,8 +164,8 @@ class Admission(Passage):
             guard.version,
             CALLEE_SIDE,
         )
-        counts = surroundings.counts
-        lock = surroundings.lock
+        counts = runtime.counts
+        lock = runtime.lock
         try:
             lock.acquire()
             if self._is_ended:
@@ -200,7 +200,7 @@ class Admission(Passage):
             self._pass_limits(self._limits, now_s)
 
     def _maybe_send_span(self, key: SeriesKey, status: int, duration_s: float) -> None:
-        counts, context, refusal = self._surroundings.counts, self.context, self.refusal
+        counts, context, refusal = self._runtime.counts, self.context, self.refusal
         kept = counts.why_kept(key, duration_s, context.is_sampled)
         if not kept and not (context.calls and context.calls[0][0]):
             return
@@ -208,7 +208,7 @@ class Admission(Passage):
         if sink is None or self.has_other_span or opentelemetry_parent() is not None:
             return
         own = context.span()
-        wall_ahead_s = self._surroundings.wall_s() - self._surroundings.clock()
+        wall_ahead_s = self._runtime.wall_s() - self._runtime.clock()
         for call in tuple(context.calls):
             if not call[0]:
                 sink(span_of_call(call, own.span_id, wall_ahead_s))

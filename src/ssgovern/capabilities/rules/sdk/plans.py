@@ -32,7 +32,7 @@ from ssgovern.capabilities.rules.sdk.breaking import statuses_of
 from ssgovern.capabilities.rules.sdk.limiting import Bulkhead, Limiter, RateLimiter
 from ssgovern.capabilities.rules.sdk.outside import NO_RETRY
 from ssgovern.capabilities.rules.sdk.refusal import CallRefusal, refusal_by
-from ssgovern.capabilities.rules.sdk.surroundings import Surroundings
+from ssgovern.capabilities.rules.sdk.runtime import GovernorRuntime
 
 DEFAULT_CALL = model.CallRule(document="default", name="call")
 DEFAULT_OUTSIDE_CALL = model.CallRule(document="default", name="call", retry=NO_RETRY)
@@ -236,7 +236,7 @@ def plan_limits(
     service: str,
     rules: Sequence[model.LimitRule],
     before: Sequence[LimitPlan],
-    surroundings: Surroundings,
+    runtime: GovernorRuntime,
     shared: SharedLimiters,
 ) -> tuple[LimitPlan, ...]:
     """Compile limits in the order in which they apply: concurrency, adaptive, rate.
@@ -250,7 +250,7 @@ def plan_limits(
         if plan is not None:
             plan.limiter.configure(rule)
         elif rule.rate is None:
-            plan = LimitPlan(Bulkhead(rule, surroundings.loop_lag_s))
+            plan = LimitPlan(Bulkhead(rule, runtime.loop_lag_s))
         else:
             plan = LimitPlan(shared(rule) if rule.shared else RateLimiter(rule))
         plan.configure(service, rule)

@@ -26,7 +26,7 @@ async def probe_until_closed(target: CallTarget, circuit: Circuit) -> None:
 
     Probing starts after the circuit's pause. A probe is a GET of the path that the rule names.
     """
-    surroundings, group = target.surroundings, circuit.group
+    runtime, group = target.runtime, circuit.group
 
     def is_wanted() -> bool:
         return (
@@ -37,10 +37,10 @@ async def probe_until_closed(target: CallTarget, circuit: Circuit) -> None:
 
     passed = 0
     while True:
-        with surroundings.lock:
+        with runtime.lock:
             if not is_wanted():
                 return
-            probe, left_s = group.rule.probe, circuit.probe_at_s - surroundings.clock()
+            probe, left_s = group.rule.probe, circuit.probe_at_s - runtime.clock()
             upstream = _probed(target, circuit)
         if left_s > 0.0:
             # Sleep in short steps, because a new version of the rule may shorten the pause.
@@ -50,9 +50,9 @@ async def probe_until_closed(target: CallTarget, circuit: Circuit) -> None:
             upstream, target.name, probe.http, target.probe_tls
         )
         passed = passed + 1 if is_well else 0
-        with surroundings.lock:
+        with runtime.lock:
             if passed >= probe.calls and is_wanted():
-                circuit.close(surroundings.clock(), f"GET {probe.http} succeeded")
+                circuit.close(runtime.clock(), f"GET {probe.http} succeeded")
                 return
         await asyncio.sleep(probe.every_s)
 
@@ -61,7 +61,7 @@ def _probed(target: CallTarget, circuit: Circuit) -> Upstream | None:
     if circuit.group.rule.level == "instance":
         return target.upstreams.get(circuit.key)
     available = [each for each in target.upstreams.values() if each.instance.available]
-    return target.surroundings.rng.choice(available) if available else None
+    return target.runtime.rng.choice(available) if available else None
 
 
 async def _responds(upstream: Upstream, service: str, path: str, tls: SSLContext | None) -> bool:

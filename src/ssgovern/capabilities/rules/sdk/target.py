@@ -26,14 +26,14 @@ from ssgovern.capabilities.rules.sdk.breaking import BreakerGroup, Circuit, Slid
 from ssgovern.capabilities.rules.sdk.call import GovernedCall
 from ssgovern.capabilities.rules.sdk.context import CURRENT
 from ssgovern.capabilities.rules.sdk.counts import CALLER_SIDE, NO_ANSWER, STATUS_CLASSES
+from ssgovern.capabilities.rules.sdk.limited_request import GovernedFacts
 from ssgovern.capabilities.rules.sdk.limiting import RateLimiter
 from ssgovern.capabilities.rules.sdk.names import NameForm
 from ssgovern.capabilities.rules.sdk.outside import for_outside, has_own
-from ssgovern.capabilities.rules.sdk.passage import GovernedFacts
 from ssgovern.capabilities.rules.sdk.plans import CallPlan, Destination
 from ssgovern.capabilities.rules.sdk.refusal import CallRefusal, refusal_by
 from ssgovern.capabilities.rules.sdk.routing import LaneMap, Selection
-from ssgovern.capabilities.rules.sdk.surroundings import Surroundings
+from ssgovern.capabilities.rules.sdk.runtime import GovernorRuntime
 from ssgovern.model import Instance
 
 RETRY_WINDOW_S = 10.0
@@ -78,17 +78,17 @@ class CallTarget:
         "retries",
         "routes",
         "rules",
+        "runtime",
         "selections",
         "sent_labels",
-        "surroundings",
         "switches",
         "upstreams",
         "usual_s",
     )
 
-    def __init__(self, name: str, surroundings: Surroundings, form: NameForm = "label") -> None:
+    def __init__(self, name: str, runtime: GovernorRuntime, form: NameForm = "label") -> None:
         self.name = name
-        self.surroundings = surroundings
+        self.runtime = runtime
         self.form = form
         self.is_external = True
         """Whether calls pass untouched, because the name has neither instances nor rules."""
@@ -138,8 +138,8 @@ class CallTarget:
 
     def count_external(self, method: str, status: int, duration_s: float) -> None:
         """Count a call to an external host; status 0 means that it got no answer."""
-        surroundings, context = self.surroundings, CURRENT.get()
-        caller = (context.identity or surroundings.identity).name
+        runtime, context = self.runtime, CURRENT.get()
+        caller = (context.identity or runtime.identity).name
         key = (
             caller,
             self.name,
@@ -150,16 +150,16 @@ class CallTarget:
             "",
             CALLER_SIDE,
         )
-        with surroundings.lock:
-            surroundings.counts.add(key, duration_s)
+        with runtime.lock:
+            runtime.counts.add(key, duration_s)
 
     # --- for the follower ------------------------------------------------------------------
 
     def set_instances(self, instances: tuple[Instance, ...]) -> None:
         """Use this list from the next attempt on."""
-        surroundings = self.surroundings
-        now_s, wall_s = surroundings.clock(), surroundings.wall_s()
-        with surroundings.lock:
+        runtime = self.runtime
+        now_s, wall_s = runtime.clock(), runtime.wall_s()
+        with runtime.lock:
             if instances:
                 self.note_listed()
             self._has_list, had_list = True, self._has_list
@@ -185,7 +185,7 @@ class CallTarget:
 
     def note_listed(self) -> None:
         """Note that the registry lists instances under this name, which it stays from now on."""
-        with self.surroundings.lock:
+        with self.runtime.lock:
             if not self._is_listed:
                 self._is_listed = True
                 self.set_rules(self._published, self._shared)
@@ -199,15 +199,15 @@ class CallTarget:
 
     def set_rules(self, rules: RuleSet, shared: plans.SharedLimiters = RateLimiter) -> None:
         """Obey these rules from the next call on."""
-        name, surroundings = self.name, self.surroundings
-        with surroundings.lock:
+        name, runtime = self.name, self.runtime
+        with runtime.lock:
             self._published, self._shared = rules, shared
             self._classify(has_own(rules))
             if self.is_outside:
                 rules = for_outside(rules)
             if self.form == "block" and rules.calls:
                 text = f"{name}: a guarded block is never cut or repeated: `call` rules are ignored"
-                surroundings.log(logging.WARNING, text)
+                runtime.log(logging.WARNING, text)
                 rules = replace(rules, calls=())
             self.rules = rules
             self.entrances = plans.plan_entrances(rules.lanes)
@@ -221,7 +221,7 @@ class CallTarget:
             )
             self.sent_labels = plans.labels_read_by_callee(rules.limits)
             own = [rule for rule in rules.limits if rule.at == "caller"]
-            self.limits = plans.plan_limits(name, own, self.limits, surroundings, shared)
+            self.limits = plans.plan_limits(name, own, self.limits, runtime, shared)
             self._set_breakers((*rules.breakers, plans.DEFAULT_EJECTION))
             self._on_changed()
 
@@ -262,7 +262,7 @@ class CallTarget:
         self.lanes = LaneMap(self.name, self.upstreams.values(), self.rules.lanes)
         available = [instance.id for instance in self.instances if instance.available]
         for group in (*self.ejections, self.default_ejection):
-            group.keep_only(available, self.surroundings.clock())
+            group.keep_only(available, self.runtime.clock())
         self.selections.clear()
         self._find_plain_statuses()
 
@@ -290,7 +290,7 @@ class CallTarget:
             opened, closed = "is open", "is closed"
         level = logging.INFO if circuit.permit else logging.WARNING
         state = closed if circuit.permit else f"{opened} for {circuit.open_for_s:g} s"
-        self.surroundings.log(level, f"{self.name}: {subject} {state}: {reason} (rule {rule.id})")
+        self.runtime.log(level, f"{self.name}: {subject} {state}: {reason} (rule {rule.id})")
         self._maybe_probe(circuit)
 
     def _maybe_probe(self, circuit: Circuit) -> None:
@@ -331,10 +331,10 @@ class CallTarget:
         return ZonedPool(
             upstreams,
             plan.balance,
-            zone=self.surroundings.zone,
+            zone=self.runtime.zone,
             spill_calls=plan.balance.spill_at * plan.connections.max,
             now_s=now_s,
-            rng=self.surroundings.rng,
+            rng=self.runtime.rng,
         )
 
     def _build(

@@ -10,25 +10,25 @@ import asyncio
 import contextlib
 import threading
 
+from ssgovern.capabilities.rules.sdk.limited_request import LimitedRequest
 from ssgovern.capabilities.rules.sdk.limiting import Ticket
-from ssgovern.capabilities.rules.sdk.passage import Passage
 
 
-async def wait(passage: Passage) -> None:
+async def wait(request: LimitedRequest) -> None:
     """Wait until a request that is queued for a limit is either admitted or refused."""
-    while (ticket := passage.ticket) is not None:
+    while (ticket := request.ticket) is not None:
         await _settled(ticket)
-        passage.resume()
+        request.resume()
 
 
-def wait_blocking(passage: Passage) -> None:
+def wait_blocking(request: LimitedRequest) -> None:
     """Like `wait`, but block the calling thread until the request is admitted or refused."""
-    while (ticket := passage.ticket) is not None:
+    while (ticket := request.ticket) is not None:
         settled = threading.Event()
         ticket.wake = settled.set
         if not ticket.is_settled:
             settled.wait(ticket.wait_s)
-        passage.resume()
+        request.resume()
 
 
 async def _settled(ticket: Ticket) -> None:

@@ -18,7 +18,7 @@ _ALARMS = f"{PREFIX}/alarms"
 
 def _operations(context: ApiContext, request: ApiRequest) -> AlarmOperations:
     backend = context.backend
-    return AlarmOperations(backend.services["telemetry"], backend.gateway, request.reach)
+    return AlarmOperations(backend.services["telemetry"], backend.cluster_client, request.reach)
 
 
 async def _overview(context: ApiContext, request: ApiRequest) -> Answer:

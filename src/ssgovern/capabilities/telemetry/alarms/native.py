@@ -87,7 +87,7 @@ def _operation(
     action: str, run: Callable[[AlarmOperations, _Call], Awaitable[BaseModel]], audited: str = ""
 ) -> NativeOperation[pb.AlarmsRequest]:
     def handle(call: _Call) -> None:
-        operations = AlarmOperations(call.service, call.gateway, call.reach_of(action))
+        operations = AlarmOperations(call.service, call.cluster_client, call.reach_of(action))
 
         def reply(answer: BaseModel) -> None:
             if isinstance(answer, AlarmSilence):

@@ -1,7 +1,7 @@
 """A node's operations on alarms, shared by the HTTP API, the native protocol and the console.
 
-The operations read the alarms' stored state (the ledger) through the gateway, so they work even
-while no collector runs. The argument `reach` limits an operation to the services for which the
+The operations read the alarms' stored state (the ledger) through the cluster client, so they work
+even while no collector runs. The argument `reach` limits an operation to the services for which the
 caller has the required right; None means all services.
 """
 
@@ -12,7 +12,7 @@ from functools import lru_cache
 
 from pydantic import ValidationError
 
-from ssgovern.api.gateway import Gateway
+from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.alarms import LEDGER, SILENCES, bodies
 from ssgovern.capabilities.telemetry.alarms.items import read_item, write_item
@@ -52,9 +52,11 @@ def _ledger_in(content: bytes) -> AlarmLedger:
 class AlarmOperations:
     """The operations of one caller."""
 
-    def __init__(self, service: TelemetryService, gateway: Gateway, reach: Reach | None) -> None:
+    def __init__(
+        self, service: TelemetryService, cluster_client: ClusterClient, reach: Reach | None
+    ) -> None:
         self._service = service
-        self._gateway = gateway
+        self._cluster_client = cluster_client
         self._reach = reach
 
     async def overview(self, query: bodies.AlarmsQuery) -> bodies.AlarmOverview:
@@ -124,11 +126,11 @@ class AlarmOperations:
         return self._reach is None or self._reach.matches(key)
 
     async def _ledger(self) -> AlarmLedger:
-        _, content = await read_item(await self._gateway.registry(LEDGER.namespace), LEDGER)
+        _, content = await read_item(await self._cluster_client.registry(LEDGER.namespace), LEDGER)
         return _ledger_in(content)
 
     async def _evaluator(self, ledger: AlarmLedger) -> str:
-        found = await self._service.collectors(self._gateway) if ledger.evaluator else []
+        found = await self._service.collectors(self._cluster_client) if ledger.evaluator else []
         return next((e.id for e in found if e.id == ledger.evaluator and e.is_available), "")
 
     # --- silences --------------------------------------------------------------------------
@@ -179,7 +181,7 @@ class AlarmOperations:
 
     async def _silences(self) -> tuple[int, list[AlarmSilence]]:
         """Return the version of the item that stores silences, and the unexpired silences."""
-        registry = await self._gateway.registry(SILENCES.namespace)
+        registry = await self._cluster_client.registry(SILENCES.namespace)
         version, content = await read_item(registry, SILENCES)
         stored = decode(StoredSilences, content).silences if version else []
         return version, [e for e in stored if e.until_ms > self._service.runtime.wall_ms()]
@@ -187,7 +189,7 @@ class AlarmOperations:
     async def _change_silences(
         self, change: Callable[[list[AlarmSilence]], AlarmSilence]
     ) -> AlarmSilence:
-        registry = await self._gateway.registry(SILENCES.namespace)
+        registry = await self._cluster_client.registry(SILENCES.namespace)
         for tries_left in reversed(range(_WRITE_TRIES)):
             version, silences = await self._silences()
             changed = change(silences)
@@ -207,7 +209,7 @@ class AlarmOperations:
     async def test(self, receiver: str) -> bodies.ReceiverTest:
         """Ask a collector to send one test message to a receiver. The evaluator is preferred."""
         evaluator = (await self._ledger()).evaluator
-        found = [e for e in await self._service.collectors(self._gateway) if e.is_available]
+        found = [e for e in await self._service.collectors(self._cluster_client) if e.is_available]
         if not found:
             raise UnavailableError(
                 "no telemetry collector is running, and collectors send messages"

@@ -19,9 +19,9 @@ from ssgovern.capabilities.telemetry.answers import (
 from ssgovern.capabilities.telemetry.collector.exposition import exposition_of
 from ssgovern.capabilities.telemetry.collector.membership import CollectorMembership
 from ssgovern.capabilities.telemetry.collector.merging import merged
-from ssgovern.capabilities.telemetry.collector.parts import AnswerPart, read_part
+from ssgovern.capabilities.telemetry.collector.partials import PartialAnswer, read_partial
 from ssgovern.capabilities.telemetry.collector.writer import TelemetryWriter
-from ssgovern.capabilities.telemetry.exchange import PART_PATH, AnswerBytes, post
+from ssgovern.capabilities.telemetry.exchange import PARTIAL_PATH, AnswerBytes, post
 from ssgovern.capabilities.telemetry.queries import QUERIES, Question, TelemetryQuery, TotalsQuery
 from ssgovern.capabilities.telemetry.store.database import QueryScope
 from ssgovern.errors import (
@@ -77,29 +77,29 @@ class Federation:
         query, question = parse_question(body)
         return await self._in_thread(encoded_answer, query, await self._answer(query, question))
 
-    async def part_json(self, body: bytes) -> bytes:
+    async def partial_json(self, body: bytes) -> bytes:
         """Answer another collector's question from the local stores."""
-        return await self._in_thread(_json_of, await self._own_part(*parse_question(body)))
+        return await self._in_thread(_json_of, await self._own_partial(*parse_question(body)))
 
     async def _answer(self, query: TelemetryQuery[A], question: Question) -> A:
         with self._answers.share() as reserve:
-            parts, missing = await self._gather(query, question, reserve)
-            return await self._in_thread(merged, query, parts, missing, self._wall_ms())
+            partials, missing = await self._gather(query, question, reserve)
+            return await self._in_thread(merged, query, partials, missing, self._wall_ms())
 
     async def _gather(
         self, query: TelemetryQuery[Any], question: Question, reserve: Callable[[int], None]
-    ) -> tuple[list[AnswerPart], list[MissingCollector]]:
-        outcomes: dict[str, AnswerPart | SsGovernError] = {}
+    ) -> tuple[list[PartialAnswer], list[MissingCollector]]:
+        outcomes: dict[str, PartialAnswer | SsGovernError] = {}
 
         async def fetch(peer: CollectorAddress | None) -> None:
             id_ = (peer or self._membership.own).id
             try:
-                part = (
-                    self._own_part(query, question)
+                partial = (
+                    self._own_partial(query, question)
                     if peer is None
-                    else self._part_of(peer, question, reserve)
+                    else self._partial_of(peer, question, reserve)
                 )
-                outcomes[id_] = await part
+                outcomes[id_] = await partial
             except SsGovernError as error:
                 outcomes[id_] = error
 
@@ -107,37 +107,37 @@ class Federation:
             tasks.create_task(fetch(None))
             shared = self._membership.own.store if query.action == "telemetry-read" else ""
             for peer in await self._membership.peers():
-                # Skip a peer that uses the same store as this collector: the local part already
+                # Skip a peer that uses the same store as this collector: the local partial already
                 # includes that peer's spans and logs.
                 if not shared or peer.store != shared:
                     tasks.create_task(fetch(peer))
-        parts = [each for each in outcomes.values() if isinstance(each, AnswerPart)]
-        if not parts:
+        partials = [each for each in outcomes.values() if isinstance(each, PartialAnswer)]
+        if not partials:
             own = outcomes[self._membership.own.id]
-            assert isinstance(own, SsGovernError), "there is no part"
+            assert isinstance(own, SsGovernError), "there is no partial"
             raise own
         missing = [
             MissingCollector(id=id_, reason=each.message)
             for id_ in sorted(outcomes)
             if isinstance(each := outcomes[id_], SsGovernError)
         ]
-        return parts, missing
+        return partials, missing
 
-    async def _own_part(self, query: TelemetryQuery[Any], question: Question) -> AnswerPart:
+    async def _own_partial(self, query: TelemetryQuery[Any], question: Question) -> PartialAnswer:
         scope = QueryScope(query.namespace, question.since_ms, question.until_ms, question.visible)
-        return await self._in_thread(read_part, self._writer, self._state(), scope, query)
+        return await self._in_thread(read_partial, self._writer, self._state(), scope, query)
 
-    async def _part_of(
+    async def _partial_of(
         self, peer: CollectorAddress, question: Question, reserve: Callable[[int], None]
-    ) -> AnswerPart:
+    ) -> PartialAnswer:
         if not peer.is_available:
             raise UnavailableError("it is down or disabled")
         trust = None if self._tls is None else self._tls.trust(peer.host, peer.port)
         key, body = self._membership.query_key, question.model_dump_json().encode()
         timeout_ms = limits.TELEMETRY_QUERY_MS + limits.TELEMETRY_CONNECT_MS
-        encoded = await post(peer, trust, PART_PATH, key, body, timeout_ms, reserve)
+        encoded = await post(peer, trust, PARTIAL_PATH, key, body, timeout_ms, reserve)
         try:
-            return await self._in_thread(AnswerPart.model_validate_json, encoded)
+            return await self._in_thread(PartialAnswer.model_validate_json, encoded)
         except ValidationError:
             raise UnavailableError(
                 "its answer is not understood: does it run another version?"
@@ -178,7 +178,7 @@ def encoded_answer(query: TelemetryQuery[Any], answer: TelemetryAnswer) -> bytes
     return _json_of(answer)
 
 
-def _json_of(answer: TelemetryAnswer | AnswerPart) -> bytes:
+def _json_of(answer: TelemetryAnswer | PartialAnswer) -> bytes:
     return _bounded(answer.model_dump_json().encode())
 
 

@@ -27,7 +27,7 @@ from ssgovern.capabilities.telemetry.collector.responses import (
     statuses_of,
     token_in,
 )
-from ssgovern.capabilities.telemetry.exchange import PART_PATH, QUERY_PATH, TEST_RECEIVER_PATH
+from ssgovern.capabilities.telemetry.exchange import PARTIAL_PATH, QUERY_PATH, TEST_RECEIVER_PATH
 from ssgovern.capabilities.telemetry.ingest.deliveries import Signal, TelemetryDelivery
 from ssgovern.capabilities.telemetry.sdk.collectors import PROTOBUF, REPORT_PATH
 from ssgovern.errors import (
@@ -58,7 +58,7 @@ def body_bytes_max(_method: str, path: str) -> int:
     """Return the size limit of a request's body."""
     return (
         _QUESTION_BYTES_MAX
-        if path in (QUERY_PATH, PART_PATH, TEST_RECEIVER_PATH)
+        if path in (QUERY_PATH, PARTIAL_PATH, TEST_RECEIVER_PATH)
         else limits.TELEMETRY_BODY_BYTES_MAX
     )
 
@@ -77,7 +77,7 @@ class CollectorApp:
         self._membership = membership
         self._queries: dict[str, Callable[[bytes], Awaitable[bytes]]] = {
             QUERY_PATH: federation.answer_json,
-            PART_PATH: federation.part_json,
+            PARTIAL_PATH: federation.partial_json,
             TEST_RECEIVER_PATH: test_receiver,
         }
 

@@ -1,4 +1,4 @@
-"""Merges the parts of all collectors into one answer. Pure."""
+"""Merges the partials of all collectors into one answer. Pure."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any, TypeVar, cast
 from ssgovern.capabilities.telemetry import answers, queries
 from ssgovern.capabilities.telemetry.collector import call_answers
 from ssgovern.capabilities.telemetry.collector.histograms import grouped
-from ssgovern.capabilities.telemetry.collector.parts import AnswerPart
+from ssgovern.capabilities.telemetry.collector.partials import PartialAnswer
 from ssgovern.capabilities.telemetry.collector.totals import BOUNDS_S
 from ssgovern.capabilities.telemetry.store.count_reads import SampleTally
 from ssgovern.errors import NotFoundError
@@ -18,40 +18,45 @@ A = TypeVar("A", bound=answers.TelemetryAnswer)
 
 def merged(
     query: queries.TelemetryQuery[A],
-    parts: Sequence[AnswerPart],
+    partials: Sequence[PartialAnswer],
     missing: Sequence[answers.MissingCollector],
     now_ms: int,
 ) -> A:
-    """Merge one or more parts into an answer. Raises NotFoundError for an unknown trace."""
-    since_ms, until_ms = min(p.since_ms for p in parts), max(p.until_ms for p in parts)
-    step_s = max(part.step_s for part in parts)
-    missing = [*missing, *dict.fromkeys(part.gap for part in parts if part.gap)]
+    """Merge one or more partials into an answer. Raises NotFoundError for an unknown trace."""
+    since_ms, until_ms = min(p.since_ms for p in partials), max(p.until_ms for p in partials)
+    step_s = max(partial.step_s for partial in partials)
+    missing = [*missing, *dict.fromkeys(partial.gap for partial in partials if partial.gap)]
     if isinstance(query, queries.CallsQuery):
-        tallies = [each for part in parts for each in part.calls]
+        tallies = [each for partial in partials for each in partial.calls]
         # Start the range no earlier than the first stored call. Nothing is known about the time
         # before that, so it must not count as idle time and lower the rates.
-        first_s = min((p.first_call_s for p in parts if p.first_call_s is not None), default=0)
+        first_s = min((p.first_call_s for p in partials if p.first_call_s is not None), default=0)
         range_s = max(since_ms / 1000, first_s), min(until_ms, now_ms) / 1000
         fields = _of_calls(query, call_answers.MergedCalls(tallies, *range_s, step_s, query.cells))
     elif isinstance(query, queries.SamplesQuery):
-        fields = _of_samples(query, [each for part in parts for each in part.samples], step_s)
+        fields = _of_samples(
+            query, [each for partial in partials for each in partial.samples], step_s
+        )
     elif isinstance(query, queries.TracesQuery):
-        fields = _traces(query, parts)
+        fields = _traces(query, partials)
     elif isinstance(query, queries.TraceQuery):
-        fields = _trace(query, parts, is_complete=not missing)
+        fields = _trace(query, partials, is_complete=not missing)
     elif isinstance(query, queries.LogsQuery):
-        logs = _logs(parts)[::-1]
+        logs = _logs(partials)[::-1]
         unlisted_us = [each.time_us for each in logs[query.limit :]]
-        unlisted_us += [part.logs[-1].time_us for part in parts if part.more]
+        unlisted_us += [partial.logs[-1].time_us for partial in partials if partial.more]
         fields = {"logs": logs[: query.limit], **_continuation(unlisted_us)}
     elif isinstance(query, queries.SpanNamesQuery):
-        fields = {"names": sorted({name for part in parts for name in part.names if name})}
+        fields = {"names": sorted({name for partial in partials for name in partial.names if name})}
     else:
-        states = (each for part in parts for each in part.collectors)
+        states = (each for partial in partials for each in partial.collectors)
         fields = {"collectors": sorted(states, key=lambda each: each.id)}
         if isinstance(query, queries.TotalsQuery):
-            fields |= {"bounds_s": BOUNDS_S, "calls": [e for part in parts for e in part.totals]}
-    fields["more"] = fields.get("more", False) or any(part.more for part in parts)
+            fields |= {
+                "bounds_s": BOUNDS_S,
+                "calls": [e for partial in partials for e in partial.totals],
+            }
+    fields["more"] = fields.get("more", False) or any(partial.more for partial in partials)
     answer = query.answer(since_ms=since_ms, until_ms=until_ms, missing=list(missing), **fields)
     return cast("A", answer)
 
@@ -70,9 +75,9 @@ def _of_calls(query: queries.CallsQuery[Any], calls: call_answers.MergedCalls) -
 # --- spans and logs ------------------------------------------------------------------------
 
 
-def _traces(query: queries.TracesQuery, parts: Sequence[AnswerPart]) -> dict[str, Any]:
+def _traces(query: queries.TracesQuery, partials: Sequence[PartialAnswer]) -> dict[str, Any]:
     hits = sorted(
-        (each for part in parts for each in part.hits),
+        (each for partial in partials for each in partial.hits),
         key=lambda each: -(each.start_us if query.order == "newest" else each.duration_us),
     )
     by_trace = list(grouped(hits, lambda each: each.trace_id).values())
@@ -80,7 +85,7 @@ def _traces(query: queries.TracesQuery, parts: Sequence[AnswerPart]) -> dict[str
     if query.order == "slowest":
         return {"traces": traces, "more": len(by_trace) > query.limit}
     unlisted_us = [some[0].start_us for some in by_trace[query.limit :]]
-    unlisted_us += [part.hits[-1].start_us for part in parts if part.more]
+    unlisted_us += [partial.hits[-1].start_us for partial in partials if partial.more]
     return {"traces": traces, **_continuation(unlisted_us)}
 
 
@@ -100,12 +105,12 @@ def _continuation(unlisted_us: Sequence[int]) -> dict[str, Any]:
 
 
 def _trace(
-    query: queries.TraceQuery, parts: Sequence[AnswerPart], *, is_complete: bool
+    query: queries.TraceQuery, partials: Sequence[PartialAnswer], *, is_complete: bool
 ) -> dict[str, Any]:
     # Include the kind in the key, because Zipkin's instrumentation gives the client span and the
     # server span of a call the same id.
-    spans = {(each.span_id, each.kind): each for part in parts for each in part.spans}
-    logs = _logs(parts)
+    spans = {(each.span_id, each.kind): each for partial in partials for each in partial.spans}
+    logs = _logs(partials)
     if is_complete and not spans and not logs:
         raise NotFoundError(
             f"there is no trace {query.trace_id} in the namespace {query.namespace}: it was not "
@@ -115,13 +120,13 @@ def _trace(
         "trace_id": query.trace_id.lower().zfill(32),
         "spans": sorted(spans.values(), key=lambda each: (each.start_us, -each.duration_us)),
         "logs": logs,
-        "resources": {key: each for part in parts for key, each in part.resources.items()},
+        "resources": {key: each for partial in partials for key, each in partial.resources.items()},
     }
 
 
-def _logs(parts: Sequence[AnswerPart]) -> list[answers.LogLine]:
+def _logs(partials: Sequence[PartialAnswer]) -> list[answers.LogLine]:
     """Return the distinct lines, oldest first."""
-    lines = {(each.time_us, each.id): each for part in parts for each in part.logs}
+    lines = {(each.time_us, each.id): each for partial in partials for each in partial.logs}
     return [lines[key] for key in sorted(lines)]
 
 

@@ -34,7 +34,7 @@ def add(site: Site) -> None:
 
 
 def _operations(site: Site, reach: Reach | None) -> AlarmOperations:
-    return AlarmOperations(site.backend.services["telemetry"], site.backend.gateway, reach)
+    return AlarmOperations(site.backend.services["telemetry"], site.backend.cluster_client, reach)
 
 
 def _value(alarm: AlarmFacts) -> str:

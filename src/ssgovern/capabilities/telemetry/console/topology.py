@@ -185,7 +185,7 @@ async def _subscribed(visit: PageVisit, known: Collection[str]) -> tuple[set[Pai
     namespace, queries = visit.address.namespace, visit.call.queries
 
     async def ask() -> dict[NodeId, pb.ServiceClientsResponse | SsGovernError]:
-        return await queries.gateway.ask_all(
+        return await queries.cluster_client.ask_all(
             MessageType.CAPABILITY,
             request_to("telemetry", "clients", pb.ServiceClientsRequest(namespace=namespace)),
             pb.ServiceClientsResponse,

@@ -29,7 +29,7 @@ a collector merely restarts.
 """
 
 
-class Courier:
+class ReportSender:
     """Delivers one governor's reports."""
 
     def __init__(self, finder: CollectorFinder) -> None:

@@ -175,7 +175,8 @@ class ProcessReporter:
             self._report_now(source, is_closed=source in closed)
         if now_s >= self._early_at_s and any(each.is_filling for each in sources):
             self._deliver_at_s, self._early_at_s = now_s, now_s + _EARLY_S
-        # After a failure, retry at every tick. `Courier` skips the collectors that are in back-off.
+        # After a failure, retry at every tick. `ReportSender` skips the collectors that are in
+        # back-off.
         if now_s >= self._deliver_at_s:
             outcomes = [each.deliver() for each in self.sources]
             if all(outcomes):

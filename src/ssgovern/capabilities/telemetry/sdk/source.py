@@ -26,7 +26,7 @@ from ssgovern.capabilities.rules.sdk.counts import (
 from ssgovern.capabilities.rules.sdk.link import RegistryLink
 from ssgovern.capabilities.rules.sdk.state import GovernorState, ServedPlace
 from ssgovern.capabilities.telemetry import limits
-from ssgovern.capabilities.telemetry.sdk.delivery import Courier
+from ssgovern.capabilities.telemetry.sdk.delivery import ReportSender
 from ssgovern.capabilities.telemetry.sdk.following import CollectorFinder, SettingsFeed
 from ssgovern.capabilities.telemetry.sdk.inbox import BoundedInbox
 from ssgovern.capabilities.telemetry.sdk.machine import MachineClaim, MachineSampler
@@ -76,7 +76,7 @@ class ReportSource:
         self.settings = ReportSettings()
         self.link = link
         self.has_had_calls = False
-        self._courier = Courier(self.finder)
+        self._courier = ReportSender(self.finder)
         self._registry = registry
         self._feed: SettingsFeed | None = None
         self._tasks: dict[str, asyncio.Task[None]] = {}

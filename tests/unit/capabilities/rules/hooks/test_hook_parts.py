@@ -11,10 +11,10 @@ from typing import Any
 from urllib.parse import parse_qsl, urlencode
 
 import pytest
+from call_cores import Ruled
 from callees import HttpCallee
 from hypothesis import given
 from hypothesis import strategies as st
-from ruled import Ruled
 from waiting import until
 
 import ssgovern
@@ -98,7 +98,7 @@ def test_a_session_of_requests_survives_pickling() -> None:
 def test_a_new_list_does_not_wait_for_the_pools_under_the_lock() -> None:
     """A thread inside `lease` can end an abandoned call while a list arrives."""
     ruled = Ruled()
-    lock, upstreams = ruled.surroundings.lock, ruled.target.upstreams
+    lock, upstreams = ruled.runtime.lock, ruled.target.upstreams
     is_leasing, is_listing = threading.Event(), threading.Event()
     got_lock: list[bool] = []
     closed: list[str] = []

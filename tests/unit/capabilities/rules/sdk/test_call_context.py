@@ -7,11 +7,11 @@ import re
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+from call_cores import Ruled
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from marks import sampled
 from opentelemetry import trace
-from ruled import Ruled
 
 from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.sdk.context import (
@@ -101,7 +101,7 @@ def test_no_header_fails_a_request_or_poisons_the_next(carried: dict[str, str]) 
 def test_any_service_name_survives_its_header() -> None:
     """Names outside ASCII arrive as they are."""
     ruled = Ruled()
-    ruled.surroundings.identity = CallerIdentity("订单%1")
+    ruled.runtime.identity = CallerIdentity("订单%1")
     ruled.admit(ssg_caller=dict(ruled.begin().headers())["ssg-caller"]).end(200)
     assert ruled.counts.drain()[0].caller == "订单%1"
 

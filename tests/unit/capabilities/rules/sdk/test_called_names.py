@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from ruled import WALL_S, Ruled, text_of
+from call_cores import WALL_S, Ruled, text_of
 
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.language.model import NO_RULES, RuleSet
@@ -19,7 +19,7 @@ HOST = "api.pay.example"
 def outside(host: str = HOST, everywhere: str = "", **rules: str) -> Ruled:
     """Return a rig whose target is a host with these rules. `everywhere` is a `call` rule."""
     ruled, name = Ruled([]), parse_name(host)
-    ruled.target = CallTarget(name.shown, ruled.surroundings, name.form)
+    ruled.target = CallTarget(name.shown, ruled.runtime, name.form)
     texts = [text_of(kind, rule, name.service) for kind, rule in rules.items()]
     texts += [text_of("call", everywhere, '"*"')] if everywhere else []
     ruled.target.set_rules(RuleSet.of([check_text(each).document for each in texts], WALL_S))

@@ -14,12 +14,12 @@ from random import Random
 from statistics import median
 
 import pytest
-from ruled import Ruled, plant
+from call_cores import Ruled, plant
 
 from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.sdk.guard import Admission
+from ssgovern.capabilities.rules.sdk.limited_request import LimitedRequest
 from ssgovern.capabilities.rules.sdk.limiting import Bulkhead, RateLimiter
-from ssgovern.capabilities.rules.sdk.passage import Passage
 from ssgovern.capabilities.rules.sdk.probing import LoopLag
 from ssgovern.capabilities.rules.sdk.waiting import wait, wait_blocking
 from ssgovern.errors import CallLimitedError
@@ -103,13 +103,18 @@ BUGS = {
     "the burst is one more": (RateLimiter, "configure", "burst - 1 +", "burst +"),
     "edits refill": (RateLimiter, "configure", "if due_s > last_s and calls", "if False"),
     "edits keep times": (RateLimiter, "configure", ") / self._interval_s", ") / interval_s"),
-    "keys share a counter": (Passage, "_pass_limits", "limit.key_of is None", "True"),
-    "rejected calls use tokens": (Passage, "_refuse", "self._give_back()", "pass"),
+    "keys share a counter": (LimitedRequest, "_pass_limits", "limit.key_of is None", "True"),
+    "rejected calls use tokens": (LimitedRequest, "_refuse", "self._give_back()", "pass"),
     "one place too many": (Bulkhead, "take", "in_use <= places", "in_use - 1 <= places"),
     "last come first served": (Bulkhead, "_serve", "last=False", "last=True"),
     "a handed-over place is free": (Bulkhead, "_serve", "places.in_use += 1", "pass"),
     "edits wake nobody": (Bulkhead, "configure", "self._serve(places)", "pass"),
-    "gone waiters stay": (Passage, "_end_wait", "limit.bulkhead.withdraw(key, ticket)", "pass"),
+    "gone waiters stay": (
+        LimitedRequest,
+        "_end_wait",
+        "limit.bulkhead.withdraw(key, ticket)",
+        "pass",
+    ),
     "cancelled winners leak": (Admission, "end", "self._give_back()", "pass"),
 }
 
@@ -297,7 +302,7 @@ def test_threads_and_tasks_share_limits_exactly() -> None:
     rules = "{at: caller, concurrency: 2, wait: 60s}, {at: caller, rate: 1000/d, note: n%d}"
     ruled, lock, inside, most = Ruled(limit=rules % 0), threading.Lock(), [0], [0]
 
-    def work(call: Passage) -> bool:
+    def work(call: LimitedRequest) -> bool:
         with lock:
             inside[0] += 1
             most[0] = max(most[0], inside[0]) if call.refusal is None else most[0]

@@ -6,10 +6,10 @@ from collections import Counter, deque
 from random import Random
 
 import pytest
+from call_cores import WALL_S, Ruled, instance
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from marks import sampled
-from ruled import WALL_S, Ruled, instance
 
 from ssgovern.capabilities.rules.language import model
 from ssgovern.capabilities.rules.sdk.call import GovernedCall
@@ -109,7 +109,7 @@ def test_the_own_zone_comes_first_until_it_is_busy_or_small() -> None:
     def zoned(near: str, balance: str = "{spill-at: 50%}") -> Ruled:
         instances = [instance(name, zone="here" if name in near else "far") for name in "abcd"]
         ruled = Ruled(instances, call=f"{{balance: {balance}, connections: {{max: 10}}}}")
-        ruled.surroundings.zone = "here"
+        ruled.runtime.zone = "here"
         return ruled
 
     everywhere = about(a=0.25, b=0.25, c=0.25, d=0.25)
@@ -206,7 +206,7 @@ def random_rules(rng: Random) -> model.RuleSet:
         return rng.choice((model.ALWAYS, model.Match(method=("GET",)), model.Match(lane=("x",))))
 
     def route() -> model.RouteRule:
-        split = tuple(model.Portion(to=labels(), weight=n) for n in range(rng.choice((0, 2, 3))))
+        split = tuple(model.SplitSide(to=labels(), weight=n) for n in range(rng.choice((0, 2, 3))))
         return model.RouteRule(
             match=match(),
             to=() if split else labels(),
@@ -240,7 +240,7 @@ def random_rules(rng: Random) -> model.RuleSet:
 def test_no_rules_leave_a_healthy_service_without_callees(seed: int) -> None:
     """Unless a rule says `fail`, calls get a healthy instance if one exists, and no drained one."""
     rng, ruled = Random(seed), Ruled()
-    ruled.surroundings.zone = "x"
+    ruled.runtime.zone = "x"
     for step in range(60):
         if step % 20 == 0:
             ruled.target.set_rules(random_rules(rng))

@@ -11,10 +11,10 @@ from contextlib import ExitStack
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
+from call_cores import Ruled
 from hypothesis import given
 from hypothesis import strategies as st
 from processes import free_port
-from ruled import Ruled
 
 from ssgovern.capabilities.rules import limits as rule_limits
 from ssgovern.capabilities.rules.sdk.counts import (
@@ -25,7 +25,7 @@ from ssgovern.capabilities.rules.sdk.counts import (
     CallSpan,
 )
 from ssgovern.capabilities.telemetry import limits as telemetry_limits
-from ssgovern.capabilities.telemetry.sdk.delivery import Courier
+from ssgovern.capabilities.telemetry.sdk.delivery import ReportSender
 from ssgovern.capabilities.telemetry.sdk.following import CollectorFinder
 from ssgovern.capabilities.telemetry.sdk.inbox import BoundedInbox
 from ssgovern.capabilities.telemetry.sdk.messages import CallKind, LoggedLine, Measurement, kind_of
@@ -180,13 +180,13 @@ def pair() -> Iterator[list[FakeCollector]]:
         yield collectors
 
 
-def courier_to(*endpoints: CollectorEndpoint) -> Courier:
+def courier_to(*endpoints: CollectorEndpoint) -> ReportSender:
     finder = CollectorFinder()
     finder.endpoints = endpoints
-    return Courier(finder)
+    return ReportSender(finder)
 
 
-def send(courier: Courier, outbox: ReportOutbox, *, is_last: bool = False) -> bool:
+def send(courier: ReportSender, outbox: ReportOutbox, *, is_last: bool = False) -> bool:
     outbox.add_calls(0, [(kind(), {0: 1})])
     return courier.deliver(outbox, SENDER, is_last=is_last)
 
@@ -220,9 +220,9 @@ def test_the_last_report_tries_a_collector_that_was_down(pair: list[FakeCollecto
     """A program that exits just after its collector restarted does not lose its backlog."""
     finder, outbox = CollectorFinder(), ReportOutbox(bytes(16))
     finder.down = (pair[0].endpoint,)
-    assert not send(Courier(finder), outbox)
+    assert not send(ReportSender(finder), outbox)
     assert pair[0].reports == []
-    assert send(Courier(finder), outbox, is_last=True)
+    assert send(ReportSender(finder), outbox, is_last=True)
     assert contents(*pair[0].reports) == {"calls": 2}
 
 

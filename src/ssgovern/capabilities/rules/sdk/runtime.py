@@ -15,7 +15,7 @@ from ssgovern.capabilities.rules.sdk.counts import CallCounts
 
 
 @dataclass(slots=True, kw_only=True)
-class Surroundings:
+class GovernorRuntime:
     """The clocks, lock and services that a governor shares among its targets and guards."""
 
     clock: Callable[[], float]

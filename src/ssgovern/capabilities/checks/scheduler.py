@@ -96,7 +96,7 @@ class TimedCheck:
         return CheckChange(*self.place, self.check.id, self.check.revision, result)
 
 
-class Timetable:
+class CheckScheduler:
     """Schedules the health checks of the shards that one node leads.
 
     The argument `random` is a function that returns numbers from 0 to 1.
@@ -120,7 +120,7 @@ class Timetable:
         return self._count
 
     def __repr__(self) -> str:
-        return f"<Timetable checks={self._count} running={self._running.total()}>"
+        return f"<CheckScheduler checks={self._count} running={self._running.total()}>"
 
     @property
     def shards(self) -> list[ShardId]:

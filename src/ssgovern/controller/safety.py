@@ -24,7 +24,7 @@ class Decision(NamedTuple):
     sentence: str = ""
 
 
-class Rules:
+class SafetyRules:
     """The controller's stateless safety rules."""
 
     def must_fence(self, silence_ms: float, settings: ClusterSettings) -> bool:
@@ -122,7 +122,7 @@ def counted(number: int, what: str) -> str:
     return f"{number} {what}" if number == 1 else f"{number} {what}s"
 
 
-def add_promotions(draft: Draft, soft: SoftState, rules: Rules) -> None:
+def add_promotions(draft: Draft, soft: SoftState, rules: SafetyRules) -> None:
     """Promote a primary for each shard that lacks one, where possible.
 
     Any in-sync member is safe to promote. The member with the highest log position is chosen,

@@ -21,7 +21,7 @@ from ssgovern.capabilities.rules.sdk.call import AttemptError, GovernedCall
 from ssgovern.capabilities.rules.sdk.context import CallerIdentity
 from ssgovern.capabilities.rules.sdk.counts import CallCounts
 from ssgovern.capabilities.rules.sdk.guard import Admission, ServiceGuard
-from ssgovern.capabilities.rules.sdk.surroundings import Surroundings
+from ssgovern.capabilities.rules.sdk.runtime import GovernorRuntime
 from ssgovern.capabilities.rules.sdk.target import CallTarget
 from ssgovern.model import Instance
 
@@ -54,7 +54,7 @@ class Ruled:
         self.lag_s = 0.0
         self.log: list[str] = []
         self.counts = CallCounts()
-        self.surroundings = Surroundings(
+        self.runtime = GovernorRuntime(
             clock=lambda: self.now_s,
             wall_s=lambda: WALL_S + self.now_s,
             rng=Random(seed),
@@ -63,8 +63,8 @@ class Ruled:
             counts=self.counts,
             identity=CallerIdentity("web", {"version": "w1", "team": "a b"}),
         )
-        self.target = CallTarget("orders", self.surroundings)
-        self.guard = ServiceGuard(CallerIdentity("orders", {"version": "v1"}), self.surroundings)
+        self.target = CallTarget("orders", self.runtime)
+        self.guard = ServiceGuard(CallerIdentity("orders", {"version": "v1"}), self.runtime)
         self.list(instances)
         self.publish(**rules)
 

@@ -39,7 +39,7 @@ from ssgovern.service.registry import RegistryService
 from ssgovern.wire.codec import key_from_wire
 from ssgovern.wire.frames import FrameReader, MessageAssembler, MessageType
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2
-from ssgovern.wire.records import RULES, Record, encode_record
+from ssgovern.wire.records import APPLY_VERSION, Record, encode_record
 
 ME = NodeId(1)
 _EPOCH_STARTED = log_pb2.Record(epoch_started=log_pb2.EpochStarted(node_id=ME))
@@ -88,7 +88,7 @@ class Wire:
 class Places:
     """A placement that a test sets shard by shard; at first everything is allowed."""
 
-    rules = RULES
+    apply_version = APPLY_VERSION
     capabilities = with_entries()
 
     def __init__(self) -> None:

@@ -13,10 +13,10 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 from builders import session_of
+from node_cores import Rig
 from nodes import Raw, run_world
-from rig import Rig
 
-from ssgovern.api.gateway import Gateway
+from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.api.native.offloader import Offloader
 from ssgovern.api.native.server import ClusterCommand, ClusterStatus, NativeServer
 from ssgovern.capability import with_entries
@@ -30,7 +30,7 @@ from ssgovern.replication.primary import Proposal, Waiter
 from ssgovern.runtime import Runtime
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.pb import log_pb2, native_pb2
-from ssgovern.wire.records import RULES, Record
+from ssgovern.wire.records import APPLY_VERSION, Record
 
 TICK_MS = 250.0
 
@@ -54,7 +54,7 @@ class LitePlacement:
         self._lites = lites
         self._me = node_id
 
-    rules = RULES
+    apply_version = APPLY_VERSION
     capabilities = with_entries()
 
     @property
@@ -141,7 +141,7 @@ class Lite:
         self.rig = LiteRig(self._on_committed)
         self.rig.registry.placement = LitePlacement(lites, node_id)
         self._push_driver = PushDriver(self.rig.push)
-        self._gateway = Gateway(self._connect)
+        self._cluster_client = ClusterClient(self._connect)
         self.server = NativeServer(
             self.rig.registry,
             self.rig.push,
@@ -151,7 +151,7 @@ class Lite:
             status=lambda _request: native_pb2.StatusResponse(),
             end_refused=_Ends(),
             wake_push=self._push_driver.wake,
-            offloader=Offloader(lites.runtime, self._gateway),
+            offloader=Offloader(lites.runtime, self._cluster_client),
             cluster_status=status,
             cluster_command=command,
         )
@@ -165,7 +165,7 @@ class Lite:
                 tasks.create_task(self._push_driver.run(self.server))
                 tasks.create_task(self._tick())
         finally:
-            await self._gateway.close()
+            await self._cluster_client.close()
             self.crash()
 
     def _connect(self) -> Registry:

@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import Callable
 
 
-class WorkQueue:
+class RequestPacer:
     """A FIFO queue that lets a fixed number of requests run per event loop iteration."""
 
     def __init__(self, at_once: int = 1) -> None:
@@ -23,7 +23,7 @@ class WorkQueue:
         self._is_given = False
 
     def __repr__(self) -> str:
-        return f"<WorkQueue waiting={len(self._waiting)}>"
+        return f"<RequestPacer waiting={len(self._waiting)}>"
 
     def try_acquire(self, later: Callable[[], None]) -> bool:
         """Return whether an expensive request may run in this iteration of the event loop.

@@ -115,7 +115,7 @@ def registered(
     time_ms: int,
     lease_ms: int = 0,
     condition: native_pb2.Condition | None = None,
-    rules: int = 0,
+    apply_version: int = 0,
     admit_checks: Callable[[ServiceKey, model_pb2.Instance, Sender | None], None] | None = None,
     sender: Sender | None = None,
 ) -> InstanceToRegister:
@@ -170,7 +170,7 @@ def registered(
         in_traffic,
         lease_ms,
         condition,
-        rules,
+        apply_version,
         has_checks,
     )
 

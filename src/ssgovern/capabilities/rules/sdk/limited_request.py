@@ -17,7 +17,7 @@ from ssgovern.capabilities.rules.language.request import RequestFacts
 from ssgovern.capabilities.rules.sdk.limiting import Ticket
 from ssgovern.capabilities.rules.sdk.plans import LimitPlan
 from ssgovern.capabilities.rules.sdk.refusal import CallRefusal
-from ssgovern.capabilities.rules.sdk.surroundings import Surroundings
+from ssgovern.capabilities.rules.sdk.runtime import GovernorRuntime
 
 LOG_EVERY_S = 60.0
 
@@ -33,7 +33,7 @@ class GovernedFacts(RequestFacts, Protocol):
     caller_labels: Mapping[str, str]
 
 
-class Passage:
+class LimitedRequest:
     """One request on its way through the limits; the base of `GovernedCall` and `Admission`.
 
     For speed, it has no `__init__`: the subclasses initialize these slots.
@@ -45,7 +45,7 @@ class Passage:
         "_deadline_s",
         "_facts",
         "_limits",
-        "_surroundings",
+        "_runtime",
         "_taken",
         "refusal",
         "ticket",
@@ -55,7 +55,7 @@ class Passage:
     """Set if the request must not go on."""
     ticket: Ticket | None
     """Set while the request must wait; see `waiting.py`."""
-    _surroundings: Surroundings
+    _runtime: GovernorRuntime
     _facts: GovernedFacts
     _deadline_s: float
     _admitted_s: float
@@ -67,12 +67,12 @@ class Passage:
 
     def resume(self) -> None:
         """Go on after the wait for `ticket`. Afterwards there may be another ticket."""
-        with self._surroundings.lock:
+        with self._runtime.lock:
             if self.ticket is None:
                 return
             awaited = self._awaited
             if self._end_wait() or awaited is None:
-                self._proceed(self._surroundings.clock())
+                self._proceed(self._runtime.clock())
             else:
                 self._reject(awaited[0], 0.0)
 
@@ -127,10 +127,10 @@ class Passage:
     def _reject(self, limit: LimitPlan, retry_after_s: float) -> None:
         limit.rejected += 1
         refusal, answer = limit.refusal, limit.rule.answer
-        if (now_s := self._surroundings.clock()) - limit.logged_s >= LOG_EVERY_S:
+        if (now_s := self._runtime.clock()) - limit.logged_s >= LOG_EVERY_S:
             limit.logged_s = now_s
             text = f"{refusal.service}: limit {refusal.rule} rejects calls, {limit.rejected} so far"
-            self._surroundings.log(logging.WARNING, text)
+            self._runtime.log(logging.WARNING, text)
         if 0.0 < retry_after_s < inf and "retry-after" not in dict(answer.headers):
             headers = (*answer.headers, ("retry-after", str(ceil(retry_after_s))))
             refusal = refusal._replace(answer=replace(answer, headers=headers))

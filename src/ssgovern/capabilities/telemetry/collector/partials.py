@@ -1,6 +1,6 @@
-"""Reads one collector's part of the answer to a query from that collector's own stores.
+"""Reads one collector's partial answer to a query from that collector's own stores.
 
-The parts from several collectors can be merged without any loss of accuracy.
+The partials from several collectors can be merged without any loss of accuracy.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ _TRACE_LOGS_MAX = 500
 _TEXT_BYTES_MAX = 8 << 20
 
 
-class AnswerPart(BaseModel):
+class PartialAnswer(BaseModel):
     """The rows of one collector. Only the fields of the query's kind are filled."""
 
     since_ms: int
@@ -62,22 +62,22 @@ class AnswerPart(BaseModel):
     """
 
 
-def read_part(
+def read_partial(
     writer: TelemetryWriter,
     state: CollectorState,
     scope: QueryScope,
     query: queries.TelemetryQuery[Any],
-) -> AnswerPart:
-    """Read this collector's part of the answer to a query.
+) -> PartialAnswer:
+    """Read this collector's partial answer to a query.
 
     This call blocks. Errors of the stores are passed on to the caller.
     """
     try:
         return _read(writer, state, scope, query)
     except records.RecordsMissingError as error:
-        part = _read(writer, state, scope._replace(accepts_gaps=True), query)
-        part.gap = error.gap
-        return part
+        partial = _read(writer, state, scope._replace(accepts_gaps=True), query)
+        partial.gap = error.gap
+        return partial
 
 
 def _read(
@@ -85,45 +85,45 @@ def _read(
     state: CollectorState,
     scope: QueryScope,
     query: queries.TelemetryQuery[Any],
-) -> AnswerPart:
+) -> PartialAnswer:
     counts, store = writer.counts.database, writer.records
-    part = AnswerPart(since_ms=scope.since_ms, until_ms=scope.until_ms)
+    partial = PartialAnswer(since_ms=scope.since_ms, until_ms=scope.until_ms)
     match query:
         case queries.CallsQuery():
-            plan, part.calls = read_calls(counts, scope, query)
-            part.first_call_s = read_first_call_s(counts)
-            _widen(part, plan)
+            plan, partial.calls = read_calls(counts, scope, query)
+            partial.first_call_s = read_first_call_s(counts)
+            _widen(partial, plan)
         case queries.SamplesQuery():
-            plan, part.samples = read_samples(counts, scope, query)
-            _widen(part, plan)
+            plan, partial.samples = read_samples(counts, scope, query)
+            _widen(partial, plan)
         case queries.TracesQuery():
             most = _SPANS_PER_TRACE * query.limit + 1
             hits = store.search_spans(scope, query, most)
-            part.hits, part.more = list(map(records.summary_of, hits)), len(hits) == most
+            partial.hits, partial.more = list(map(records.summary_of, hits)), len(hits) == most
         case queries.LogsQuery():
             logs = store.search_logs(scope, query, query.limit + 1)
-            part.more = len(logs) > query.limit
-            _add_logs(part, logs)
+            partial.more = len(logs) > query.limit
+            _add_logs(partial, logs)
         case queries.TraceQuery():
-            _add_trace(part, store, scope, query.trace_id)
+            _add_trace(partial, store, scope, query.trace_id)
         case queries.SpanNamesQuery():
-            part.names = store.span_names(scope, query.service, limits.TELEMETRY_SPAN_NAMES_MAX)
-            part.more = len(part.names) == limits.TELEMETRY_SPAN_NAMES_MAX
+            partial.names = store.span_names(scope, query.service, limits.TELEMETRY_SPAN_NAMES_MAX)
+            partial.more = len(partial.names) == limits.TELEMETRY_SPAN_NAMES_MAX
         case queries.TotalsQuery():
-            part.totals, losses = writer.totals.read(scope, state.id)
-            part.collectors = [state.model_copy(update={"losses": losses})]
+            partial.totals, losses = writer.totals.read(scope, state.id)
+            partial.collectors = [state.model_copy(update={"losses": losses})]
         case _:
-            part.collectors = [state.model_copy(update={"losses": read_losses(counts, scope)})]
-    return part
+            partial.collectors = [state.model_copy(update={"losses": read_losses(counts, scope)})]
+    return partial
 
 
-def _widen(part: AnswerPart, plan: ReadPlan) -> None:
-    part.since_ms, part.until_ms = plan.since_s * 1000, plan.until_s * 1000
-    part.step_s = plan.step_s
+def _widen(partial: PartialAnswer, plan: ReadPlan) -> None:
+    partial.since_ms, partial.until_ms = plan.since_s * 1000, plan.until_s * 1000
+    partial.step_s = plan.step_s
 
 
 def _add_trace(
-    part: AnswerPart, store: records.RecordStore, scope: QueryScope, trace_id: str
+    partial: PartialAnswer, store: records.RecordStore, scope: QueryScope, trace_id: str
 ) -> None:
     # Extend the range into the future, to find the newest spans of a sender whose clock is ahead.
     scope = scope._replace(until_ms=scope.until_ms + limits.TELEMETRY_FUTURE_S * 1000)
@@ -131,16 +131,19 @@ def _add_trace(
     kept = found[
         : _fitting([len(each.row[-1]) for each in found[: limits.TELEMETRY_TRACE_SPANS_MAX]])
     ]
-    part.spans, part.resources = list(map(records.whole_span, kept)), records.resources_of(kept)
+    partial.spans, partial.resources = (
+        list(map(records.whole_span, kept)),
+        records.resources_of(kept),
+    )
     logs = store.search_logs(scope, queries.LogsQuery(trace_id=trace_id), _TRACE_LOGS_MAX + 1)
-    part.more = len(kept) < len(found) or len(logs) > _TRACE_LOGS_MAX
-    _add_logs(part, logs[:_TRACE_LOGS_MAX])
+    partial.more = len(kept) < len(found) or len(logs) > _TRACE_LOGS_MAX
+    _add_logs(partial, logs[:_TRACE_LOGS_MAX])
 
 
-def _add_logs(part: AnswerPart, logs: list[records.StoredLog]) -> None:
+def _add_logs(partial: PartialAnswer, logs: list[records.StoredLog]) -> None:
     kept = _fitting([len((each.row[-2] + each.row[-1]).encode()) for each in logs])
-    part.logs = list(map(records.line_of, logs[:kept]))
-    part.more |= kept < len(logs)
+    partial.logs = list(map(records.line_of, logs[:kept]))
+    partial.more |= kept < len(logs)
 
 
 def _fitting(sizes: list[int]) -> int:
