@@ -380,11 +380,14 @@ class RuleStore:
             name.item, group=self.group_of(name), timeout=timeout_s, deleted_too=True
         )
 
-    async def unable(self, document: RuleDocument) -> list[OutdatedClient]:
+    async def unable(
+        self, document: RuleDocument, may_read: Callable[[ServiceKey], bool] | None = None
+    ) -> list[OutdatedClient]:
         """List the live clients that would ignore some rules of a document.
 
         This includes clients that follow no rules at all, but only if the document is for a single
-        service and the user may read that service.
+        service and the user may read that service. A node's own client may read all, so a handler
+        passes `may_read`.
         """
         needed, name = features_of(document), DocumentName.of(document)
         if not needed:
@@ -397,6 +400,10 @@ class RuleStore:
             # connected to an older node.
             if each.features and (unknown := needed - {*each.features})
         ]
+        if may_read is not None and not may_read(
+            ServiceKey(self._registry.namespace, self._group, document.service)
+        ):
+            return found
         if not all(isinstance(each, LimitRule) and each.at != "caller" for each in document.rules):
             callers = await self._ungoverned(document.service, following)
             found += [OutdatedClient(each, _NO_RULES) for each in callers]

@@ -277,6 +277,7 @@ def test_clients_that_cannot_obey_are_named(monkeypatch: pytest.MonkeyPatch) -> 
                 ("plain", "it follows the service, but no rules"),
             ]
             checked = check_text(route("name: a"))
+            assert await store.unable(checked.document, lambda _service: False) == []
             await store.publish(checked)
             await store.wait_applied(checked.name, 5.0)
             assert [each.versions for each in await store.followers("orders")] == [

@@ -138,7 +138,7 @@ async def review(site: Site, call: ConsoleCall) -> Response:
         if not is_form and "\r\n" in _text_of(found):
             found = found._replace(text=found.text.replace("\n", "\r\n"))
         await store.try_publish(checked)
-        found = found._replace(unable=tuple(await store.unable(checked.document)))
+        found = found._replace(unable=tuple(await store.unable(checked.document, queries.may_read)))
         now_s = site.backend.runtime.wall_ms() / 1000.0
         warnings = await store.warnings(checked.document, now_s, queries.may_read)
         found = found._replace(warnings=tuple(warnings))

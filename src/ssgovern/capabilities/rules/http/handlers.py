@@ -118,7 +118,7 @@ async def _published(
     if version is not None:
         result = f"version {version.version}" if version.version else f"proposal {version.proposal}"
         note_changed(request.scope, [(title, "", result)])
-    unable = await store.unable(checked.document)
+    unable = await store.unable(checked.document, partial(_may_read, request))
     now_s = context.backend.runtime.wall_ms() / 1000.0
     body = bodies.RulesPublished(
         document=title,
