@@ -67,6 +67,9 @@ async def fill(token: str | None) -> None:
         await registry.register("orders", port=8081, host="10.0.0.1", instance_id="gone")
         for text in ("1", "2"):
             await registry.configuration.publish("orders.json", text)
+        for text in ("password: in-clear", "password: ${PASSWORD}"):
+            await registry.configuration.publish("purged.yaml", text)
+        await registry.configuration.purge("purged.yaml")
         checks = [
             HealthCheck.ttl(LEASE_MS / 1000),
             HealthCheck.http("/", interval=3600, headers={"X-Key": "private"}),

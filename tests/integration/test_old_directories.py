@@ -36,6 +36,9 @@ async def check_content(registry: ssgovern.Registry, version: str) -> None:
             # The first release had no configuration.
             assert (await registry.config("orders.json", int)).value == 2
             assert len(await registry.configuration.history("orders.json")) == 2
+        if int(version) >= 4:
+            kept = await registry.configuration.history("purged.yaml")
+            assert [each.version for each in kept] == [2]
         if int(version) >= 3:
             [checked] = await registry.get("checked")
             ttl, http = checked.checks
