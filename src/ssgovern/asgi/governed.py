@@ -51,6 +51,9 @@ _REQUESTS = frozenset({"http", "websocket"})
 _POLL_S = 0.02
 _SLOW_POLL_S = 0.5
 
+_running: set[_Lifespan] = set()
+"""The runs of this process's applications that have begun and not ended."""
+
 
 def govern(
     app: A,
@@ -169,6 +172,9 @@ class _Instance:
         if asyncio._get_running_loop() is None or listening_at(self._listen) is None:
             return
         self._search.end()
+        if any(each.registers(self._served, self._listen) for each in _running):
+            # The program has built its application again, as for a request to itself.
+            return
         try:
             self._without_lifespan = self._new_lifespan()
         except SsGovernError as error:
@@ -280,6 +286,18 @@ class _Lifespan:
     def begin(self, *, will_end: bool) -> None:
         """Start the registration task. `will_end` is whether the server's shutdown calls `end`."""
         self._task = asyncio.create_task(self._run(will_end=will_end), name="ssgovern asgi")
+        _running.add(self)
+        self._task.add_done_callback(lambda _: _running.discard(self))
+
+    def registers(self, served: ServedService, listen: int | str) -> bool:
+        """Whether this run registers that service for the server at `listen`."""
+        own = self._served
+        return (own.name, own.group, own.connecting, self._listen) == (
+            served.name,
+            served.group,
+            served.connecting,
+            listen,
+        )
 
     async def end(self) -> None:
         """Stop the registration task after the server has stopped listening. Idempotent."""

@@ -28,6 +28,10 @@ A worker may be signalled twice for one stop: by the terminal or systemd, and by
 """
 
 
+_holding: list[Stopping] = []
+"""One for each governed application that intercepts signals. Each passes them to the one before."""
+
+
 class Stopping:
     """Intercepts the first stop signal and calls `on_stop`.
 
@@ -74,6 +78,7 @@ class Stopping:
         self._loops_fd = signal.set_wakeup_fd(writer.fileno(), warn_on_full_buffer=False)
         for held in self._handlers:
             signal.signal(held, self._on_signal)
+        _holding.append(self)
 
     def release(self) -> None:
         """Restore the server's handlers and pass on the signal that was held."""
@@ -82,6 +87,9 @@ class Stopping:
             self._event = None
         if self._ours is None:
             return
+        for later in _holding[_holding.index(self) + 1 :][:1]:
+            later._handlers, later._loops_fd = self._handlers, self._loops_fd
+        _holding.remove(self)
         for number, handler in self._handlers.items():
             if signal.getsignal(number) == self._on_signal:
                 signal.signal(number, handler)

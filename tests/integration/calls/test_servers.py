@@ -285,3 +285,30 @@ def test_runserver_registers_and_other_commands_do_not(
     site.until_served()
     os.killpg(site.process.pid, signal.SIGINT)
     site.until_gone()
+
+
+CALLING_ITSELF = """
+import httpx
+
+@app.middleware("http")
+async def call_itself(request, call_next):
+    for _ in range(3):
+        again = ssgovern.asgi.govern(PlainTextResponse(), **PLACE)
+        await httpx.AsyncClient(transport=httpx.ASGITransport(again)).get("http://itself/")
+    return await call_next(request)
+"""
+
+
+def test_an_application_that_is_built_again_registers_once(
+    site: Site, registry: ssgovern.blocking.Registry
+) -> None:
+    """Requests that a program makes to new copies of its application add no registration."""
+    with (site.folder / "fastapi_site.py").open("a") as source:
+        source.write(CALLING_ITSELF)
+    site.start("uvicorn fastapi_site:app --port {port}")
+    site.until_served()
+    for _ in range(5):
+        site.call()
+    # One connection registers, and one follows rules.
+    assert len(registry.sessions(client_name=site.service).sessions) <= 2
+    site.stop_under_load()

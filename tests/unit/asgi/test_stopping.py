@@ -62,6 +62,24 @@ def test_a_stop_signal_is_held_until_release(
         runner.run(program())
 
 
+def test_two_applications_release_in_any_order() -> None:
+    """The server gets its handlers back although the first to intercept is the first to leave."""
+
+    async def program() -> None:
+        heard: list[str] = []
+        by_loop(heard)
+        first, second = Stopping(lambda: None), Stopping(lambda: heard.append("wish"))
+        first.hold()
+        second.hold()
+        first.release()
+        os.kill(os.getpid(), signal.SIGTERM)
+        await until(lambda: heard == ["wish"])
+        second.release()
+        await until(lambda: heard == ["wish", "term"])
+
+    asyncio.run(program())
+
+
 def test_a_second_stop_signal_is_not_held() -> None:
     """A second stop signal reaches the server immediately."""
 
