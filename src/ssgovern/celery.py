@@ -13,6 +13,7 @@ from weakref import WeakKeyDictionary
 
 from ssgovern.capabilities.rules.hooks.messages import TRAVELLING, message_context, message_headers
 from ssgovern.capabilities.rules.sdk.governor import governor_of
+from ssgovern.capabilities.telemetry.sdk.reporter import flush_reports
 from ssgovern.model import check_name
 
 __all__ = ["govern"]
@@ -35,6 +36,7 @@ def govern(app: App, *, service: str = "") -> App:
     _services[app] = service
     _signals.before_task_publish.connect(_on_publish)
     _signals.worker_init.connect(_on_worker_started)
+    _signals.worker_process_shutdown.connect(_on_process_ended)
     _signals.task_prerun.connect(_on_task_started)
     _signals.task_postrun.connect(_on_task_ended)
     return app
@@ -49,6 +51,11 @@ def _on_publish(headers: dict[str, Any] | None = None, **_: object) -> None:
 def _on_worker_started(sender: Any, **_: object) -> None:
     if service := _services.get(sender.app):
         governor_of().identify(service)
+
+
+def _on_process_ended(**_: object) -> None:
+    # A process of the pool ends without `atexit`.
+    flush_reports()
 
 
 def _on_task_started(task: Any, **_: object) -> None:

@@ -257,6 +257,29 @@ sys.stdin.read()
     shop.until("topology", lambda found: wanted <= {edge["caller"] for edge in found["edges"]})
 
 
+_RECYCLED = """
+import celery, ssgovern
+folder = {"data_folder_in": ".", "data_folder_out": ".", "polling_interval": 0.05}
+app = celery.Celery(broker="filesystem://", broker_transport_options=folder)
+ssgovern.celery.govern(app, service="recycled")
+@app.task(name="task")
+def task():
+    with ssgovern.guard("redis"): pass
+task.delay()
+app.worker_main(["worker", "--concurrency", "1", "--max-tasks-per-child", "1"])
+"""
+
+
+def test_a_recycled_celery_process_reports(shop: Reported, tmp_path: Path) -> None:
+    """A process of Celery's pool reports its calls although it ends without `atexit`."""
+    environ = {**os.environ, "SS_GOVERN_SERVER": shop.node.address, "SS_GOVERN_REPORT": "on"}
+    with subprocess.Popen([sys.executable, "-c", _RECYCLED], cwd=tmp_path, env=environ) as worker:
+        try:
+            shop.until("topology", lambda f: any(e["caller"] == "recycled" for e in f["edges"]))
+        finally:
+            worker.terminate()
+
+
 def test_opentelemetry_adds_nothing_twice(shop: Reported) -> None:
     """With OpenTelemetry in the process, each call is one count and each hop one span."""
     shop.serve("both", "stock", f"http://127.0.0.1:{shop.collector.port}")
