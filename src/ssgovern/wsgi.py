@@ -65,7 +65,7 @@ def govern(
             if presence is not None and not presence.is_settled:
                 presence.on_request()
             return serve(
-                served.guard(),
+                served.governor.load_guard_blocking(served.name, group=served.group),
                 inner,
                 environ,
                 start_response,

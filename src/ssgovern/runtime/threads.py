@@ -18,6 +18,10 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 _YEARS_S = 1e9
+_WAKES_OTHER_THREADS = (26, 9)
+"""In an older gevent, a wait that another system thread ends may hang or raise. So it is polled."""
+_FIRST_POLL_S = 0.001
+_LONGEST_POLL_S = 0.05
 
 
 def is_patched() -> bool:
@@ -37,13 +41,40 @@ def thread_id() -> int:
     return int(_original("get_ident")())
 
 
+def wait_for(event: threading.Event, timeout_s: float | None = None) -> bool:
+    """Wait for an event that another system thread may set; return whether it is set."""
+    if not is_patched():
+        return event.wait(timeout_s)
+    # Without a pending timer, gevent takes the wait for a deadlock and raises LoopExit.
+    left_s = _YEARS_S if timeout_s is None else timeout_s
+    gevent = sys.modules["gevent"]
+    if gevent.version_info[:2] >= _WAKES_OTHER_THREADS:
+        return event.wait(left_s)
+    poll_s = _FIRST_POLL_S
+    while left_s > 0.0 and not event.is_set():
+        gevent.sleep(min(left_s, poll_s))
+        left_s, poll_s = left_s - poll_s, min(2.0 * poll_s, _LONGEST_POLL_S)
+    return event.is_set()
+
+
 def result_of(future: concurrent.futures.Future[T], timeout_s: float | None = None) -> T:
     """Wait for the result of a future that another system thread completes."""
     if not is_patched():
         return future.result(timeout_s)
-    # Without a pending timer, gevent takes the wait for a deadlock and raises LoopExit.
-    with sys.modules["gevent"].Timeout(_YEARS_S):
-        return future.result(timeout_s)
+    done = threading.Event()
+    future.add_done_callback(lambda _: done.set())
+    wait_for(done, timeout_s)
+    return future.result(0.0)
+
+
+def _maybe_create_hub() -> None:
+    """Create gevent's loop for the calling thread, if gevent has patched the program.
+
+    Two threads that create the first hubs at once deadlock in an import. And an older gevent does
+    not wake the waiters for a lock whose holder has no hub.
+    """
+    if is_patched():
+        sys.modules["gevent"].get_hub()
 
 
 class NativeThread:
@@ -55,6 +86,7 @@ class NativeThread:
         self._running.acquire()
         self._thread: threading.Thread | None = None
         if "gevent" in sys.modules:
+            _maybe_create_hub()
             # Also before the patch: a `threading.Thread` that outlives the patch fails at its end.
             _original("start_new_thread")(self._run, (run,))
         else:
@@ -81,6 +113,7 @@ class NativeThread:
     def _run(self, run: Callable[[], object]) -> None:
         self._id = thread_id()
         try:
+            _maybe_create_hub()
             run()
         finally:
             self._id = None

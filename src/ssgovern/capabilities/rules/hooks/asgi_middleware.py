@@ -115,7 +115,8 @@ async def serve(
     """Serve an HTTP request or a websocket, of which only the handshake is limited and counted."""
     request = _AsgiRequest(scope, send, served.proxies)
     headers = scope.get("headers", ())
-    request.admission = admission = admit_request(served.guard(), request, headers)
+    guard = await served.governor.load_guard(served.name, group=served.group)
+    request.admission = admission = admit_request(guard, request, headers)
     admission.has_other_span = served.has_other_spans
     token = CURRENT.set(admission.context)
     try:

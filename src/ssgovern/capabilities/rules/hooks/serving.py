@@ -11,7 +11,6 @@ from typing import Any, TypedDict, cast
 from ssgovern.capabilities.rules.hooks.exchange import AnyRegistry
 from ssgovern.capabilities.rules.hooks.forwarded import TrustedProxies
 from ssgovern.capabilities.rules.sdk.governor import Governor, governor_of, is_offline
-from ssgovern.capabilities.rules.sdk.guard import ServiceGuard
 from ssgovern.capabilities.rules.sdk.state import ServedPlace
 from ssgovern.client.connecting.credentials import TokenSource
 from ssgovern.client.connecting.tls import TlsOption
@@ -76,10 +75,6 @@ class ServedService:
         connecting.pop("cache_dir", None)
         self.connecting = cast("Connecting", connecting)
         """The arguments for the connection that registers this instance."""
-
-    def guard(self) -> ServiceGuard:
-        """Return the service's guard without waiting for its rules."""
-        return self.governor.guard(self.name, group=self.group)
 
     def warn_of_django_hosts(self, logger: logging.Logger) -> None:
         """Warn if Django would reject governed callers, which send the service's name as Host."""

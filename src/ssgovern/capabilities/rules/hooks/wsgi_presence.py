@@ -27,7 +27,7 @@ from ssgovern.client.registering.listening import ListeningSocket, is_reached, l
 from ssgovern.client.registering.presence import Presence
 from ssgovern.client.registry import Registry
 from ssgovern.model import Status
-from ssgovern.runtime.threads import NativeExecutor, NativeThread, thread_id
+from ssgovern.runtime.threads import NativeExecutor, NativeThread, thread_id, wait_for
 
 _logger = logging.getLogger("ssgovern.wsgi")
 
@@ -190,7 +190,7 @@ class WsgiPresence:
 
     def _run(self, port: ListeningSocket | None) -> None:
         started_s, has_warned, is_gunicorn = time.monotonic(), False, self._server.is_gunicorn
-        while not self._has_ended.wait(_WORKER_POLL_S if port and is_gunicorn else _POLL_S):
+        while not wait_for(self._has_ended, _WORKER_POLL_S if port and is_gunicorn else _POLL_S):
             # Register only if two polls in a row find the listening socket. The server's master
             # process must not register, but `_before_fork` can tell that this process is the master
             # only when it forks. A master forks just after it starts listening, so the second poll

@@ -8,7 +8,6 @@ tables of hosts are bounded; a forked child starts with none of its parent's sta
 from __future__ import annotations
 
 import asyncio
-import concurrent.futures
 import contextlib
 import logging
 import os
@@ -37,6 +36,7 @@ from ssgovern.client.capability import kept_with
 from ssgovern.client.registry import Registry
 from ssgovern.errors import ClosedError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey, check_name
+from ssgovern.runtime.threads import result_of
 
 _logger = logging.getLogger("ssgovern.calls")
 
@@ -224,7 +224,9 @@ class Governor:
     async def load_guard(self, service: str, *, group: str = DEFAULT_GROUP) -> ServiceGuard:
         """Return the guard once its rules have arrived, or after about two seconds at most."""
         guard = self.guard(service, group=group)
-        if (follower := self._guard_followers.get((service, group))) is not None:
+        follower = self._guard_followers.get((service, group))
+        # A server that uses trio has no loop in which to wait.
+        if follower is not None and asyncio._get_running_loop() is not None:
             await _ready(follower)
         return guard
 
@@ -248,12 +250,14 @@ class Governor:
         with self._runtime.lock:
             guard = self.guards.get((service, group))
             if guard is None:
-                guard = self.guards[service, group] = ServiceGuard(identity, self._runtime)
+                guard = ServiceGuard(identity, self._runtime)
                 if registry is not None:
                     key = ServiceKey(registry.namespace, group, service)
                     follower = ServiceFollower(link, registry, key, guard, identity.labels)
                     self._guard_followers[service, group] = follower
                     follower.start()
+                # Last, so that a thread that finds the guard without the lock finds its follower.
+                self.guards[service, group] = guard
             return guard
 
     # --- both ------------------------------------------------------------------------------
@@ -291,12 +295,15 @@ class Governor:
         return registry
 
     def _block_until_ready(self, follower: ServiceFollower) -> None:
-        if not follower.ready.done() and self._link.is_own_thread:
+        if follower.ready.done():
+            return
+        if self._link.is_own_thread:
             raise ClosedError(
                 "a blocking call would stop the event loop of its own client: pass no client, or "
                 "one from `ssgovern.blocking.connect`"
             )
-        concurrent.futures.wait([follower.ready], READY_S)
+        with contextlib.suppress(TimeoutError):
+            result_of(follower.ready, READY_S)
 
     def restart_in_child(self) -> None:
         """Drop the state that a forked child has inherited."""

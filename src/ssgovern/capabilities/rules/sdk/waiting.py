@@ -12,6 +12,7 @@ import threading
 
 from ssgovern.capabilities.rules.sdk.limited_request import LimitedRequest
 from ssgovern.capabilities.rules.sdk.limiting import Ticket
+from ssgovern.runtime.threads import wait_for
 
 
 async def wait(request: LimitedRequest) -> None:
@@ -27,7 +28,7 @@ def wait_blocking(request: LimitedRequest) -> None:
         settled = threading.Event()
         ticket.wake = settled.set
         if not ticket.is_settled:
-            settled.wait(ticket.wait_s)
+            wait_for(settled, ticket.wait_s)
         request.resume()
 
 

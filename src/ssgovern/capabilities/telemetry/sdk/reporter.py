@@ -29,7 +29,7 @@ from ssgovern.capabilities.telemetry.sdk.settings import (
 from ssgovern.capabilities.telemetry.sdk.source import ReportedGovernor, ReportSource
 from ssgovern.client import arguments
 from ssgovern.client.registry import Registry
-from ssgovern.runtime.threads import NativeThread
+from ssgovern.runtime.threads import NativeThread, wait_for
 
 _logger = logging.getLogger("ssgovern.reporter")
 
@@ -111,7 +111,7 @@ class ProcessReporter:
                 return True
             self._flushes.append(done)
         self._woken.set()
-        return done.wait(timeout_s)
+        return wait_for(done, timeout_s)
 
     def _start(self) -> None:
         try:
@@ -134,7 +134,7 @@ class ProcessReporter:
         self._collect_at_s = self._deliver_at_s = time.monotonic() + _FIRST_S
         has_failed = False
         while True:
-            self._woken.wait(max(0.0, min(_TICK_S, self._collect_at_s - time.monotonic())))
+            wait_for(self._woken, max(0.0, min(_TICK_S, self._collect_at_s - time.monotonic())))
             self._woken.clear()
             with self._lock:
                 flushes, self._flushes = self._flushes, []
@@ -220,7 +220,7 @@ class ProcessReporter:
         if not is_closed and source.has_had_calls:
             # A short-lived program may exit before it has received the list of collectors, so wait
             # briefly for that list.
-            source.finder.has_asked.wait(_FIRST_S / 2.0)
+            wait_for(source.finder.has_asked, _FIRST_S / 2.0)
         if not source.deliver(is_last=True):
             self._deliver_at_s = 0.0
 

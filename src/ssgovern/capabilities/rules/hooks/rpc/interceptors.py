@@ -15,7 +15,7 @@ from ssgovern.capabilities.rules.hooks.facts import LazyFacts, joined
 from ssgovern.capabilities.rules.hooks.rpc.statuses import code_of, status_of
 from ssgovern.capabilities.rules.sdk.context import CARRIED, CURRENT
 from ssgovern.capabilities.rules.sdk.governor import Governor
-from ssgovern.capabilities.rules.sdk.guard import Admission
+from ssgovern.capabilities.rules.sdk.guard import Admission, ServiceGuard
 from ssgovern.capabilities.rules.sdk.waiting import wait, wait_blocking
 
 _NO_DEADLINE_S = 1e8
@@ -76,7 +76,8 @@ class _RpcGate:
 
     def _coroutine(self, behaviour: Any, path: str) -> Any:
         async def handle(request: Any, context: Any) -> Any:
-            with self._admitted(path, context) as admission:
+            guard = await self._governor.load_guard(self._service, group=self._group)
+            with self._admitted(guard, path, context) as admission:
                 await _enter(admission, context)
                 return await behaviour(request, context)
 
@@ -84,7 +85,8 @@ class _RpcGate:
 
     def _async_generator(self, behaviour: Any, path: str) -> Any:
         async def handle(request: Any, context: Any) -> AsyncIterator[Any]:
-            with self._admitted(path, context) as admission:
+            guard = await self._governor.load_guard(self._service, group=self._group)
+            with self._admitted(guard, path, context) as admission:
                 await _enter(admission, context)
                 async for message in behaviour(request, context):
                     yield message
@@ -93,7 +95,8 @@ class _RpcGate:
 
     def _function(self, behaviour: Any, path: str) -> Any:
         def handle(request: Any, context: Any) -> Any:
-            with self._admitted(path, context) as admission:
+            guard = self._governor.load_guard_blocking(self._service, group=self._group)
+            with self._admitted(guard, path, context) as admission:
                 if not _enter_blocking(admission, context):
                     return None
                 token = CURRENT.set(admission.context)
@@ -106,7 +109,8 @@ class _RpcGate:
 
     def _generator(self, behaviour: Any, path: str) -> Any:
         def handle(request: Any, context: Any) -> Iterator[Any]:
-            with self._admitted(path, context) as admission:
+            guard = self._governor.load_guard_blocking(self._service, group=self._group)
+            with self._admitted(guard, path, context) as admission:
                 if not _enter_blocking(admission, context):
                     return
                 messages = None
@@ -127,13 +131,12 @@ class _RpcGate:
         return handle
 
     @contextmanager
-    def _admitted(self, path: str, context: Any) -> Iterator[Admission]:
+    def _admitted(self, guard: ServiceGuard, path: str, context: Any) -> Iterator[Admission]:
         request = _IncomingRpc(path, context)
         carried = {key: request.header(key) or "" for key, _ in request.metadata if key in CARRIED}
         left_s = context.time_remaining()
         if left_s is not None and left_s < _NO_DEADLINE_S:
             carried.setdefault("ssg-timeout", str(max(0, int(left_s * 1000))))
-        guard = self._governor.guard(self._service, group=self._group)
         admission = guard.admit(request, carried)
         status = 0
         try:
