@@ -175,8 +175,9 @@ RELOADING = {
     "--timeout-worker-healthcheck 60",
     "uvicorn reload": "uvicorn fastapi_site:app --port {port} --reload",
     "hypercorn": f"hypercorn fastapi_site:app {BIND}",
-    "granian asgi": "granian --interface asgi --port {port} fastapi_site:app",
-    "granian wsgi": "granian --interface wsgi --port {port} flask_site:app",
+    # granian stops the old worker after this interval, whether or not the new one has started.
+    "granian asgi": "granian --interface asgi --port {port} --respawn-interval 10 fastapi_site:app",
+    "granian wsgi": "granian --interface wsgi --port {port} --respawn-interval 10 flask_site:app",
 }
 
 
