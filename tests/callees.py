@@ -16,6 +16,7 @@ from typing import Any
 import aiohttp
 import grpc
 import requests
+from waiting import until
 
 import ssgovern
 from ssgovern.blocking.thread import LoopThread
@@ -277,7 +278,14 @@ class AiohttpFace(Face):
         return lambda: self.run(read()), lambda: self.loop.call_sync(response.close)
 
     def close(self) -> None:
-        self.run(self.client.close())
+        async def close() -> None:
+            # The oldest aiohttp does not wait for the peer's end of a TLS shutdown.
+            idle = [each for pool in self.client.connector._conns.values() for each, _ in pool]
+            sockets = [each.transport.get_extra_info("socket") for each in idle if each.transport]
+            await self.client.close()
+            await until(lambda: all(each.fileno() < 0 for each in sockets if each))
+
+        self.run(close())
         self.loop.end()
 
 
