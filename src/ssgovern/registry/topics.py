@@ -135,9 +135,9 @@ class Topics(Generic[T]):
                 self.topics.pop(oldest.key, None)
 
     def missing(self, key: ServiceKey, known: int, now: int) -> CatchUp:
-        """Return the update for a subscriber that has a topic at revision `known` of this log.
+        """Return the changes that bring a subscriber's copy of a topic up to date.
 
-        `known` is 0 if the subscriber has no copy of the topic. `now` is the shard's revision.
+        The copy is at revision `known`, or 0 if there is none. `now` is the shard's revision.
         """
         topic = self.topics.get(key)
         if known and topic is not None:

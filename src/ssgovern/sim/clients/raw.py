@@ -165,7 +165,7 @@ class Pipeliner(RawClient):
 
 
 class RawWatcher(RawClient):
-    """Checks that each push continues from the previous one, even across reconnects (W1)."""
+    """Checks that each push continues from the previous one, even across reconnects."""
 
     def __init__(self, plan: ClientPlan, stage: Stage, runtime: SimRuntime) -> None:
         super().__init__(plan, stage, runtime)

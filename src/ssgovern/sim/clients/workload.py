@@ -139,9 +139,9 @@ class Life:
         """The acknowledged state of each instance, or None if it is unknown or was removed."""
         self.registrations: dict[tuple[ServiceKey, str], Registration] = {}
         self.acknowledged: dict[ServiceKey, tuple[int, int]] = {}
-        """For each service, the oldest state that includes this client's acknowledged writes.
+        """For each service, `(losses, revision)` at this client's last acknowledged write.
 
-        Each value is `(losses, revision)`, as explained at `Claims.floor`.
+        Its reads must reach that revision, unless more power cuts than `losses` have lost entries.
         """
         self.subscriptions: list[tuple[Subscription | PrefixSubscription, SubscriptionJudge]] = []
         self.successes_in_calm = 0

@@ -434,9 +434,7 @@ class ClusterRun:
             self._stop_and_start(self._watches[0])
 
     def _stop_and_start(self, watch: NodeWatch) -> None:
-        """Stop and restart a node, to check that a graceful stop ends in time and loses nothing
-        (property L1).
-        """
+        """Restart a node, to check that a graceful stop ends in time and loses nothing."""
         watch.process.terminate()
         starts = watch.starts
         stopped = self._world.run_until(lambda: watch.starts > starts, self._world.now + _STOP_S)

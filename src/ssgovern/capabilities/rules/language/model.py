@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Literal, NamedTuple, TypeVar
 
 EVERY_SERVICE = "*"
-"""The `service` of a document that applies to the whole namespace. Lanes always have it."""
+"""The `service` of every lane, and of any other document that applies to the whole namespace."""
 
 Kind = Literal["lane", "route", "call", "limit", "breaker", "switch", "alarm"]
 KINDS: tuple[Kind, ...] = ("lane", "switch", "limit", "breaker", "route", "call", "alarm")

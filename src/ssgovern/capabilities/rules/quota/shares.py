@@ -41,7 +41,7 @@ class GrantedShare(NamedTuple):
 
 
 NO_GRANT = GrantedShare(0, 0, 0, contended=False)
-"""The answer to a client that is leaving, or for which the table of share holders has no room."""
+"""An empty share. A client gets it when it leaves, or when the table of holders is full."""
 
 
 @dataclass(slots=True)
