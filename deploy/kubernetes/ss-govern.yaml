@@ -124,7 +124,7 @@ spec:
       containers:
         - name: node
           # Build it from the Dockerfile and push it to a registry of yours.
-          image: ss-govern:0.3.0
+          image: ss-govern:0.3.1.dev0
           command: [sh, /etc/ss-govern-start/start.sh]
           env:
             - name: POD_NAMESPACE
