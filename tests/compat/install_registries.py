@@ -1,0 +1,54 @@
+"""Install the original servers of other registries in .compat/registries/."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+from pages import INSTALLED
+
+REGISTRIES = INSTALLED / "registries"
+
+_EUREKA = Path(__file__).parent / "eureka_server"
+_COMMANDS = {
+    "consul": (
+        "micromamba",
+        "micromamba create -q -y -p ./env --override-channels -c conda-forge consul=1.7.3",
+    ),
+    "eureka": (
+        "mvn",
+        (
+            f"cp '{_EUREKA}'/* . && mvn -q -B dependency:copy-dependencies -DoutputDirectory=lib"
+            " && javac -proc:none -cp 'lib/*' -d classes EurekaServer.java"
+        ),
+    ),
+}
+"""The tool that each installation needs, and its command."""
+
+
+def has_registry(name: str) -> bool:
+    stamp = REGISTRIES / name / ".installed"
+    return stamp.exists() and stamp.read_text() == _COMMANDS[name][1]
+
+
+def main() -> None:
+    for name, (tool, command) in _COMMANDS.items():
+        if has_registry(name):
+            continue
+        if not shutil.which(tool):
+            print(f"==> compat: leaving out the original {name} server: {tool} not found")
+            continue
+        print(f"==> compat: installing the original {name} server", flush=True)
+        target = REGISTRIES / name
+        if target.exists():
+            shutil.rmtree(target)
+        target.mkdir(parents=True)
+        if subprocess.run(["bash", "-ec", command], cwd=target, check=False).returncode:
+            sys.exit(f"This failed in {target}; is the package registry reachable?\n{command}")
+        (target / ".installed").write_text(command)
+
+
+if __name__ == "__main__":
+    main()
