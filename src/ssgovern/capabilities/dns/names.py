@@ -21,7 +21,7 @@ class ServiceName(NamedTuple):
     service: str
     """The service name, possibly preceded by a zone or tag, as in `east.orders`.
 
-    The resolver treats the first label as a zone or tag only if no service has the whole name.
+    The resolver treats leading labels as a zone or tag only if no service has the whole name.
     """
     is_also_parent: bool = False
     """Whether longer names may exist below this one. If so, the answer must never be NXDOMAIN,
@@ -42,8 +42,8 @@ class OtherName(NamedTuple):
     address: IPv4Address | IPv6Address | None = None
 
 
-def meaning_of(labels: list[str]) -> ServiceName | OtherName | None:
-    """Interpret a name; return None if it is in neither domain."""
+def meaning_of(labels: list[str], datacenter: str) -> ServiceName | OtherName | None:
+    """Interpret a name; return None if it is in neither domain. All text is in lower case."""
     if not labels or labels[-1] not in (OURS, CONSUL):
         return None
     *rest, domain = labels
@@ -51,7 +51,7 @@ def meaning_of(labels: list[str]) -> ServiceName | OtherName | None:
         address = _address_in(rest[0])
         if address is not None:
             return OtherName(domain, exists=True, address=address)
-    return _ours(rest) if domain == OURS else _of_consul(rest)
+    return _ours(rest) if domain == OURS else _of_consul(rest, datacenter)
 
 
 def _ours(labels: list[str]) -> ServiceName | OtherName:
@@ -65,11 +65,13 @@ def _ours(labels: list[str]) -> ServiceName | OtherName:
     return ServiceName(OURS, namespace, group, ".".join(service))
 
 
-def _of_consul(labels: list[str]) -> ServiceName | OtherName:
-    # The label `service` may be followed by a datacenter's name. Drop that name, because we have
-    # only one datacenter.
-    if labels[-1:] != ["service"]:
-        labels = labels[:-1]
+def _of_consul(labels: list[str], datacenter: str) -> ServiceName | OtherName:
+    # Only our datacenter's name is dropped, so a name in another datacenter does not exist.
+    own = datacenter.split(".")
+    if labels[-len(own) :] == own:
+        labels = labels[: -len(own)]
+    if len(labels) == 2 and all(each.startswith("_") for each in labels):
+        labels = [*labels, "service"]
     if len(labels) < 2 or labels[-1] != "service":
         return OtherName(CONSUL, exists=labels in ([], ["service"], [_ADDRESSES]))
     service = labels[:-1]

@@ -133,7 +133,7 @@ async def run(node: RunContext[None, DnsSettings]) -> AsyncIterator[None]:
     """Answer DNS queries during the block."""
     context, settings = await node.protocol(), node.settings
     loop = asyncio.get_running_loop()
-    resolver = Resolver(context, settings)
+    resolver = Resolver(context, settings, node.config.section("consul").datacenter)
     queries = _Queries(resolver)
     connections: OrderedDict[_DnsConnection, float] = OrderedDict()
     context.start(resolver.run(), "dns groups")

@@ -8,9 +8,11 @@ from collections.abc import Iterable
 from ipaddress import IPv4Address, IPv6Address
 from itertools import accumulate
 
+from ssgovern.api.foreign.http import parse_json
 from ssgovern.capabilities.dns import messages
 from ssgovern.capabilities.dns.messages import THE_QUESTION, record, wire_name
 from ssgovern.capabilities.dns.names import CONSUL, name_of
+from ssgovern.errors import InvalidArgumentError
 from ssgovern.model.hosts import address_in
 from ssgovern.registry.entries import is_available
 from ssgovern.wire.pb import model_pb2
@@ -18,6 +20,7 @@ from ssgovern.wire.pb import model_pb2
 _SRV = struct.Struct(">HHH")
 _SOA_TIMES = struct.Struct(">5I")
 _WEIGHT_MAX = 65_535
+_WEIGHT_WITHOUT_PORT = 100.0
 
 
 class RecordSet:
@@ -60,6 +63,25 @@ def selectors_of(instance: model_pb2.Instance, domain: str) -> list[str]:
     return [each.lower() for each in found if each]
 
 
+def _as_registered(instance: model_pb2.Instance) -> model_pb2.Instance:
+    """Return a Consul service without a port with port 0 and a weight; others unchanged.
+
+    Such a service is stored with weight 0, so that no caller dials its placeholder port.
+    """
+    if instance.weight or instance.foreign.protocol != "consul":
+        return instance
+    try:
+        document = parse_json(instance.foreign.document)
+    except InvalidArgumentError:
+        return instance
+    if not isinstance(document, dict) or not document.get("lacks_port"):
+        return instance
+    restored = model_pb2.Instance()
+    restored.CopyFrom(instance)
+    restored.port, restored.weight = 0, _WEIGHT_WITHOUT_PORT
+    return restored
+
+
 def records_of(
     instances: Iterable[model_pb2.Instance], type_: int, domain: str, ttl_s: int
 ) -> RecordSet:
@@ -67,7 +89,7 @@ def records_of(
     weights: dict[tuple[bytes, bytes], float] = {}
     aliases: dict[tuple[bytes, bytes], float] = {}
     has_address = False
-    for instance in filter(is_available, instances):
+    for instance in filter(is_available, map(_as_registered, instances)):
         address = address_in(instance.host)
         has_address = has_address or address is not None
         target = wire_name(instance.host if address is None else name_of(address, domain))

@@ -76,7 +76,8 @@ class _Listing(NamedTuple):
 class Resolver:
     """Answers the queries of one port."""
 
-    def __init__(self, context: ProtocolContext, settings: DnsSettings) -> None:
+    def __init__(self, context: ProtocolContext, settings: DnsSettings, datacenter: str) -> None:
+        self._datacenter = datacenter.lower()
         self._context = context
         self._namespace = settings.namespace
         self._ttl_s = settings.ttl_s
@@ -89,7 +90,7 @@ class Resolver:
         """Return the response, or None if the caller must use `answer_later`."""
         if query.fault:
             return self.failure(query, query.fault, over_tcp=over_tcp)
-        name = _meaning_of(query.name)
+        name = _meaning_of(query.name, self._datacenter)
         if name is None:
             return self.failure(query, Rcode.REFUSED, over_tcp=over_tcp)
         if isinstance(name, OtherName):
@@ -103,8 +104,10 @@ class Resolver:
             return None
         group.is_used = True
         service, selector = name.service, ""
-        if service not in group.spellings:
-            selector, _, service = service.partition(".")
+        while service not in group.spellings and "." in service:
+            # A tag or zone may have dots too, as in `v1.2.orders`.
+            service = service.partition(".")[2]
+            selector = name.service.removesuffix(f".{service}")
         keys = group.spellings.get(service)
         # Services whose names differ only in case share their records, so the caller must be
         # allowed to read all of them.
@@ -123,7 +126,7 @@ class Resolver:
         """Answer a query for a group that is not loaded yet: start following the group, wait for
         its services, and return the response.
         """
-        name = _meaning_of(query.name)
+        name = _meaning_of(query.name, self._datacenter)
         assert isinstance(name, ServiceName), "`answer_now` answers all other names"
         place = namespace, folded = self._place_of(name)
         try:
@@ -211,5 +214,5 @@ class Resolver:
 
 
 @lru_cache(maxsize=16_384)
-def _meaning_of(name: bytes) -> ServiceName | OtherName | None:
-    return meaning_of(messages.labels_of(name))
+def _meaning_of(name: bytes, datacenter: str) -> ServiceName | OtherName | None:
+    return meaning_of(messages.labels_of(name), datacenter)

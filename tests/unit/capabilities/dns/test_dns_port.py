@@ -204,9 +204,27 @@ def test_any_packet_gets_a_valid_response_or_none(
     query = messages.read_query(VALID[:at] + inserted + (b"" if ends else VALID[at + cut :]))
     if query is not None:
         if not query.fault:
-            meaning_of(messages.labels_of(query.name))
+            meaning_of(messages.labels_of(query.name), "dc1")
         packet = messages.response(query, query.fault, over_tcp=False)
         assert len(packet) <= 512
         # dnspython gives the sections of other operations a different meaning.
         if query.fault != messages.Rcode.NOTIMP:
             assert dns.message.from_wire(packet).id == query.id
+
+
+def test_names_of_consul_services(tmp_path: Path) -> None:
+    """A service needs no port, a tag may have dots, and another datacenter has no addresses."""
+
+    async def body(served: Served) -> None:
+        service = {"Name": "db", "Address": "10.0.0.1", "Tags": ["v1.2"]}
+        await served.http["consul"].put("/v1/agent/service/register", json=service)
+        for name in ("db.service", "v1.2.db.service", "db.service.east", "_db._tcp.east"):
+            await until_answer(served, f"{name}.consul", {"10.0.0.1"})
+        [record] = texts((await ask(served, "db.service.consul", "SRV")).answer)
+        assert record.split()[2] == "0"
+        assert not (await ask(served, "2.db.service.consul")).answer
+        assert is_negative(await ask(served, "db.service.dc1.consul"), dns.rcode.NXDOMAIN)
+        await served.http["consul"].put("/v1/agent/service/maintenance/db?enable=true")
+        await until_answer(served, "db.service.consul", set())
+
+    with_protocols(tmp_path, "consul dns", body, {"consul.datacenter": "East"})
