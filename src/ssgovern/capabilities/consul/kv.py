@@ -148,14 +148,20 @@ class KeyRoutes:
                 render = partial(_encoded_names, found, wanted.key, separator)
             is_whole = len(found) == len(listing.keys)
             body = cached(listing.rendered, separator, render) if is_whole else render()
+            # As in Consul, a change beside an empty prefix ends the wait. Spring watches its
+            # contexts in turn, and relies on this to get past the empty ones.
+            watched = wanted.key if found else _parent_of(wanted.key)
             is_first = known is None and index.is_known(body)
-            if is_first and not copy.has_changed(wanted.key, index.since, is_prefix=True):
+            if is_first and not copy.has_changed(watched, index.since, is_prefix=True):
                 known = body
-            if body != known or query.is_over:
+            is_new = body != known or (
+                not found and copy.has_changed(watched, index.since, is_prefix=True)
+            )
+            if is_new or query.is_over:
                 break
-            change = partial(copy.changed, wanted.key, mark, is_prefix=True)
+            change = partial(copy.changed, watched, mark, is_prefix=True)
             await self._equals.wait(kind, query, change)
-        number = query.index if body == known else index.of(body, mark)
+        number = index.of(body, mark) if is_new else query.index
         if wanted.values:
             self._admit_to_secrets(call, found)
         is_found = bool(found) or not (wanted.values or wanted.key)
@@ -254,6 +260,11 @@ class KeyRoutes:
 
 def _key_of(call: ConsulCall) -> str:
     return call.request.path["key"].lstrip("/")
+
+
+def _parent_of(prefix: str) -> str:
+    """Return `a/` for `a/b` and for `a/b/`."""
+    return prefix[: prefix.removesuffix("/").rfind("/") + 1]
 
 
 def _check_exclusive(call: ConsulCall, *parameters: str) -> None:

@@ -210,3 +210,21 @@ def test_key_rights_secrets_and_approval(tmp_path: Path) -> None:
         assert "changed" not in str([each.changes for each in entries if "password" in each.target])
 
     with_protocols(tmp_path, "consul", body, GUARDED | {"config.keys": "ab" * 32})
+
+
+def test_query_of_an_empty_prefix_ends_when_a_neighbour_changes(tmp_path: Path) -> None:
+    """A change in the folder above ends the wait, whether it comes before or during the query."""
+
+    async def body(served: Served) -> None:
+        http, url = served.http["consul"], "/v1/kv/config/none/?recurse"
+        known = (await http.get(url)).headers["x-consul-index"]
+        await put(http, "elsewhere/a")
+        url += f"&index={known}"
+        waiting = asyncio.create_task(http.get(f"{url}&wait=5m"))
+        assert (await http.get(f"{url}&wait=50ms")).headers["x-consul-index"] == known
+        await put(http, "config/shop/a")
+        for response in (await waiting, await http.get(f"{url}&wait=5m")):
+            assert response.status_code == 404
+            assert int(response.headers["x-consul-index"]) > int(known)
+
+    with_protocols(tmp_path, "consul", body)
