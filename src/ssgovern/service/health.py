@@ -2,12 +2,13 @@
 
 Invariant: a node connects only to the address from which the check was registered (its origin), or
 to a network or host name that the configuration allows. A host name that is not listed there is
-resolved at every probe, and the same rule is applied to the resulting addresses.
+resolved at every probe, and the same rule is applied to the resulting addresses. A client on a
+node's own machine counts as having every address of that machine.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
 from typing import Protocol
 
@@ -52,15 +53,22 @@ class CheckRunner(Protocol):
 class TargetPolicy:
     """The addresses that checks may probe."""
 
-    def __init__(self, allowed: Iterable[str] = (), *, is_one_machine: bool = True) -> None:
+    def __init__(
+        self,
+        allowed: Iterable[str] = (),
+        *,
+        is_one_machine: bool = True,
+        is_own: Callable[[IPv4Address | IPv6Address], bool] = lambda _: False,
+    ) -> None:
         """`allowed` lists what any check may probe: networks, host names, and patterns such as
         `*.example.com`.
 
         A check may also probe the address from which it was registered. This does not apply to a
         loopback address if the cluster spans several machines, because the primary would then probe
-        its own machine instead of the client's.
+        its own machine instead of the client's. `is_own` recognises this machine's addresses.
         """
         self._is_one_machine = is_one_machine
+        self._is_own = is_own
         self._networks: list[IPv4Network | IPv6Network] = []
         self._names: list[str] = []
         for each in allowed:
@@ -89,7 +97,22 @@ class TargetPolicy:
             return True
         if origin is None or (origin.is_loopback and not self._is_one_machine):
             return False
-        return address == origin or (address in _THIS_MACHINE and origin in _THIS_MACHINE)
+        is_local = origin in _THIS_MACHINE
+        return address == origin or (
+            is_local and (address in _THIS_MACHINE or self._is_own(address))
+        )
+
+    def origin_for(self, resolved: Iterable[str], origin: str) -> str:
+        """Return the origin to record for a check whose target has these addresses.
+
+        A loopback origin means nothing to a primary on another machine. If the target is a network
+        address of this machine, that address is recorded instead.
+        """
+        if not self._is_one_machine and address_in(origin) in _THIS_MACHINE:
+            for address in map(address_in, resolved):
+                if address is not None and not address.is_loopback and self._is_own(address):
+                    return str(address)
+        return origin
 
     def refusal(self, check_id: str, host: str, origin: str) -> InvalidArgumentError:
         """Return the error for a check whose host has no permitted address."""
@@ -139,6 +162,8 @@ def admit_checks(
         check.target = full_target(check.kind, check.target, own)
         host = parse_target(check.kind, check.target).address.host
         known = literal_addresses(host)
+        if origin is not None:
+            check.origin = policy.origin_for(known, check.origin)
         if known and not policy.permitted(host, known, check.origin):
             raise policy.refusal(check.id, host, check.origin)
 

@@ -111,3 +111,17 @@ def test_any_target_is_parsed_or_rejected(kind: int, target: str) -> None:
         address = parse_target(kind, target).address
         assert 0 < address.port < 65_536
         assert address.host.encode("idna")
+
+
+@pytest.mark.parametrize(("is_one_machine", "origin"), [(True, "127.0.0.1"), (False, "10.0.0.1")])
+def test_a_local_client_may_probe_its_machine(is_one_machine: bool, origin: str) -> None:
+    """Only a client on loopback gains the node's addresses, and any primary then permits them."""
+    policy = TargetPolicy(is_one_machine=is_one_machine, is_own=lambda at: str(at) == "10.0.0.1")
+    wanted = instance(host="10.0.0.1", checks=[check()])
+    admit_checks(wanted, "127.0.0.1", policy, APPLY_VERSION)
+    assert wanted.checks[0].origin == origin
+    primary = policy if is_one_machine else TargetPolicy(is_one_machine=False)
+    admit_checks(wanted, None, primary, APPLY_VERSION)
+    for host, client in (("10.0.0.2", "127.0.0.1"), ("10.0.0.1", "10.0.0.2")):
+        with pytest.raises(InvalidArgumentError, match="allowed_networks"):
+            admit_checks(instance(host=host, checks=[check()]), client, policy, APPLY_VERSION)

@@ -50,6 +50,7 @@ PARTS: dict[str, Message] = {
         checks=[CHECK],
         failing=True,
     ),
+    "check-redirected": model_pb2.Check(id="web", follow_redirects=True),
     "checks-report": native_pb2.ReportCheckRequest(
         service=KEY,
         instance_id="a",

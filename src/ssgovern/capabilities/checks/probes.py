@@ -1,8 +1,9 @@
 """Performs one HTTP, TCP or gRPC probe.
 
 Invariants: a probe connects only to addresses that the policy permits, and never resolves a name
-twice; it follows no redirect and uses no proxy; its time and the bytes that it reads are bounded;
-no text from the target reaches the output, because every reader of the service can see the output.
+twice for one request; the same holds for each redirect that it follows; it uses no proxy; its time
+and the bytes that it reads are bounded; no text from the target reaches the output, because every
+reader of the service can see the output.
 """
 
 from __future__ import annotations
@@ -17,12 +18,15 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import cache
 from importlib import import_module
+from ipaddress import IPv4Address, IPv6Address
+from typing import NamedTuple
+from urllib.parse import urljoin
 
 from ssgovern.capabilities.checks import limits
 from ssgovern.capabilities.checks.scheduler import CheckResult
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model.health import ProbeTarget, parse_target
-from ssgovern.model.hosts import Address
+from ssgovern.model.hosts import Address, address_in, folded
 from ssgovern.service.health import TargetPolicy, literal_addresses
 from ssgovern.transport.http_probe import LINE_BYTES_MAX, status_of
 from ssgovern.wire.handmade import varint
@@ -35,6 +39,9 @@ _PASSING = model_pb2.CHECK_STATE_PASSING
 _CRITICAL = model_pb2.CHECK_STATE_CRITICAL
 _MESSAGE_BYTES_MAX = 4096
 _ADDRESSES_MAX = 4
+_REQUESTS_MAX = 10
+_HOST_NAME_ADDRESS = "127.0.1.1"
+"""On Debian and Ubuntu, the machine's own name resolves to this address."""
 _LOOKUP_THREADS = 16
 _LOOKUP_QUEUED_S_MAX = 0.5
 _OUT_OF_RESOURCES = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
@@ -47,6 +54,11 @@ _GRPC_STATUSES = {
 
 Resolve = Callable[[str], Awaitable[list[str]]]
 """Returns the addresses of a host name, or an empty list if the name does not resolve."""
+
+
+class _Redirect(NamedTuple):
+    status: int
+    location: str
 
 
 class NameLookups:
@@ -83,6 +95,21 @@ class NameLookups:
             self._threads = None
 
 
+def is_own_address(address: IPv4Address | IPv6Address) -> bool:
+    """Whether an address belongs to this machine. Sends nothing."""
+    if str(address) == _HOST_NAME_ADDRESS:
+        return True
+    family = socket.AF_INET if address.version == 4 else socket.AF_INET6
+    # The route's source is the address itself only if it is local. `bind` would be no proof:
+    # with `ip_nonlocal_bind`, it accepts every address.
+    try:
+        with socket.socket(family, socket.SOCK_DGRAM) as routed:
+            routed.connect((str(address), 9))
+            return address_in(routed.getsockname()[0]) == address
+    except OSError:
+        return False
+
+
 def timeout_ms_of(check: model_pb2.Check) -> int:
     """Return how long a check's probe waits for its target."""
     return check.timeout_ms or limits.CHECK_TIMEOUT_MS_DEFAULT
@@ -102,20 +129,8 @@ async def probe(
     if check.kind == model_pb2.CHECK_KIND_GRPC:
         await _load_grpc()
     deadline = asyncio.get_running_loop().time() + timeout_s
-    host = target.address.host
     try:
-        async with asyncio.timeout_at(deadline):
-            resolved = literal_addresses(host) or await resolve(host)
-        if not resolved:
-            return CheckResult(_CRITICAL, f"the name {host} does not resolve")
-        addresses = policy.permitted(host, resolved, check.origin)[:_ADDRESSES_MAX]
-        if not addresses:
-            return CheckResult(
-                _CRITICAL,
-                f"not probed: {host} is neither the address that registered the check nor in "
-                "checks.allowed_networks",
-            )
-        return await _try_each(check, target, addresses, deadline)
+        return await _follow(check, target, policy, resolve, deadline)
     except TimeoutError:
         return CheckResult(_CRITICAL, f"{TIMED_OUT} {timeout_s:g} s")
     except OSError as error:
@@ -123,9 +138,60 @@ async def probe(
         return None if is_ours else CheckResult(_CRITICAL, _reason(error))
 
 
+async def _follow(
+    check: model_pb2.Check,
+    target: ProbeTarget,
+    policy: TargetPolicy,
+    resolve: Resolve,
+    deadline: float,
+) -> CheckResult:
+    """Probe the target, and then each target to which it redirects."""
+    for redirects in range(_REQUESTS_MAX):
+        host = target.address.host
+        shown = "the host of a redirect" if redirects else host
+        async with asyncio.timeout_at(deadline):
+            resolved = literal_addresses(host) or await resolve(host)
+        if not resolved:
+            name = shown if redirects else f"the name {host}"
+            return CheckResult(_CRITICAL, f"{name} does not resolve")
+        addresses = policy.permitted(host, resolved, check.origin)[:_ADDRESSES_MAX]
+        if not addresses:
+            return CheckResult(
+                _CRITICAL,
+                f"not probed: {shown} is neither the address that registered the check nor in "
+                "checks.allowed_networks",
+            )
+        result = await _try_each(check, target, addresses, deadline)
+        if not isinstance(result, _Redirect):
+            return result
+        try:
+            check, target = _redirected(check, target, result)
+        except (InvalidArgumentError, ValueError):
+            return CheckResult(_CRITICAL, f"HTTP {result.status}: the redirect's URL is invalid")
+    return CheckResult(_CRITICAL, f"stopped after {_REQUESTS_MAX} redirects")
+
+
+def _redirected(
+    check: model_pb2.Check, target: ProbeTarget, redirect: _Redirect
+) -> tuple[model_pb2.Check, ProbeTarget]:
+    """Return the request that follows a redirect, and its target."""
+    moved = model_pb2.Check()
+    moved.CopyFrom(check)
+    moved.target = urljoin(check.target, redirect.location)
+    new = parse_target(moved.kind, moved.target)
+    if redirect.status < 307:
+        moved.method, moved.body = "HEAD" if check.method == "HEAD" else "GET", ""
+    is_other_host = folded(new.address.host) != folded(target.address.host)
+    if is_other_host or (target.is_https and not new.is_https):
+        # Headers and body may hold credentials that are meant for the first host only.
+        moved.headers.clear()
+        moved.body = ""
+    return moved, new
+
+
 async def _try_each(
     check: model_pb2.Check, target: ProbeTarget, addresses: list[str], deadline: float
-) -> CheckResult:
+) -> CheckResult | _Redirect:
     """Probe the first address that accepts a connection.
 
     A name may have several addresses, and the target may listen on only one of them.
@@ -165,7 +231,7 @@ def _tls_context(*, verify: bool) -> ssl.SSLContext:
 
 async def _connect(
     check: model_pb2.Check, target: ProbeTarget, address: str, deadline: float
-) -> CheckResult:
+) -> CheckResult | _Redirect:
     is_http = check.kind == model_pb2.CHECK_KIND_HTTP
     is_tls = target.is_https if is_http else check.tls
     async with asyncio.timeout_at(deadline):
@@ -184,9 +250,17 @@ async def _connect(
         headers.pop(name.title(), None)
         headers[name] = value
     method, body = check.method or "GET", check.body.encode()
-    return _http_result(
-        await status_of(stream, target.path, headers, method=method, body=body, deadline=deadline)
+    locations: list[str] = []
+    status = await status_of(
+        stream,
+        target.path,
+        headers,
+        method=method,
+        body=body,
+        deadline=deadline,
+        on_redirect=locations.append if check.follow_redirects else None,
     )
+    return _Redirect(status, locations[0]) if locations else _http_result(status)
 
 
 def _http_result(status: int) -> CheckResult:

@@ -19,6 +19,7 @@ from ssgovern.capabilities.checks.probes import (
     TIMED_OUT,
     NameLookups,
     Resolve,
+    is_own_address,
     probe,
     timeout_ms_of,
 )
@@ -154,6 +155,7 @@ class CheckService:
             except OSError as error:
                 _logger.debug("%s was not resolved at registration: %r", host, error)
                 continue
+            check.origin = policy.origin_for(resolved, check.origin)
             if resolved and not policy.permitted(host, resolved, check.origin):
                 raise policy.refusal(check.id, host, check.origin)
 
@@ -297,6 +299,7 @@ async def run(context: RunContext[CheckService, ChecksSettings]) -> AsyncIterato
     config, service = context.config, context.service
     is_one_machine = not config.is_clustered or all(map(is_loopback, config.listen.hosts))
     allowed = filter(None, context.settings.allowed_networks.split(","))
-    service.attach(TargetPolicy(allowed, is_one_machine=is_one_machine), context.runtime)
+    policy = TargetPolicy(allowed, is_one_machine=is_one_machine, is_own=is_own_address)
+    service.attach(policy, context.runtime)
     context.start(service.run(), "probes")
     yield

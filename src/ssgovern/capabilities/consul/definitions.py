@@ -346,6 +346,7 @@ def _check(sent: BodyFields, check_id: str, agent_address: str) -> model_pb2.Che
     check.passes_before_passing = sent.number("successbeforepassing", _NUMBER_MAX)
     if probe == "http":
         check.method, check.body = sent.get("method", str).upper(), sent.get("body", str)
+        check.follow_redirects = not sent.get("disableredirects", bool)
         for name, values in sent.get("header", dict).items():
             check.headers[name] = ", ".join(BodyFields({"header": values}).texts("header"))
     return check

@@ -13,7 +13,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x17ssgovern/v1/model.proto\x12\x0bssgovern.v1\"?\n\nServiceKey\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12\r\n\x05group\x18\x02 \x01(\t\x12\x0f\n\x07service\x18\x03 \x01(\t\"\x9b\x04\n\x08Instance\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0c\n\x04host\x18\x02 \x01(\t\x12\x0c\n\x04port\x18\x03 \x01(\r\x12\x0e\n\x06weight\x18\x04 \x01(\x01\x12#\n\x06status\x18\x05 \x01(\x0e\x32\x13.ssgovern.v1.Status\x12\x0c\n\x04zone\x18\x06 \x01(\t\x12\x0f\n\x07version\x18\x07 \x01(\t\x12\x35\n\x08metadata\x18\x08 \x03(\x0b\x32#.ssgovern.v1.Instance.MetadataEntry\x12\x12\n\npersistent\x18\t \x01(\x08\x12\x11\n\tunhealthy\x18\n \x01(\x08\x12\x16\n\x0eout_of_service\x18\x0b \x01(\x08\x12\x10\n\x08revision\x18\x0c \x01(\x04\x12\x18\n\x10registered_at_ms\x18\r \x01(\x03\x12\x10\n\x08lease_ms\x18\x0e \x01(\r\x12\x1d\n\x03own\x18\x0f \x01(\x0b\x32\x10.ssgovern.v1.Own\x12\x1a\n\x12unhealthy_since_ms\x18\x10 \x01(\x03\x12%\n\x07\x66oreign\x18\x11 \x01(\x0b\x32\x14.ssgovern.v1.Foreign\x12\x17\n\x0fremove_after_ms\x18\x12 \x01(\r\x12\"\n\x06\x63hecks\x18\x13 \x03(\x0b\x32\x12.ssgovern.v1.Check\x12\x0f\n\x07\x66\x61iling\x18\x14 \x01(\x08\x1a/\n\rMetadataEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"-\n\x07\x46oreign\x12\x10\n\x08protocol\x18\x01 \x01(\t\x12\x10\n\x08\x64ocument\x18\x02 \x01(\x0c\"\xb3\x03\n\x05\x43heck\x12\n\n\x02id\x18\x01 \x01(\t\x12$\n\x04kind\x18\x02 \x01(\x0e\x32\x16.ssgovern.v1.CheckKind\x12\x0e\n\x06target\x18\x03 \x01(\t\x12\x13\n\x0binterval_ms\x18\x04 \x01(\r\x12\x12\n\ntimeout_ms\x18\x05 \x01(\r\x12\x0e\n\x06method\x18\x06 \x01(\t\x12\x30\n\x07headers\x18\x07 \x03(\x0b\x32\x1f.ssgovern.v1.Check.HeadersEntry\x12\x0c\n\x04\x62ody\x18\x08 \x01(\t\x12\x0b\n\x03tls\x18\t \x01(\x08\x12\x17\n\x0ftls_skip_verify\x18\n \x01(\x08\x12 \n\x18\x66\x61ilures_before_critical\x18\x0b \x01(\r\x12\x1d\n\x15passes_before_passing\x18\x0c \x01(\r\x12&\n\x05state\x18\r \x01(\x0e\x32\x17.ssgovern.v1.CheckState\x12\x0e\n\x06output\x18\x0e \x01(\t\x12\x0e\n\x06origin\x18\x0f \x01(\t\x12\x10\n\x08revision\x18\x10 \x01(\x04\x1a.\n\x0cHeadersEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"Q\n\x03Own\x12\x13\n\x06weight\x18\x01 \x01(\x01H\x00\x88\x01\x01\x12*\n\x08metadata\x18\x02 \x01(\x0b\x32\x18.ssgovern.v1.OwnMetadataB\t\n\x07_weight\"o\n\x0bOwnMetadata\x12\x32\n\x05pairs\x18\x01 \x03(\x0b\x32#.ssgovern.v1.OwnMetadata.PairsEntry\x1a,\n\nPairsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"$\n\x08\x44ocument\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0c\n\x04\x62ody\x18\x02 \x01(\x0c*R\n\x06Status\x12\r\n\tSTATUS_UP\x10\x00\x12\x13\n\x0fSTATUS_STARTING\x10\x01\x12\x13\n\x0fSTATUS_STOPPING\x10\x02\x12\x0f\n\x0bSTATUS_DOWN\x10\x03*]\n\tCheckKind\x12\x12\n\x0e\x43HECK_KIND_TTL\x10\x00\x12\x13\n\x0f\x43HECK_KIND_HTTP\x10\x01\x12\x12\n\x0e\x43HECK_KIND_TCP\x10\x02\x12\x13\n\x0f\x43HECK_KIND_GRPC\x10\x03*X\n\nCheckState\x12\x18\n\x14\x43HECK_STATE_CRITICAL\x10\x00\x12\x17\n\x13\x43HECK_STATE_WARNING\x10\x01\x12\x17\n\x13\x43HECK_STATE_PASSING\x10\x02\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x17ssgovern/v1/model.proto\x12\x0bssgovern.v1\"?\n\nServiceKey\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12\r\n\x05group\x18\x02 \x01(\t\x12\x0f\n\x07service\x18\x03 \x01(\t\"\x9b\x04\n\x08Instance\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0c\n\x04host\x18\x02 \x01(\t\x12\x0c\n\x04port\x18\x03 \x01(\r\x12\x0e\n\x06weight\x18\x04 \x01(\x01\x12#\n\x06status\x18\x05 \x01(\x0e\x32\x13.ssgovern.v1.Status\x12\x0c\n\x04zone\x18\x06 \x01(\t\x12\x0f\n\x07version\x18\x07 \x01(\t\x12\x35\n\x08metadata\x18\x08 \x03(\x0b\x32#.ssgovern.v1.Instance.MetadataEntry\x12\x12\n\npersistent\x18\t \x01(\x08\x12\x11\n\tunhealthy\x18\n \x01(\x08\x12\x16\n\x0eout_of_service\x18\x0b \x01(\x08\x12\x10\n\x08revision\x18\x0c \x01(\x04\x12\x18\n\x10registered_at_ms\x18\r \x01(\x03\x12\x10\n\x08lease_ms\x18\x0e \x01(\r\x12\x1d\n\x03own\x18\x0f \x01(\x0b\x32\x10.ssgovern.v1.Own\x12\x1a\n\x12unhealthy_since_ms\x18\x10 \x01(\x03\x12%\n\x07\x66oreign\x18\x11 \x01(\x0b\x32\x14.ssgovern.v1.Foreign\x12\x17\n\x0fremove_after_ms\x18\x12 \x01(\r\x12\"\n\x06\x63hecks\x18\x13 \x03(\x0b\x32\x12.ssgovern.v1.Check\x12\x0f\n\x07\x66\x61iling\x18\x14 \x01(\x08\x1a/\n\rMetadataEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"-\n\x07\x46oreign\x12\x10\n\x08protocol\x18\x01 \x01(\t\x12\x10\n\x08\x64ocument\x18\x02 \x01(\x0c\"\xcd\x03\n\x05\x43heck\x12\n\n\x02id\x18\x01 \x01(\t\x12$\n\x04kind\x18\x02 \x01(\x0e\x32\x16.ssgovern.v1.CheckKind\x12\x0e\n\x06target\x18\x03 \x01(\t\x12\x13\n\x0binterval_ms\x18\x04 \x01(\r\x12\x12\n\ntimeout_ms\x18\x05 \x01(\r\x12\x0e\n\x06method\x18\x06 \x01(\t\x12\x30\n\x07headers\x18\x07 \x03(\x0b\x32\x1f.ssgovern.v1.Check.HeadersEntry\x12\x0c\n\x04\x62ody\x18\x08 \x01(\t\x12\x0b\n\x03tls\x18\t \x01(\x08\x12\x17\n\x0ftls_skip_verify\x18\n \x01(\x08\x12 \n\x18\x66\x61ilures_before_critical\x18\x0b \x01(\r\x12\x1d\n\x15passes_before_passing\x18\x0c \x01(\r\x12&\n\x05state\x18\r \x01(\x0e\x32\x17.ssgovern.v1.CheckState\x12\x0e\n\x06output\x18\x0e \x01(\t\x12\x0e\n\x06origin\x18\x0f \x01(\t\x12\x10\n\x08revision\x18\x10 \x01(\x04\x12\x18\n\x10\x66ollow_redirects\x18\x11 \x01(\x08\x1a.\n\x0cHeadersEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"Q\n\x03Own\x12\x13\n\x06weight\x18\x01 \x01(\x01H\x00\x88\x01\x01\x12*\n\x08metadata\x18\x02 \x01(\x0b\x32\x18.ssgovern.v1.OwnMetadataB\t\n\x07_weight\"o\n\x0bOwnMetadata\x12\x32\n\x05pairs\x18\x01 \x03(\x0b\x32#.ssgovern.v1.OwnMetadata.PairsEntry\x1a,\n\nPairsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"$\n\x08\x44ocument\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0c\n\x04\x62ody\x18\x02 \x01(\x0c*R\n\x06Status\x12\r\n\tSTATUS_UP\x10\x00\x12\x13\n\x0fSTATUS_STARTING\x10\x01\x12\x13\n\x0fSTATUS_STOPPING\x10\x02\x12\x0f\n\x0bSTATUS_DOWN\x10\x03*]\n\tCheckKind\x12\x12\n\x0e\x43HECK_KIND_TTL\x10\x00\x12\x13\n\x0f\x43HECK_KIND_HTTP\x10\x01\x12\x12\n\x0e\x43HECK_KIND_TCP\x10\x02\x12\x13\n\x0f\x43HECK_KIND_GRPC\x10\x03*X\n\nCheckState\x12\x18\n\x14\x43HECK_STATE_CRITICAL\x10\x00\x12\x17\n\x13\x43HECK_STATE_WARNING\x10\x01\x12\x17\n\x13\x43HECK_STATE_PASSING\x10\x02\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -26,12 +26,12 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_CHECK_HEADERSENTRY']._serialized_options = b'8\001'
   _globals['_OWNMETADATA_PAIRSENTRY']._loaded_options = None
   _globals['_OWNMETADATA_PAIRSENTRY']._serialized_options = b'8\001'
-  _globals['_STATUS']._serialized_start=1366
-  _globals['_STATUS']._serialized_end=1448
-  _globals['_CHECKKIND']._serialized_start=1450
-  _globals['_CHECKKIND']._serialized_end=1543
-  _globals['_CHECKSTATE']._serialized_start=1545
-  _globals['_CHECKSTATE']._serialized_end=1633
+  _globals['_STATUS']._serialized_start=1392
+  _globals['_STATUS']._serialized_end=1474
+  _globals['_CHECKKIND']._serialized_start=1476
+  _globals['_CHECKKIND']._serialized_end=1569
+  _globals['_CHECKSTATE']._serialized_start=1571
+  _globals['_CHECKSTATE']._serialized_end=1659
   _globals['_SERVICEKEY']._serialized_start=40
   _globals['_SERVICEKEY']._serialized_end=103
   _globals['_INSTANCE']._serialized_start=106
@@ -41,15 +41,15 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_FOREIGN']._serialized_start=647
   _globals['_FOREIGN']._serialized_end=692
   _globals['_CHECK']._serialized_start=695
-  _globals['_CHECK']._serialized_end=1130
-  _globals['_CHECK_HEADERSENTRY']._serialized_start=1084
-  _globals['_CHECK_HEADERSENTRY']._serialized_end=1130
-  _globals['_OWN']._serialized_start=1132
-  _globals['_OWN']._serialized_end=1213
-  _globals['_OWNMETADATA']._serialized_start=1215
-  _globals['_OWNMETADATA']._serialized_end=1326
-  _globals['_OWNMETADATA_PAIRSENTRY']._serialized_start=1282
-  _globals['_OWNMETADATA_PAIRSENTRY']._serialized_end=1326
-  _globals['_DOCUMENT']._serialized_start=1328
-  _globals['_DOCUMENT']._serialized_end=1364
+  _globals['_CHECK']._serialized_end=1156
+  _globals['_CHECK_HEADERSENTRY']._serialized_start=1110
+  _globals['_CHECK_HEADERSENTRY']._serialized_end=1156
+  _globals['_OWN']._serialized_start=1158
+  _globals['_OWN']._serialized_end=1239
+  _globals['_OWNMETADATA']._serialized_start=1241
+  _globals['_OWNMETADATA']._serialized_end=1352
+  _globals['_OWNMETADATA_PAIRSENTRY']._serialized_start=1308
+  _globals['_OWNMETADATA_PAIRSENTRY']._serialized_end=1352
+  _globals['_DOCUMENT']._serialized_start=1354
+  _globals['_DOCUMENT']._serialized_end=1390
 # @@protoc_insertion_point(module_scope)

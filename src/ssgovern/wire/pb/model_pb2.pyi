@@ -108,7 +108,7 @@ class Foreign(_message.Message):
     def __init__(self, protocol: _Optional[str] = ..., document: _Optional[bytes] = ...) -> None: ...
 
 class Check(_message.Message):
-    __slots__ = ("id", "kind", "target", "interval_ms", "timeout_ms", "method", "headers", "body", "tls", "tls_skip_verify", "failures_before_critical", "passes_before_passing", "state", "output", "origin", "revision")
+    __slots__ = ("id", "kind", "target", "interval_ms", "timeout_ms", "method", "headers", "body", "tls", "tls_skip_verify", "failures_before_critical", "passes_before_passing", "state", "output", "origin", "revision", "follow_redirects")
     class HeadersEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -132,6 +132,7 @@ class Check(_message.Message):
     OUTPUT_FIELD_NUMBER: _ClassVar[int]
     ORIGIN_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
+    FOLLOW_REDIRECTS_FIELD_NUMBER: _ClassVar[int]
     id: str
     kind: CheckKind
     target: str
@@ -148,7 +149,8 @@ class Check(_message.Message):
     output: str
     origin: str
     revision: int
-    def __init__(self, id: _Optional[str] = ..., kind: _Optional[_Union[CheckKind, str]] = ..., target: _Optional[str] = ..., interval_ms: _Optional[int] = ..., timeout_ms: _Optional[int] = ..., method: _Optional[str] = ..., headers: _Optional[_Mapping[str, str]] = ..., body: _Optional[str] = ..., tls: _Optional[bool] = ..., tls_skip_verify: _Optional[bool] = ..., failures_before_critical: _Optional[int] = ..., passes_before_passing: _Optional[int] = ..., state: _Optional[_Union[CheckState, str]] = ..., output: _Optional[str] = ..., origin: _Optional[str] = ..., revision: _Optional[int] = ...) -> None: ...
+    follow_redirects: bool
+    def __init__(self, id: _Optional[str] = ..., kind: _Optional[_Union[CheckKind, str]] = ..., target: _Optional[str] = ..., interval_ms: _Optional[int] = ..., timeout_ms: _Optional[int] = ..., method: _Optional[str] = ..., headers: _Optional[_Mapping[str, str]] = ..., body: _Optional[str] = ..., tls: _Optional[bool] = ..., tls_skip_verify: _Optional[bool] = ..., failures_before_critical: _Optional[int] = ..., passes_before_passing: _Optional[int] = ..., state: _Optional[_Union[CheckState, str]] = ..., output: _Optional[str] = ..., origin: _Optional[str] = ..., revision: _Optional[int] = ..., follow_redirects: _Optional[bool] = ...) -> None: ...
 
 class Own(_message.Message):
     __slots__ = ("weight", "metadata")
