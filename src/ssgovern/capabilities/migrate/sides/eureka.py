@@ -66,18 +66,19 @@ class EurekaSide:
     async def put(self, copy: SideInstance, previous: SideInstance | None) -> bool:
         """Register the copy of one of our instances in Eureka.
 
-        A registration alone cannot switch an instance between UP and OUT_OF_SERVICE. In Eureka,
-        that takes a status override.
+        A registration cannot switch an instance between UP and OUT_OF_SERVICE. Nor can deleting
+        the status override, because Eureka records none for the status that an instance already
+        has. Only setting the status works in every case.
         """
         info = eureka_info(copy, self._ttl_s, self._wall_ms())
         status, path = {"value": info["status"]}, _path(copy)
-        is_out = info["status"] == _OUT_OF_SERVICE
-        if previous is not None and not previous.instance.available and not is_out:
-            self._check_unless_gone(await self._send("DELETE", f"{path}/status", status))
         body = json.dumps({"instance": info}).encode()
         self._http.checked(await self._send("POST", path.rpartition("/")[0], body=body))
-        if is_out:
+        if info["status"] in ("UP", _OUT_OF_SERVICE):
             self._http.checked(await self._send("PUT", f"{path}/status", status))
+        if info["status"] == "UP":
+            # An override of UP would overrule the next registration as OUT_OF_SERVICE.
+            self._check_unless_gone(await self._send("DELETE", f"{path}/status", status))
         return True
 
     async def remove(self, copy: SideInstance) -> None:
