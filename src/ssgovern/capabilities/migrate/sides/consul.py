@@ -3,6 +3,10 @@
 Names and fields are translated in the same way as by ss-govern's own Consul-compatible port. Copies
 are registered as services of the agent. Each copy has a TTL check that acts as its lease. If the
 original instance must not receive traffic, its copy gets a second check, which is always critical.
+
+Consul does not reject a list that the token may not read: it leaves entries out. It marks such an
+answer only since version 1.11, and never for a request without a token. So this module also asks
+Consul for the token's rights. Invariant: a filtered list never counts as complete.
 """
 
 from __future__ import annotations
@@ -32,6 +36,7 @@ from ssgovern.capabilities.migrate.sides.shapes import (
 )
 from ssgovern.capabilities.migrate.sides.side import (
     NameFilter,
+    OldRegistryDownError,
     OldRegistryError,
     for_each,
     lost_among,
@@ -45,6 +50,10 @@ _FLAGS_LABEL = "consul.flags"
 _NOT_IN_KEY = re.compile(r"[^A-Za-z0-9_-]")
 _META_PAIRS_MAX, _META_VALUE_BYTES_MAX = 64, 512
 _PLAIN_PREFIX = re.compile(r"[^*?\[]*")
+_FILTERED = "X-Consul-Results-Filtered-By-ACLs"
+_RIGHTS_AT_ONCE = 64
+"""The most rights that Consul checks in one request."""
+_NODES = ("node", "*")
 
 
 class ConsulSide:
@@ -61,6 +70,9 @@ class ConsulSide:
         self._http = http
         self._kv_group = kv_group
         self._ttl_s = math.ceil(ttl_s)
+        self._services: list[str] = []
+        """The wanted services of the last successful read."""
+        self._reports_rights = True
         self._headers: dict[str, str] = {}
         if credentials:
             http.secrets["token"] = self._headers["X-Consul-Token"] = credentials.split(":", 1)[-1]
@@ -69,14 +81,27 @@ class ConsulSide:
         """Return the instances of every wanted service, as Consul's health API lists them."""
         agent = object_in(await self._get("/v1/agent/self"), "agent")
         node = text_in(object_in(agent.get("Config"), "agent").get("NodeName"))
-        names = object_in(await self._get("/v1/catalog/services"), "services")
+        catalogue = await self._send("GET", "/v1/catalog/services")
+        names = object_in(self._http.json_of(catalogue), "services")
+        services = [name for name in map(text_in, names) if name != _ITSELF and wanted(name)]
+        vanished = [name for name in self._services if name not in names]
+        listed = {name.casefold() for name in services}
+        patterns = [each for each in wanted.patterns if each.casefold() not in listed]
+        await self._require([_NODES, *(("service", each) for each in (*patterns, *vanished))])
+        # A token may be limited to the wanted services, if Consul has confirmed its rights to them.
+        if _is_filtered(catalogue) and (wanted == NameFilter() or not self._reports_rights):
+            raise _hidden("some services", "service", "*")
 
         async def read_one(name: str) -> list[SideInstance]:
-            entries = await self._get(f"/v1/health/service/{quote(name, safe='')}")
+            answer = await self._send("GET", f"/v1/health/service/{quote(name, safe='')}")
+            entries = self._http.json_of(answer)
+            if _is_filtered(answer):
+                raise _hidden(f"instances of {name}", *_NODES)
             return read_consul(name, entries, node)
 
-        services = [name for name in map(text_in, names) if name != _ITSELF and wanted(name)]
-        return [each for found in await for_each(services, read_one) for each in found]
+        found = [each for some in await for_each(services, read_one) for each in some]
+        self._services = services
+        return found
 
     async def put(self, copy: SideInstance, previous: SideInstance | None) -> bool:
         """Register a copy. Consul's maintenance mode is on while the copy is disabled."""
@@ -108,12 +133,41 @@ class ConsulSide:
     async def read_items(self, wanted: NameFilter) -> list[OldItem]:
         """Read the KV store. Only keys under each pattern's literal prefix are fetched."""
         found: dict[str, OldItem] = {}
+        await self._require([("key", each) for each in wanted.patterns])
         for pattern in wanted.patterns:
-            prefix = _PLAIN_PREFIX.findall(pattern)[0]
-            answer = await self._send("GET", f"/v1/kv/{quote(prefix)}", {"recurse": "true"})
+            prefix = _prefix(pattern)
+            query = None if prefix and prefix == pattern else {"recurse": "true"}
+            answer = await self._send("GET", f"/v1/kv/{quote(prefix)}", query)
+            if _is_filtered(answer):
+                raise _hidden(f"some keys of {pattern!r}", "key", pattern)
             if answer.status != 404:
                 found |= read_consul_keys(self._http.json_of(answer), self._kv_group)
         return [item for key, item in found.items() if wanted(key)]
+
+    async def _require(self, readable: Sequence[tuple[str, str]]) -> None:
+        """Raise if Consul denies the token to read one of these pairs of resource and pattern.
+
+        Consul reads a pattern as a plain name, which only a rule for its prefix covers.
+        """
+        for start in range(0, len(readable), _RIGHTS_AT_ONCE):
+            if not self._reports_rights:
+                return
+            asked = [
+                {"Resource": resource, "Segment": name, "Access": "read"}
+                for resource, name in readable[start : start + _RIGHTS_AT_ONCE]
+            ]
+            body = json.dumps(asked).encode()
+            answer = await self._send("POST", "/v1/internal/acl/authorize", body=body)
+            if answer.status in (401, 404, 405, 501):
+                # ACLs are off (401), or this server lacks the route.
+                self._reports_rights = False
+                return
+            if answer.status == 429 or answer.status >= 500:
+                raise OldRegistryDownError(f"Consul answered {answer.status} to {answer.request}")
+            for right in objects_in(self._http.json_of(answer), "rights"):
+                if right.get("Allow") is not True:
+                    resource, name = text_in(right.get("Resource")), text_in(right.get("Segment"))
+                    raise _hidden(f"{resource}s", resource, name)
 
     async def _pass(self, copy: SideInstance) -> bool:
         return self._check_unless_gone(
@@ -239,6 +293,23 @@ def _instance(entry: dict[str, Any], node: dict[str, Any]) -> Instance:
         enabled=not any(each.startswith(_MAINTENANCE) for each in critical),
         zone=metadata.get("zone", ""),
         metadata=metadata,
+    )
+
+
+def _prefix(pattern: str) -> str:
+    return str(_PLAIN_PREFIX.findall(pattern)[0])
+
+
+def _is_filtered(answer: OldAnswer) -> bool:
+    return "true" in answer.headers.get_list(_FILTERED)
+
+
+def _hidden(entries: str, resource: str, pattern: str) -> OldRegistryError:
+    options = {"service": "--service or --skip", "key": "--config"}.get(resource)
+    return OldRegistryError(
+        f"Consul's ACLs hide {entries} from the bridge; give it a token that may read all of"
+        f' `{resource}_prefix "{_prefix(pattern)}"`'
+        + (f", or select fewer with {options}" if options else "")
     )
 
 

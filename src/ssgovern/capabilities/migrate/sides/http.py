@@ -74,6 +74,7 @@ class OldAnswer(NamedTuple):
     status: int
     body: bytes
     request: str
+    headers: httpx.Headers
 
 
 class OldRegistryHttp:
@@ -111,9 +112,10 @@ class OldRegistryHttp:
             server = self._server
             try:
                 async with asyncio.timeout(self._timeout_s):
-                    status, received = await self._exchange(server, method, target, body, headers)
+                    head, received = await self._exchange(server, method, target, body, headers)
+                status = head.status_code
                 if status not in (502, 503, 504):
-                    return OldAnswer(status, received, f"{method} {server}{path}")
+                    return OldAnswer(status, received, f"{method} {server}{path}", head.headers)
                 why = f"status {status}"
             except (OSError, httpx.RequestError, zlib.error) as error:
                 why = _why(first_cause(error), self._timeout_s)
@@ -166,7 +168,7 @@ class OldRegistryHttp:
         target: str,
         body: bytes,
         headers: Mapping[str, str] | None,
-    ) -> tuple[int, bytes]:
+    ) -> tuple[httpx.Response, bytes]:
         fields = {
             "User-Agent": f"ss-govern-migrate/{__version__}",
             "Accept": "application/json",
@@ -194,7 +196,7 @@ class OldRegistryHttp:
                 if len(received) > BODY_BYTES_MAX:
                     raise httpx.DecodingError("too long")
         is_zipped = received and response.headers.get("content-encoding", "").lower() == "gzip"
-        return response.status_code, _unzipped(received) if is_zipped else bytes(received)
+        return response, _unzipped(received) if is_zipped else bytes(received)
 
 
 def _unzipped(body: bytearray) -> bytes:
