@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import ssl
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -12,11 +13,12 @@ import click
 from click.core import ParameterSource
 
 from ssgovern import limits
+from ssgovern.capabilities.migrate.progress import BridgeProgress
 from ssgovern.capabilities.migrate.running import BridgeOptions, OldRegistryLink, run_bridge
 from ssgovern.capabilities.migrate.sides.consul import ConsulSide
 from ssgovern.capabilities.migrate.sides.eureka import EurekaSide
 from ssgovern.capabilities.migrate.sides.http import OldRegistryHttp, parse_servers
-from ssgovern.capabilities.migrate.sides.nacos import NacosScope, NacosSide
+from ssgovern.capabilities.migrate.sides.nacos import SILENCE_S_MAX, NacosScope, NacosSide
 from ssgovern.capabilities.nacos.names import NACOS_GROUP, PUBLIC, our_group, their_group
 from ssgovern.cli.options import Target, client_command
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, check_name
@@ -143,8 +145,13 @@ async def from_nacos(
     end, credentials = _open("Nacos", url, (8848, "/nacos"), target, options)
     if (nacos_namespace, nacos_group) != (PUBLIC, NACOS_GROUP):
         part = f"/{nacos_namespace}/{nacos_group}"
-        end = OldRegistryLink(end.http, end.origin + part, f"{end.shown} ({part[1:]})")
-    old = NacosSide(end.http, credentials, options.ttl, scope)
+        end = replace(end, origin=end.origin + part, shown=f"{end.shown} ({part[1:]})")
+    if options.ttl > SILENCE_S_MAX and options.direction != "in" and not options.remove_copies:
+        end.progress.note(
+            f"copies in Nacos outlive the bridge by at most {SILENCE_S_MAX} s, not by --ttl, unless"
+            " you raise nacos.naming.client.expired.time in Nacos"
+        )
+    old = NacosSide(end.http, credentials, options.ttl, scope, end.progress.note)
     return await run_bridge(target, namespace, group, options, end, old, old)
 
 
@@ -215,7 +222,9 @@ def _open(
             raise click.UsageError(f"--old-ca {options.old_ca}: {error.strerror}") from None
     http = OldRegistryHttp(title, servers, target.timeout_s, tls)
     name = options.name or min(each.authority for each in servers)
-    return OldRegistryLink(http, f"{title.lower()}/{name}", f"{title} at {servers[0]}"), credentials
+    progress = BridgeProgress(as_json=target.json, with_time=not options.is_single)
+    link = OldRegistryLink(http, f"{title.lower()}/{name}", f"{title} at {servers[0]}", progress)
+    return link, credentials
 
 
 def _read_credentials(path: str | None) -> str:

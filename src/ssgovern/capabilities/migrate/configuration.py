@@ -110,11 +110,18 @@ class ItemCopier:
             detail = (
                 "equal on both sides" if step is ItemStep.ADOPT else f"{len(old.content)} bytes"
             )
+            if old.is_secret:
+                detail += ", secret"
             if not self._is_dry:
                 published = await self._publish(old, ours, step)
                 waits = published.proposal and not published.version
                 detail += ", awaits approval" if waits else f", version {published.version}"
             self._progress.item("add" if ours is None else "change", old.group, old.name, detail)
+            if old.is_secret and ours is not None and not ours.secret:
+                self._progress.note(
+                    f"config {old.group}/{old.name} has earlier versions in clear;"
+                    " `ss-govern config purge` drops them"
+                )
 
     async def _newest(self, old: OldItem) -> ConfigVersion | None:
         """Look up an item that is missing from ss-govern's listing in its version history.
@@ -131,6 +138,7 @@ class ItemCopier:
         self, old: OldItem, ours: ConfigVersion | None, step: ItemStep
     ) -> ConfigVersion:
         labels = {**(ours.labels if ours else {}), **old.labels}
+        labels = {name: text for name, text in labels.items() if name not in old.dropped_labels}
         kind = old.type
         if ours is not None and step is ItemStep.ADOPT:
             labels[_ADOPTED], kind = str(ours.version), ours.type
@@ -145,13 +153,16 @@ class ItemCopier:
                 description="" if ours is None else ours.description,
                 labels=labels,
                 if_version=0 if ours is None else ours.version,
+                secret=old.is_secret or None,
             )
 
         try:
             return await publish_as(kind)
         except InvalidArgumentError as error:
             is_parsed_here = ours is not None and ours.type != _TEXT
-            if is_parsed_here or not is_syntax_error(error):
+            # The error for a secret does not name its cause. A schema also rejects the second try.
+            may_be_malformed = is_syntax_error(error) or (old.is_secret and "line" in error.fields)
+            if is_parsed_here or not may_be_malformed:
                 raise
             # Publish the item as plain text instead. The old registry does not check syntax, and
             # clients need the item even if it is malformed.

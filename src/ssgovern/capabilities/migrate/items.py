@@ -23,6 +23,10 @@ class OldItem:
     type: str | None = None
     """The content type, or None to derive it from the item's name."""
     labels: Mapping[str, str] = field(default_factory=dict)
+    is_secret: bool = False
+    """Whether the old registry treats the item as encrypted, but has sent it in clear."""
+    dropped_labels: tuple[str, ...] = ()
+    """The labels that the copy must not have, even if an earlier copy had them."""
 
     @property
     def checksum(self) -> str:
@@ -62,5 +66,7 @@ def step_for(old: OldItem, ours: ConfigVersion | None, origin: str, *, on_trial:
         return ItemStep.CREATE
     is_copy = ours.comment == comment_for(origin) and not ours.deleted and not on_trial
     if ours.checksum == old.checksum and not ours.deleted:
+        if is_copy and old.is_secret and not ours.secret:
+            return ItemStep.UPDATE
         return ItemStep.NONE if is_copy or on_trial else ItemStep.ADOPT
     return ItemStep.UPDATE if is_copy else ItemStep.CONFLICT

@@ -59,6 +59,11 @@ class BridgeOptions:
     old_ca: str | None
     items: tuple[str, ...] = ()
 
+    @property
+    def is_single(self) -> bool:
+        """Whether the bridge exits after one comparison."""
+        return self.dry_run or self.once or self.remove_copies
+
 
 @dataclass(frozen=True, slots=True)
 class OldRegistryLink:
@@ -70,6 +75,7 @@ class OldRegistryLink:
     http: OldRegistryHttp
     origin: str
     shown: str
+    progress: BridgeProgress
 
 
 async def run_bridge(
@@ -83,8 +89,7 @@ async def run_bridge(
 ) -> int:
     """Run a bridge between the old registry and one ss-govern group; return the exit code."""
     check_name("group", group)
-    is_single = options.dry_run or options.once or options.remove_copies
-    progress = BridgeProgress(as_json=target.json, with_time=not is_single)
+    progress = end.progress
     cluster_client = ClusterClient(lambda: connected(target))
     ours = OurSide(cluster_client, namespace, group, ttl_s=options.ttl, timeout_s=target.timeout_s)
     our_origin = "/".join(filter(None, ("ss-govern", namespace, group, options.name)))
@@ -111,7 +116,7 @@ async def run_bridge(
             copier = ItemCopier(
                 old_items, configuration, end.origin, wanted, progress, is_dry=options.dry_run
             )
-        if is_single:
+        if options.is_single:
             return await _run_once(bridge, directions, copier, options, progress)
         progress.note(
             f"keeping {end.shown} and ss-govern at {target.server} ({namespace}/{group}) in step;"

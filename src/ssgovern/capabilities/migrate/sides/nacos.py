@@ -3,14 +3,19 @@
 Names and fields are translated in the same way as on our own Nacos port. Nacos identifies an
 instance by its address and has no conditional write. So before writing a copy of an instance, this
 module checks that no program has registered that address directly with Nacos.
+
+Nacos 3 serves only the clients' part of v1 by default, and answers 410 to the rest. Disabled
+instances and the list of configuration items then come from its v3 admin interface.
 """
 
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import json
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from typing import Any, NamedTuple
 from urllib.parse import urlencode
 
@@ -38,7 +43,16 @@ from ssgovern.capabilities.migrate.sides.side import (
 from ssgovern.capabilities.nacos.names import PUBLIC, our_group
 from ssgovern.model import Instance, Status, instance_id
 
+SILENCE_S_MAX = 180
+"""Nacos drops an HTTP client that is silent for this long, whatever lifetime its instances have."""
+
 _CLUSTER = "DEFAULT"
+_CONFIGS, _ADMIN_CONFIG = "/v1/cs/configs", "/v3/admin/cs/config"
+_GONE = 410
+_NOT_FOUND_V3 = re.compile(rb'"code"\s*:\s*20004\b')
+_NOT_FOUND_V1 = re.compile(rb"no matched ip|no ips found|no service|service not found|\Aerror\Z")
+"""Some versions answer 400 or 500 for a missing instance. The bare `error` is from r-nacos."""
+_CIPHER, _KEY_LABEL = "cipher-", "encryptedDataKey"
 _INSTANCE = "/v1/ns/instance"
 _FORM = {"Content-Type": "application/x-www-form-urlencoded; charset=utf-8"}
 _UNKNOWN_INSTANCE = 20404
@@ -46,7 +60,7 @@ _LIFETIMES = ("preserved.heart.beat.timeout", "preserved.ip.delete.timeout")
 _BEAT_INTERVAL = "preserved.heart.beat.interval"
 _NOT_IN_CLUSTER = re.compile(r"[^A-Za-z0-9-]")
 _TYPES = ("json", "yaml", "toml", "properties", "xml")
-_LABELS = ("appName", "encryptedDataKey")
+_LABELS = ("appName", _KEY_LABEL)
 _PAGE_SIZE, _PAGES_MAX = 200, 5_000
 
 
@@ -71,6 +85,10 @@ class _NacosPlace(NamedTuple):
     cluster: str
 
 
+class _RouteGoneError(OldRegistryError):
+    """Nacos 3 has turned off this route of v1."""
+
+
 class NacosSide:
     """A Nacos server that takes part in a migration. Its instances are read and written, but its
     configuration is only read.
@@ -80,9 +98,15 @@ class NacosSide:
     traits = TargetTraits(lag_s=5.0, one_per_address=True)
 
     def __init__(
-        self, http: OldRegistryHttp, credentials: str, ttl_s: float, scope: NacosScope
+        self,
+        http: OldRegistryHttp,
+        credentials: str,
+        ttl_s: float,
+        scope: NacosScope,
+        note: Callable[[str], None] = lambda _: None,
     ) -> None:
         self._http = http
+        self._note = note
         self._ttl_ms = round(ttl_s * 1000)
         self._scope = scope
         self._user, _, self._password = credentials.partition(":")
@@ -93,12 +117,22 @@ class NacosSide:
         """The instances seen so far. Nacos leaves disabled instances out of its lists, so a known
         instance that is missing from a list is looked up individually.
         """
+        self._is_v3 = False
+        self._may_look_up = True
+        """False once Nacos 3 has refused to show a single instance."""
+        self._disabled_copies: dict[_NacosPlace, SideInstance] = {}
+        """The disabled copies that this bridge wrote. They stand in for a refused look-up."""
+        self._details: dict[tuple[str, ...], dict[str, Any]] = {}
+        """Nacos 3's items with their content, keyed by their rows in the list."""
 
     async def read(self, wanted: NameFilter) -> list[SideInstance]:
         """List every wanted service, and look up the known instances that the lists omit."""
         services = [name for name in await self._services() if wanted(name)]
         found = [each for listed in await for_each(services, self._list) for each in listed]
         listed_places = dict.fromkeys(map(_place, found))
+        for each in found:
+            if not each.origin:
+                self._disabled_copies.pop(_place(each), None)
         missing = [place for place in self._known if place not in listed_places]
         found += filter(None, await for_each(missing, self._find_unlisted))
         self._known = dict.fromkeys(map(_place, found))
@@ -116,6 +150,9 @@ class NacosSide:
         self._known[place] = None
         form = self._names(place) | nacos_fields(copy, self._ttl_ms)
         self._http.checked(await self._send("POST", _INSTANCE, form=form))
+        self._disabled_copies.pop(place, None)
+        if form["enabled"] == "false":
+            self._disabled_copies[place] = copy
         if previous is not None and previous.digest == copy.digest and previous.instance.healthy:
             # The source instance is unchanged, so the copy differs because an operator changed it
             # in Nacos. We do not undo that. It would take Nacos's update operation, and Nacos
@@ -141,19 +178,64 @@ class NacosSide:
             answer = await self._send("PUT", f"{_INSTANCE}/beat", self._names(_place(copy)))
             return object_in(self._http.json_of(answer), "beat").get("code") != _UNKNOWN_INSTANCE
 
-        return await lost_among(copies, beat)
+        lost = await lost_among(copies, beat)
+        for copy in lost:
+            self._disabled_copies.pop(_place(copy), None)
+        return lost
 
     async def read_items(self, wanted: NameFilter) -> list[OldItem]:
         """Read the configuration of the namespace."""
         namespace, group, item_group = self._scope
-        query = {
-            "search": "accurate",
-            "dataId": "",
-            "group": "" if item_group is None else group,
-            "tenant": "" if namespace == PUBLIC else namespace,
-        }
-        rows = await self._pages("/v1/cs/configs", query, "pageItems", "totalCount")
-        return [each for each in read_nacos_items(rows, item_group) if wanted(each.name)]
+        group, tenant = (
+            "" if item_group is None else group,
+            "" if namespace == PUBLIC else namespace,
+        )
+        query = {"search": "accurate", "dataId": "", "group": group, "tenant": tenant}
+        try:
+            listed = await self._pages(_CONFIGS, query, "pageItems", "totalCount")
+            rows = _wanted_rows(listed, wanted)
+        except _RouteGoneError:
+            rows = await self._rows_v3(group, wanted)
+
+        async def with_md5(row: dict[str, Any]) -> dict[str, Any]:
+            # A search may omit the MD5, which shows whether Nacos has decrypted the content.
+            if row.get("md5") or not row.get(_KEY_LABEL):
+                return row
+            names = {name: text_in(row.get(name)) for name in ("dataId", "group")}
+            answer = await self._send("GET", _CONFIGS, names | {"tenant": tenant})
+            if answer.status != 404:
+                self._http.checked(answer)
+            return row | {"md5": answer.headers.get("Content-MD5")}
+
+        return read_nacos_items(await for_each(rows, with_md5), item_group)
+
+    async def _rows_v3(self, group: str, wanted: NameFilter) -> list[dict[str, Any]]:
+        """Return rows like those of a v1 search. Nacos 3 lists items without their content."""
+        scope = {"namespaceId": self._scope.namespace}
+        query = scope | {"search": "accurate", "dataId": "", "groupName": group}
+        listed = await self._pages(f"{_ADMIN_CONFIG}/list", query, "pageItems", "totalCount")
+        details: dict[tuple[str, ...], dict[str, Any]] = {}
+
+        async def read_one(row: dict[str, Any]) -> dict[str, Any] | None:
+            names = {name: text_in(row.get(name)) for name in ("dataId", "groupName")}
+            key = (*names.values(), *(text_in(row.get(it)) for it in ("md5", "type", "appName")))
+            if row.get("md5") and key in self._details:
+                details[key] = self._details[key]
+                return details[key]
+            answer = await self._send("GET", _ADMIN_CONFIG, scope | names)
+            if _is_missing_v3(answer):
+                return None
+            details[key] = self._document(answer, "item") | {"group": names["groupName"]}
+            return details[key]
+
+        rows = await for_each(_wanted_rows(listed, wanted), read_one)
+        self._details = details
+        return list(filter(None, rows))
+
+    def _document(self, answer: OldAnswer, what: str) -> dict[str, Any]:
+        """Return the object in an answer, without the envelope that v3 puts around it."""
+        document = object_in(self._http.json_of(answer), what)
+        return object_in(document["data"], what) if "data" in document else document
 
     async def _services(self) -> list[str]:
         query = {"namespaceId": self._scope.namespace, "groupName": self._scope.group}
@@ -166,7 +248,13 @@ class NacosSide:
         rows: list[object] = []
         for number in range(1, _PAGES_MAX):
             paged = query | {"pageNo": str(number), "pageSize": str(_PAGE_SIZE)}
-            page = object_in(self._http.json_of(await self._send("GET", path, paged)), rows_key)
+            answer = await self._send("GET", path, paged)
+            if answer.status == _GONE:
+                raise _RouteGoneError(
+                    f"Nacos answered 410 to {answer.request}; set"
+                    " nacos.core.api.compatibility.client.enabled=true in Nacos"
+                )
+            page = self._document(answer, rows_key)
             more = page.get(rows_key)
             if not isinstance(more, list):
                 break
@@ -188,13 +276,33 @@ class NacosSide:
         return read_nacos(service, self._http.json_of(answer))
 
     async def _find_unlisted(self, place: _NacosPlace) -> SideInstance | None:
-        answer = await self._send("GET", _INSTANCE, self._names(place))
-        # Depending on the Nacos server, any of these statuses can mean that the instance or the
-        # service does not exist.
-        if answer.status in (400, 404, 500):
-            return None
-        host = object_in(self._http.json_of(answer), "instance")
-        return _listing(place.service, {"enabled": False, **host})
+        if not self._is_v3:
+            answer = await self._send("GET", _INSTANCE, self._names(place))
+            is_missing = answer.status in (400, 500) and _NOT_FOUND_V1.search(answer.body)
+            if answer.status == 404 or is_missing:
+                return None
+            if answer.status != _GONE:
+                host = self._document(answer, "instance")
+                return _listing(place.service, {"enabled": False, **host})
+            self._is_v3 = True
+        if self._may_look_up:
+            query = self._names(place) | {"serviceName": place.service}
+            answer = await self._send("GET", "/v3/admin/ns/instance", query)
+            if _is_missing_v3(answer):
+                return None
+            if answer.status not in (401, 403, 404):
+                return _listing(place.service, self._document(answer, "instance"))
+            self._stop_looking_up(answer)
+        return self._disabled_copies.get(place)
+
+    def _stop_looking_up(self, refusal: OldAnswer) -> None:
+        if self._may_look_up:
+            self._may_look_up = False
+            self._note(
+                f"Nacos answered {refusal.status} to {refusal.request}, so the bridge cannot see"
+                " disabled instances: their copies are removed, and a copy may replace one at the"
+                " same address; to avoid that, restart with an administrator's --credentials-file"
+            )
 
     async def _is_taken(self, copy: SideInstance) -> bool:
         there = [each for each in await self._list(copy.service) if each.key == copy.key]
@@ -205,6 +313,7 @@ class NacosSide:
 
     async def _deregister(self, copy: SideInstance) -> None:
         self._http.checked(await self._send("DELETE", _INSTANCE, self._names(_place(copy))))
+        self._disabled_copies.pop(_place(copy), None)
 
     def _service_names(self, service: str) -> dict[str, str]:
         namespace, group, _ = self._scope
@@ -262,16 +371,30 @@ def read_nacos_items(rows: object, item_group: str | None) -> list[OldItem]:
         if not isinstance(row.get("content"), str):
             raise unexpected("content")
         group, kind = text_in(row.get("group")), text_in(row.get("type")).lower()
-        items.append(
-            OldItem(
-                item_group or our_group(group),
-                text_in(row.get("dataId")),
-                text_in(row["content"]).encode(),
-                kind if kind in _TYPES else None,
-                {name: text_in(row[name]) for name in _LABELS if row.get(name)},
-            )
+        item = OldItem(
+            item_group or our_group(group),
+            text_in(row.get("dataId")),
+            text_in(row["content"]).encode(),
+            kind if kind in _TYPES else None,
+            {name: text_in(row[name]) for name in _LABELS if row.get(name)},
         )
+        # Nacos's MD5 is that of the stored bytes, so it differs if Nacos has decrypted them.
+        is_as_stored = hashlib.md5(item.content, usedforsecurity=False).hexdigest() == row.get(
+            "md5"
+        )
+        if item.name.startswith(_CIPHER) and not (is_as_stored and row.get(_KEY_LABEL)):
+            # With the data key, a client would try to decrypt the content again.
+            item = replace(item, is_secret=True, dropped_labels=(_KEY_LABEL,))
+        items.append(item)
     return items
+
+
+def _wanted_rows(rows: object, wanted: NameFilter) -> list[dict[str, Any]]:
+    return [row for row in objects_in(rows, "configuration") if wanted(text_in(row.get("dataId")))]
+
+
+def _is_missing_v3(answer: OldAnswer) -> bool:
+    return answer.status == 404 and _NOT_FOUND_V3.search(answer.body) is not None
 
 
 def nacos_fields(copy: SideInstance, ttl_ms: int) -> dict[str, str]:
