@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import json
+import os
 import subprocess
 import threading
 from collections.abc import Callable, Iterator
@@ -21,10 +22,13 @@ from processes import NodeProcess
 
 import ssgovern.blocking
 from ssgovern import Instance
+from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.capabilities.migrate.copies import SideInstance, copy_of
 from ssgovern.capabilities.migrate.sides.http import OldRegistryHttp, parse_servers
 from ssgovern.capabilities.migrate.sides.nacos import NacosScope, NacosSide
+from ssgovern.capabilities.migrate.sides.ours import OurSide
 from ssgovern.capabilities.migrate.sides.side import NameFilter, OldRegistryDownError
+from ssgovern.errors import PermissionDeniedError
 
 pytestmark = pytest.mark.slow
 
@@ -314,3 +318,41 @@ def test_a_list_that_consul_marks_as_filtered_is_an_error(
 
     done = migrate("consul", consul, node, "--dry-run")
     assert (done.returncode, f'{rule}_prefix ""' in done.stderr) == (1, True), done
+
+
+@pytest.mark.parametrize("grant", ["default default/other read", "elsewhere * read"])
+def test_a_service_that_our_own_token_may_no_longer_read_is_not_gone(
+    tmp_path: Path, grant: str
+) -> None:
+    """The read fails, also after a restart, so the service's copies stay in the old registry."""
+    made = run_forked("access", "init", "--data-dir", str(tmp_path / "node"), "--json")
+    admin = json.loads(made.stdout)["token"]
+
+    def access(*arguments: str) -> str:
+        environment = {**os.environ, "SS_GOVERN_TOKEN": admin}
+        done = run_forked("access", *arguments, "--server", node.address, env=environment)
+        assert done.returncode == 0, done
+        return done.stdout
+
+    async def read(token: str) -> None:
+        cluster_client = ClusterClient(lambda: ssgovern.connect(node.address, token=token))
+        side = OurSide(cluster_client, "default", "default", ttl_s=600, timeout_s=60)
+        try:
+            assert len(await side.read(NameFilter())) == 1
+            access("roles", "set", "bridge", "--grant", grant)
+            for _ in range(2):
+                with pytest.raises(PermissionDeniedError):
+                    await side.read(NameFilter())
+            restarted = OurSide(cluster_client, "default", "default", ttl_s=600, timeout_s=60)
+            with pytest.raises(PermissionDeniedError, match="--service"):
+                await restarted.read(NameFilter())
+            access("roles", "set", "bridge", "--grant", "default default/shop-* read")
+            assert await restarted.read(NameFilter(("shop-*",))) == []
+        finally:
+            await cluster_client.close()
+
+    with running(tmp_path) as node, ssgovern.blocking.connect(node.address, token=admin) as sdk:
+        sdk.register("orders", host=HOST, port=1)
+        access("roles", "set", "bridge", "--grant", "default * read")
+        token = json.loads(access("tokens", "create", "--role", "bridge", "--json"))["token"]
+        asyncio.run(read(token))

@@ -9,6 +9,7 @@ be guessed, but that is safe, because nodes also check the caller's right to the
 from __future__ import annotations
 
 import hashlib
+import re
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -20,11 +21,18 @@ from ssgovern.capabilities.migrate.sides.side import NameFilter, for_each
 from ssgovern.client.registering.registrar import InstanceRef, LeaseGrant, Registrar
 from ssgovern.client.registering.registration import checked
 from ssgovern.client.values import ServiceSummary
-from ssgovern.errors import NotOwnerError, SsGovernError
+from ssgovern.errors import (
+    InvalidArgumentError,
+    NotOwnerError,
+    PermissionDeniedError,
+    SsGovernError,
+)
 from ssgovern.model import Instance, ServiceKey, Status, valid_key
 from ssgovern.model.session import SESSION_SECRET_BYTES
 from ssgovern.wire.codec import instance_to_wire
 from ssgovern.wire.pb import native_pb2
+
+_WILDCARD = re.compile(r"[*?]|\[.*?\]")
 
 
 class OurSide:
@@ -53,6 +61,8 @@ class OurSide:
         The summary includes the service's revision, so any change to the service causes a cache
         miss.
         """
+        self._services: set[str] | None = None
+        """The wanted services of the last successful read; None before the first."""
 
     async def read(self, wanted: NameFilter) -> list[SideInstance]:
         """Return the instances of the wanted services. Only changed services are read again."""
@@ -68,8 +78,27 @@ class OurSide:
             return [SideInstance(summary.service, each) for each in found]
 
         services = [it for it in await registry.services(group=self._group) if wanted(it.service)]
+        # A list omits the services that the token may not read, but a read by name is denied.
+        names = {each.service for each in services}
+        if self._services is None and not names:
+            await for_each(wanted.patterns, self._require_readable)
+        vanished = sorted((self._services or set()) - names)
+        await for_each(vanished, lambda name: registry.get(name, group=self._group))
+        self._services = names
         self._unchanged = dict(zip(services, await for_each(services, read_one), strict=True))
         return [each for found in self._unchanged.values() for each in found]
+
+    async def _require_readable(self, pattern: str) -> None:
+        registry = await self._cluster_client.registry(self._namespace)
+        try:
+            # A pattern that gives no valid name matches no service.
+            with suppress(InvalidArgumentError):
+                await registry.get(_WILDCARD.sub("x", pattern), group=self._group)
+        except PermissionDeniedError:
+            raise PermissionDeniedError(
+                f"the bridge's token may not read all services {self._group}/{pattern} in the"
+                f" namespace {self._namespace}; grant that, or select fewer with --service"
+            ) from None
 
     async def put(self, copy: SideInstance, previous: SideInstance | None) -> bool:
         """Register a copy of an instance.
