@@ -1,4 +1,4 @@
-"""Consul's key-value routes (`kv`): access checks, blocking queries and the JSON form of keys.
+"""Consul's key-value routes (`kv`, `txn`): access checks, blocking queries and keys as JSON.
 
 Invariants: a caller sees only the keys that it may read, and sees a secret value only if it may
 read secrets. The index returned for a single key is its `ModifyIndex`, which is the same on every
@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from base64 import b64encode
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from functools import partial
 from typing import NamedTuple
 
@@ -27,10 +27,12 @@ from ssgovern.capabilities.consul.calls import (
     SpanningIndex,
     cached,
     indexed,
+    json_response,
     rejected,
 )
-from ssgovern.capabilities.consul.locks import KeyWrite
+from ssgovern.capabilities.consul.locks import KeyState, KeyWrite
 from ssgovern.capabilities.consul.store import KeyStore, StoredKey, UnknownSessionError
+from ssgovern.capabilities.consul.transactions import WRITES, TransactionPlan, read_operations
 from ssgovern.errors import InvalidArgumentError, SsGovernError, UnavailableError
 
 
@@ -69,6 +71,7 @@ class KeyRoutes:
             ("GET", "kv/{key...}", self._get),
             ("PUT", "kv/{key...}", self._put),
             ("DELETE", "kv/{key...}", self._delete),
+            ("PUT", "txn", self._transact),
         ]
 
     def _check(self, call: ConsulCall, action: str, key: str) -> None:
@@ -257,6 +260,37 @@ class KeyRoutes:
                 await self._store.write(call.caller, each, KeyWrite(None))
         return TRUE
 
+    async def _transact(self, call: ConsulCall) -> Response:
+        operations = read_operations(call.request.body)
+        for each in operations:
+            action = PUBLISH if each.verb in WRITES else READ
+            if each.is_tree:
+                self._access.check_somewhere(call.caller.principal, action)
+            else:
+                self._check(call, action, each.key)
+        asked = {each.key for each in operations if each.verb in ("get", "get-or-empty")}
+
+        def admit(plan: TransactionPlan, found: Mapping[str, StoredKey]) -> TransactionPlan:
+            if not all(self._allows(call, PUBLISH, key) for key in plan.changes):
+                raise rejected(403, "Permission denied: not all keys of a tree may be deleted")
+            read = {each.key: found[each.key] for each in plan.results if each.shows_value}
+            shown = asked | {
+                each.key for each in self._visible(call, [*read.values()], values=True)
+            }
+            self._admit_to_secrets(call, (each for key, each in read.items() if key in shown))
+            results = [each for each in plan.results if not each.shows_value or each.key in shown]
+            return plan._replace(results=results)
+
+        plan = await self._store.transact(call.caller, operations, admit)
+        if plan.errors:
+            errors = [{"OpIndex": at, "What": what} for at, what in plan.errors.items()]
+            return json_response({"Results": None, "Errors": errors}, 409)
+        results = [
+            {"KV": _document(key, state if shows_value else state._replace(value=b""))}
+            for key, state, shows_value in plan.results
+        ]
+        return json_response({"Results": results, "Errors": None})
+
 
 def _key_of(call: ConsulCall) -> str:
     return call.request.path["key"].lstrip("/")
@@ -274,20 +308,19 @@ def _check_exclusive(call: ConsulCall, *parameters: str) -> None:
 
 
 def _encoded(keys: Iterable[StoredKey]) -> bytes:
-    return json_bytes(
-        [
-            {
-                "LockIndex": state.number(locks.LOCK_INDEX),
-                "Key": key,
-                "Flags": state.number(locks.FLAGS),
-                "Value": b64encode(state.value).decode() or None,
-                **({"Session": state.session} if state.session else {}),
-                "CreateIndex": state.create_index,
-                "ModifyIndex": state.modify_index,
-            }
-            for key, state, *_ in keys
-        ]
-    )
+    return json_bytes([_document(each.key, each.state) for each in keys])
+
+
+def _document(key: str, state: KeyState) -> dict[str, object]:
+    return {
+        "LockIndex": state.number(locks.LOCK_INDEX),
+        "Key": key,
+        "Flags": state.number(locks.FLAGS),
+        "Value": b64encode(state.value).decode() or None,
+        **({"Session": state.session} if state.session else {}),
+        "CreateIndex": state.create_index if state.exists else 0,
+        "ModifyIndex": state.modify_index if state.exists else 0,
+    }
 
 
 def _encoded_names(keys: Iterable[StoredKey], prefix: str, separator: str) -> bytes:

@@ -46,3 +46,6 @@ CONSUL_SWEEP_MS = 1_000
 """How often a node looks for Consul locks whose session has ended. It also looks whenever a session
 ends.
 """
+CONSUL_OPERATIONS_MAX = 128
+CONSUL_TRANSACTION_BYTES_MAX = 1 << 20
+"""The body of a transaction. The largest value fits into it in Base64."""

@@ -12,8 +12,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Mapping
-from contextlib import suppress
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import AsyncExitStack, suppress
 from typing import NamedTuple
 from weakref import WeakValueDictionary
 
@@ -21,13 +21,22 @@ from ssgovern import limits
 from ssgovern.api.foreign.callers import Caller
 from ssgovern.api.foreign.context import ProtocolContext
 from ssgovern.capabilities.configuration.items_for import APPROVE, PUBLISH, ItemsFor
+from ssgovern.capabilities.configuration.limits import CONFIG_RELEASE_ITEMS_MAX
 from ssgovern.capabilities.configuration.sdk.content import type_of
+from ssgovern.capabilities.configuration.sdk.release_publisher import ToRelease
 from ssgovern.capabilities.consul import limits as consul_limits
 from ssgovern.capabilities.consul import locks, names
 from ssgovern.capabilities.consul.key_copy import KeyCopy
 from ssgovern.capabilities.consul.locks import KeyChange, KeyState, KeyWrite
 from ssgovern.capabilities.consul.sessions import ConsulSessions, holder_of
 from ssgovern.capabilities.consul.settings import ConsulSettings
+from ssgovern.capabilities.consul.transactions import (
+    PENDING,
+    WRITES,
+    KeyOperation,
+    TransactionPlan,
+    decide_transaction,
+)
 from ssgovern.errors import (
     LimitExceededError,
     NotFoundError,
@@ -42,6 +51,7 @@ from ssgovern.wire.pb import configuration_pb2 as pb
 _logger = logging.getLogger("ssgovern.consul")
 
 _NOBODY = Caller(None, "")
+_RELEASE_PREFIX_CHARS_MAX = 120
 _SEMAPHORE = "/.lock"
 """The suffix of the key in which a Consul semaphore lists its holders."""
 
@@ -197,10 +207,7 @@ class KeyStore:
         # Check now, because a write that changes nothing would show the key's state.
         items.check(PUBLISH, self.item_of(key))
         if acquirer:
-            if self._is_protected(key):
-                raise PermissionDeniedError(f"{key} cannot be locked: its changes need approval")
-            # Load the local copy of the keys, because `free_abandoned` looks for held locks there.
-            await self.copy.load()
+            await self._prepare_lock(key)
         queue = self._writing.setdefault(key, asyncio.Lock())
         async with queue:
             for _ in range(consul_limits.CONSUL_ATTEMPTS_MAX):
@@ -220,33 +227,102 @@ class KeyStore:
                     return True
         raise _too_busy(key)
 
-    async def _publish(self, items: ItemsFor, found: StoredKey, change: KeyChange) -> bool:
-        """Publish a new version of a key; return False if another writer has changed it first."""
-        item = self.item_of(found.key)
-        version = pb.ConfigVersion(comment=change.comment)
-        if change.value is None:
-            version.deleted = True
-        else:
-            version.type = found.type or type_of(item.service)
-            version.content, version.description = change.value, found.description
-            version.labels.update(change.labels)
+    async def _prepare_lock(self, key: str) -> None:
+        if self._is_protected(key):
+            raise PermissionDeniedError(f"{key} cannot be locked: its changes need approval")
+        # Load the local copy of the keys, because `free_abandoned` looks for held locks there.
+        await self.copy.load()
+
+    async def transact(
+        self,
+        caller: Caller,
+        operations: Sequence[KeyOperation],
+        admit: Callable[[TransactionPlan, Mapping[str, StoredKey]], TransactionPlan],
+    ) -> TransactionPlan:
+        """Run a transaction: write all its changes or none, and return what it did.
+
+        `admit` applies the caller's rights to a plan before it is written. A key that is only read
+        may change between that read and the write.
+        """
+        items = ItemsFor.client(self._context, caller)
+        async with AsyncExitStack() as queues:
+            for key in sorted({each.key for each in operations if each.verb in WRITES}):
+                await queues.enter_async_context(self._writing.setdefault(key, asyncio.Lock()))
+            for _ in range(consul_limits.CONSUL_ATTEMPTS_MAX):
+                found = await self._read_for(operations)
+                holders = {}
+                for each in (each for each in operations if each.verb == "lock"):
+                    await self._prepare_lock(each.key)
+                    if (session := await self._sessions.find(each.session)) is not None:
+                        holders[each.session] = holder_of(session)
+                states = {key: each.state for key, each in found.items()}
+                now_ms = self._context.backend.runtime.wall_ms()
+                plan = admit(decide_transaction(operations, states, holders, now_ms), found)
+                numbers = await self._publish_all(items, found, plan.changes)
+                if numbers is None:
+                    continue
+                for at, result in enumerate(plan.results):
+                    if result.state.revision == PENDING:
+                        written = await self._fetch(result.key, numbers.get(result.key, 0))
+                        state = result.state._replace(revision=written.state.revision)
+                        plan.results[at] = result._replace(state=state)
+                return plan
+        raise _too_busy(operations[0].key)
+
+    async def _read_for(self, operations: Sequence[KeyOperation]) -> dict[str, StoredKey]:
+        found: dict[str, StoredKey] = {}
+        for prefix in dict.fromkeys(each.key for each in operations if each.is_tree):
+            found.update((each.key, each) for each in await self.read_prefix(prefix, values=True))
+            _check_size(prefix, sum(len(each.state.value) for each in found.values()))
+        for key in dict.fromkeys(each.key for each in operations if not each.is_tree):
+            found[key] = await self.read(key)
+        return found
+
+    async def _publish_all(
+        self, items: ItemsFor, found: Mapping[str, StoredKey], changes: Mapping[str, KeyChange]
+    ) -> dict[str, int] | None:
+        """Publish changes atomically; return each key's version, or None after a lost race."""
+        if len(changes) <= 1:
+            numbers = {k: await self._publish(items, found[k], each) for k, each in changes.items()}
+            return numbers if all(numbers.values()) else None
+        if len(changes) > CONFIG_RELEASE_ITEMS_MAX:
+            raise LimitExceededError(
+                f"a transaction changes at most {CONFIG_RELEASE_ITEMS_MAX} keys: split it",
+                limit=CONFIG_RELEASE_ITEMS_MAX,
+            )
+        wanted = {
+            names.escaped(key): ToRelease(_version_of(found[key], each), found[key].newest)
+            for key, each in changes.items()
+        }
+        # The name starts like a key, so that a right to the keys' prefix covers the release.
+        unique = self._context.backend.runtime.random_bytes(8).hex()
+        name = self.item_of(f"{min(changes)[:_RELEASE_PREFIX_CHARS_MAX]}.txn-{unique}")
+        try:
+            release = await items.release(name, wanted)
+        except RevisionConflictError:
+            return None
+        return {names.unescaped(each.item): each.version for each in release.members}
+
+    async def _publish(self, items: ItemsFor, found: StoredKey, change: KeyChange) -> int:
+        """Publish a new version of a key; return its number, or 0 if another writer came first."""
+        item, version = self.item_of(found.key), _version_of(found, change)
         try:
             response = await items.publish(
                 item, version, if_version=found.newest, was_secret=found.is_secret, repeatable=False
             )
         except RevisionConflictError:
-            return False
+            return 0
         if response.version.version and response.unchanged:
             # Another writer has just published the same content. The configuration centre then
             # reports success without checking `if_version`, but this write has lost the race.
-            return False
+            return 0
         if not response.version.version:
             raise PermissionDeniedError(
                 f"{found.key} is not changed yet: somebody else has to approve proposal "
                 f"{response.version.proposal}",
                 action=APPROVE,
             )
-        return True
+        return response.version.version
 
     async def free_abandoned(self) -> None:
         """Keep releasing the locks that are held by ended sessions, until cancelled.
@@ -265,6 +341,17 @@ class KeyStore:
                         await self.read(key)
                 except SsGovernError as error:
                     _logger.debug("%s: cannot check its lock now, will retry: %s", key, error)
+
+
+def _version_of(found: StoredKey, change: KeyChange) -> pb.ConfigVersion:
+    version = pb.ConfigVersion(comment=change.comment)
+    if change.value is None:
+        version.deleted = True
+    else:
+        version.type = found.type or type_of(names.escaped(found.key))
+        version.content, version.description = change.value, found.description
+        version.labels.update(change.labels)
+    return version
 
 
 def _stored(key: str, version: pb.ConfigVersion, newest: int) -> StoredKey:

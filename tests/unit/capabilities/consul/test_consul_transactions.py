@@ -1,0 +1,86 @@
+"""Consul's transactions on keys, over real sockets."""
+
+from __future__ import annotations
+
+import asyncio
+from base64 import b64decode, b64encode
+from pathlib import Path
+from typing import Any
+
+import httpx
+from foreign import ADMIN, GUARDED, Served, with_protocols
+
+from ssgovern.client.operating.access import AccessAdministration
+
+
+def op(verb: str, key: str, value: bytes = b"", **fields: object) -> dict[str, object]:
+    return {"KV": {"Verb": verb, "Key": key, "Value": b64encode(value).decode(), **fields}}
+
+
+async def results(http: httpx.AsyncClient, *operations: object) -> list[Any]:
+    response = await http.put("/v1/txn", json=operations)
+    assert response.status_code == 200, response.text
+    return [each["KV"] for each in response.json()["Results"]]
+
+
+def test_all_or_nothing(tmp_path: Path) -> None:
+    """Operations see each other, results carry the stored indexes, and a failure writes nothing."""
+
+    async def body(served: Served) -> None:
+        http = served.http["consul"]
+        [state] = await results(http, op("set", "t/a", b"x" * (512 << 10)))
+        *_, a, b = await results(
+            http,
+            op("cas", "t/a", b"1", Index=state["ModifyIndex"]),
+            op("set", "t/b", b"0"),
+            op("set", "t/b", b"2", Flags=7),
+            op("get-tree", "t/"),
+        )
+        assert (await http.get("/v1/kv/t/?recurse")).json() == [a, b]
+        stale = op("cas", "t/a", Index=state["ModifyIndex"])
+        refused = await http.put("/v1/txn", json=[op("delete", "t/b"), stale, op("get", "none")])
+        assert refused.status_code == 409
+        assert [each["OpIndex"] for each in refused.json()["Errors"]] == [1, 2]
+        assert await results(http, op("get", "t/b")) == [b]
+
+        held = (await http.put("/v1/session/create")).json()["ID"]
+        await results(http, op("lock", "t/a", Session=held), op("check-not-exists", "t/c"))
+        await results(http, op("check-session", "t/a", Session=held), op("delete-tree", "t/"))
+        assert (await http.get("/v1/kv/t/?recurse")).status_code == 404
+        for odd in ({}, [{"Node": {}}], [op("other", "a")], [op("set", "a", Value="*")]):
+            assert (await http.put("/v1/txn", json=odd)).status_code == 400
+
+    with_protocols(tmp_path, "consul", body)
+
+
+def test_one_of_concurrent_transactions_wins(tmp_path: Path) -> None:
+    """Of transactions that create the same keys, one writes them all."""
+
+    async def body(served: Served) -> None:
+        http = served.http["consul"]
+        sent = ([op("cas", key, b"%d" % n) for key in "abc"] for n in range(4))
+        answers = await asyncio.gather(*(http.put("/v1/txn", json=each) for each in sent))
+        winner = b"%d" % [each.status_code for each in answers].index(200)
+        assert sorted(each.status_code for each in answers) == [200, 409, 409, 409]
+        found = await results(http, op("get-tree", ""))
+        assert [b64decode(each["Value"]) for each in found] == [winner] * 3
+
+    with_protocols(tmp_path, "consul", body)
+
+
+def test_rights_in_a_transaction(tmp_path: Path) -> None:
+    """A token reads and changes only its own keys, also through a tree."""
+
+    async def body(served: Served) -> None:
+        http, access = served.http["consul"], AccessAdministration(served.registry)
+        await http.put(f"/v1/kv/other?token={ADMIN.text}")
+        rights = ["config-read", "config-publish"]
+        await access.set_role("app", [("default", "default/app/*", rights)])
+        http.headers["x-consul-token"] = (await access.create_token(roles=["app"])).token
+        await results(http, op("set", "app/a"), op("set", "app/b"))
+        for denied in (op("get", "other"), op("set", "other"), op("delete-tree", "")):
+            assert (await http.put("/v1/txn", json=[denied])).status_code == 403
+        found = await results(http, op("get-tree", ""))
+        assert [each["Key"] for each in found] == ["app/a", "app/b"]
+
+    with_protocols(tmp_path, "consul", body, GUARDED)
