@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import TYPE_CHECKING, Protocol, TypeAlias, TypeVar
 
 from google.protobuf.message import Message
@@ -23,18 +24,20 @@ from ssgovern.api.http.request import WHO, note_changed
 from ssgovern.capabilities.configuration.content.audit_diff import purge_changes
 from ssgovern.capabilities.configuration.item import CONFIG, without_content
 from ssgovern.capabilities.configuration.sdk.configuration import Configuration
-from ssgovern.capabilities.configuration.sdk.content import check_size
+from ssgovern.capabilities.configuration.sdk.content import INVALID_AS, check_size
 from ssgovern.capabilities.configuration.sdk.release_publisher import ToRelease
 from ssgovern.capabilities.configuration.sdk.releases import rolled_back
+from ssgovern.capabilities.configuration.sdk.syntax import TYPES
 from ssgovern.capabilities.configuration.sdk.values import ConfigRelease
 from ssgovern.capabilities.configuration.secrets import Keys
 from ssgovern.capabilities.configuration.validating.formats import claim_on
+from ssgovern.capabilities.configuration.validating.validation import AS_TEXT
 from ssgovern.client.capability import CapabilityClient
 from ssgovern.client.operating.subscribers import ServiceSubscribers
 from ssgovern.client.registry import Registry
-from ssgovern.errors import NotFoundError
+from ssgovern.errors import InvalidArgumentError, NotFoundError
 from ssgovern.model import Reach, ServiceKey
-from ssgovern.model.topics import topic_of
+from ssgovern.model.topics import SCHEMA, topic_of
 from ssgovern.service.access import Access, Principal, person_of
 from ssgovern.service.audit import Changed
 from ssgovern.wire.capability import request_to
@@ -256,6 +259,38 @@ class ItemsFor:
             action = "delete" if version.deleted else "publish"
             self._on_changed(action if response.version.version else "propose", key, response)
         return response
+
+    async def publish_or_text(
+        self,
+        key: ServiceKey,
+        version: pb.ConfigVersion,
+        *,
+        if_version: int | None = None,
+        was_secret: bool | None = None,
+        repeatable: bool = True,
+    ) -> pb.PublishConfigResponse:
+        """Publish for a protocol whose original stores any value. This modifies `version`.
+
+        Content that is not valid for its type is stored as text with the label `INVALID_AS`, unless
+        a schema guards the item. A text that has this label is first tried as that type again.
+        """
+        publish = partial(
+            self.publish, key, if_version=if_version, was_secret=was_secret, repeatable=repeatable
+        )
+        meant = version.labels.pop(INVALID_AS, "")
+        if version.type == "text" and meant in TYPES:
+            version.type = meant
+        try:
+            return await publish(version)
+        except InvalidArgumentError as error:
+            if AS_TEXT not in error.fields:
+                raise
+            # The error's message may quote the content, so only its position is stored.
+            where = f" (line {error.fields['line']})" if "line" in error.fields else ""
+        what = "JSON Schema" if key.service.endswith(SCHEMA) else version.type
+        version.comment = version.comment or f"stored as text: not accepted as {what}{where}"
+        version.labels[INVALID_AS], version.type = version.type, "text"
+        return await publish(version)
 
     async def validate(
         self,

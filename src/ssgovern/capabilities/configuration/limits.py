@@ -30,6 +30,8 @@ all items in that release.
 """
 CONFIG_RELEASE_MS = 10_000
 """How long a multi-item release may stay prepared but uncommitted before it is abandoned."""
+CONFIG_LABEL_NAME_BYTES_MAX = 128
+CONFIG_LABEL_VALUE_BYTES_MAX = 4096
 CONFIG_COMMENT_BYTES_MAX = 4 << 10
 """Size of a comment or a description."""
 CONFIG_LABELS_MAX = 32

@@ -5,7 +5,6 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Mapping
 
-from ssgovern import limits
 from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.sdk.content import check_size
 from ssgovern.capabilities.configuration.sdk.syntax import TYPES
@@ -81,8 +80,8 @@ def _check_labels(labels: Mapping[str, str]) -> None:
             limit=config_limits.CONFIG_LABELS_MAX,
         )
     for name, value in labels.items():
-        check_text("label", name, limits.METADATA_KEY_BYTES_MAX)
-        check_text("label", value, limits.METADATA_VALUE_BYTES_MAX)
+        check_text("label", name, config_limits.CONFIG_LABEL_NAME_BYTES_MAX)
+        check_text("label", value, config_limits.CONFIG_LABEL_VALUE_BYTES_MAX)
 
 
 def _checked_audience(audience: pb.ConfigAudience) -> pb.ConfigAudience:
@@ -96,7 +95,7 @@ def _checked_audience(audience: pb.ConfigAudience) -> pb.ConfigAudience:
             f"{audience.percent} %: an audience's share is 1 to 100 %", field="audience"
         )
     for text in (*audience.names, *audience.zones, *audience.labels, *audience.labels.values()):
-        check_text("audience", text, limits.METADATA_KEY_BYTES_MAX)
+        check_text("audience", text, config_limits.CONFIG_LABEL_NAME_BYTES_MAX)
     checked = pb.ConfigAudience()
     checked.CopyFrom(audience)
     if audience.percent == 100:

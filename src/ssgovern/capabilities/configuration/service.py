@@ -27,6 +27,7 @@ from ssgovern.capabilities.configuration.item import (
 from ssgovern.capabilities.configuration.log import Items
 from ssgovern.capabilities.configuration.releasing.release_steps import ReleaseSteps
 from ssgovern.capabilities.configuration.requests import check_search, copy_checked, copy_kept
+from ssgovern.capabilities.configuration.sdk.content import INVALID_AS
 from ssgovern.capabilities.configuration.secrets import Keys, used_keys
 from ssgovern.capabilities.configuration.validating.formats import (
     Compilation,
@@ -226,12 +227,34 @@ class ConfigService:
         is_stored = bool(version.restores) or (item is not None and _repeats(item, version))
         compared = self._decrypted_text(counterpart, compared_with)
         if key.service.endswith(SCHEMA):
+            # Other tools use this suffix too. A schema in force never turns into text, because
+            # that would leave its item unguarded.
+            in_force = None if item is None else item.present
+            may_be_text = key.service != SCHEMA and (
+                in_force is None or in_force.deleted or in_force.type == "text"
+            )
+            if may_be_text and source.type == "text" and INVALID_AS in source.labels:
+                return None
             is_secret = compared_with is not None and compared_with.secret
             present = None if request.force else compared
-            return Validation(text, present=present, secret=is_secret, is_stored=is_stored)
+            return Validation(
+                text,
+                present=present,
+                secret=is_secret,
+                is_stored=is_stored,
+                may_be_text=may_be_text,
+            )
+        if compared is not None and compared.type == "text":
+            compared = None
         if compared is None and text.type in WITH_SCHEMA:
             compared = self.group_schemas.of(key, now_ms)
-        return Validation(text, schema=compared, secret=is_secret, is_stored=is_stored)
+        return Validation(
+            text,
+            schema=compared,
+            secret=is_secret,
+            is_stored=is_stored,
+            may_be_text=compared is None,
+        )
 
     def _decrypted_text(self, key: ServiceKey, version: pb.ConfigVersion | None) -> Text | None:
         if version is not None:

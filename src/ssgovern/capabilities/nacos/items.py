@@ -15,9 +15,9 @@ from ssgovern.api.foreign.context import ProtocolContext
 from ssgovern.capabilities.configuration.cached_items import CachedItem, CachedItems
 from ssgovern.capabilities.configuration.items_for import PUBLISH, READ_SECRET, ItemsFor
 from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity
-from ssgovern.capabilities.configuration.sdk.content import check_size, type_of
+from ssgovern.capabilities.configuration.sdk.content import INVALID_AS, check_size, type_of
 from ssgovern.capabilities.configuration.sdk.documents import version_from_wire
-from ssgovern.capabilities.configuration.sdk.syntax import is_syntax_error
+from ssgovern.capabilities.configuration.sdk.syntax import TYPES
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capabilities.nacos.fields import Fields
 from ssgovern.errors import InvalidArgumentError, NotFoundError, RevisionConflictError
@@ -43,6 +43,12 @@ def md5_of(content: bytes) -> str:
     # client would reread the item forever.
     as_text = content if content.isascii() else content.decode(errors="replace").encode()
     return hashlib.md5(as_text, usedforsecurity=False).hexdigest()
+
+
+def type_shown(version: ConfigVersion) -> str:
+    """Return the type that a client published, even if the content is stored as text."""
+    meant = version.labels.get(INVALID_AS, "")
+    return meant if version.type == _TEXT and meant in TYPES else version.type
 
 
 class Publication(NamedTuple):
@@ -168,16 +174,7 @@ class NacosItems:
         if wanted.addresses:
             version.audience.names.extend(wanted.addresses)
         was_secret = bool(latest.versions) and latest.versions[0].secret
-        try:
-            await self._change(caller, key, version, if_version, was_secret=was_secret)
-        except InvalidArgumentError as error:
-            if not is_syntax_error(error):
-                raise
-            if wanted.type != _TEXT or latest.present:
-                raise _invalid_syntax(key, error, exists=latest.present > 0) from None
-            # The content is invalid for the type that was guessed from the name.
-            version.type = _TEXT
-            await self._change(caller, key, version, if_version, was_secret=was_secret)
+        await self._change(caller, key, version, if_version, was_secret=was_secret)
 
     async def delete(self, caller: Caller, key: ServiceKey) -> None:
         """Delete an item, if it exists."""
@@ -208,7 +205,9 @@ class NacosItems:
         was_secret: bool | None = None,
     ) -> None:
         items = self._for(caller)
-        response = await items.publish(key, version, if_version=if_version, was_secret=was_secret)
+        response = await items.publish_or_text(
+            key, version, if_version=if_version, was_secret=was_secret
+        )
         if not response.version.version:
             # If the version was only proposed for approval, report an error. Success would make the
             # client believe that the version is live.
@@ -218,18 +217,3 @@ class NacosItems:
                 f"another person runs `ss-govern config approve {key.service} {number}`",
                 proposal=number,
             )
-
-
-def _invalid_syntax(
-    key: ServiceKey, error: InvalidArgumentError, *, exists: bool
-) -> InvalidArgumentError:
-    way_out = (
-        "change the item's type with `ss-govern config publish --type text`"
-        if exists
-        else "publish it with the type text"
-    )
-    return InvalidArgumentError(
-        f"{key.service}: {error.message}. Unlike Nacos, ss-govern checks the syntax: correct the "
-        f"content, or {way_out}",
-        **error.fields,
-    )

@@ -169,25 +169,6 @@ def test_items_have_the_centres_history(tmp_path: Path) -> None:
     with_nacos(tmp_path, body)
 
 
-def test_invalid_syntax_gets_a_clear_answer(tmp_path: Path) -> None:
-    """A new item without a type falls back to text; otherwise the error names a way out."""
-
-    async def body(served: Served) -> None:
-        http, centre = served.http["nacos"], served.registry.configuration
-        bad = "a: @project.version@"
-        typed = await http.post(CONFIGS, data=item("a.yaml", content=bad, type="yaml"))
-        assert typed.status_code == 400
-        assert "line 1" in typed.text
-        assert "publish it with the type text" in typed.text
-        assert (await http.post(CONFIGS, data=item("a.yaml", content=bad))).text == "true"
-        assert (await centre.get("a.yaml")).type == "text"
-        await http.post(CONFIGS, data=item("b.yaml", content="a: 1"))
-        assert "--type text" in (await http.post(CONFIGS, data=item("b.yaml", content=bad))).text
-        assert (await centre.get("b.yaml")).text == "a: 1"
-
-    with_nacos(tmp_path, body)
-
-
 def test_a_long_poll_ends_with_the_first_change(tmp_path: Path) -> None:
     """The response names only the changed item, spelled as the client wrote it."""
 

@@ -14,6 +14,9 @@ _TYPES = {
     "xml": "xml",
 }
 
+INVALID_AS = "invalid-as"
+"""The label of a version that is stored as text, because it is not valid for the type it names."""
+
 
 def type_of(name: str) -> str:
     """Return the type implied by an item name's extension."""

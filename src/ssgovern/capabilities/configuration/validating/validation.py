@@ -19,6 +19,8 @@ from ssgovern.model.topics import SCHEMA
 _GRAMMAR = "rfc3987_syntax"
 WITH_SCHEMA = ("json", "yaml", "toml", "properties")
 """Item types that a JSON Schema can describe."""
+AS_TEXT = "as_text"
+"""An error field: no schema guards the item, so its content may be published as text instead."""
 
 
 class Text(NamedTuple):
@@ -46,6 +48,8 @@ class Validation(NamedTuple):
 
     Its syntax is then not checked again, because the check may have become stricter since.
     """
+    may_be_text: bool = False
+    """Whether the same content would be accepted as text. Errors then have the field `AS_TEXT`."""
 
     @property
     def is_long(self) -> bool:
@@ -62,6 +66,15 @@ def validate(validation: Validation) -> bytes:
 
     Raises InvalidArgumentError if the version is invalid.
     """
+    try:
+        return _compiled(validation)
+    except InvalidArgumentError as error:
+        if not validation.may_be_text:
+            raise
+        raise InvalidArgumentError(error.message, **error.fields, **{AS_TEXT: "allowed"}) from None
+
+
+def _compiled(validation: Validation) -> bytes:
     name, compiled = validation.text.name, b""
     try:
         if validation.compilation is not None:

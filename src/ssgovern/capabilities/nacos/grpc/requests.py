@@ -19,7 +19,7 @@ from ssgovern.capabilities.nacos.grpc.holdings import NacosHoldings
 from ssgovern.capabilities.nacos.grpc.payload import Payload, read_payload, write_payload
 from ssgovern.capabilities.nacos.grpc.session import NacosSession
 from ssgovern.capabilities.nacos.grpc.subscriptions import NacosSubscriptions, item_fields
-from ssgovern.capabilities.nacos.items import KEY_LABEL, md5_of, read_publication
+from ssgovern.capabilities.nacos.items import KEY_LABEL, md5_of, read_publication, type_shown
 from ssgovern.capabilities.nacos.names import SpelledKey
 from ssgovern.capabilities.nacos.naming import selection_of
 from ssgovern.capabilities.nacos.shared import NacosParts
@@ -200,7 +200,7 @@ class GrpcRequests:
             {
                 "content": content.decode(errors="replace"),
                 "md5": md5_of(content),
-                "contentType": version.type,
+                "contentType": type_shown(version),
                 "lastModified": version.published_at_ms,
                 "encryptedDataKey": version.labels.get(KEY_LABEL, ""),
                 "beta": version.audience is not None,

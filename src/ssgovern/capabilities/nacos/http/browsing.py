@@ -15,7 +15,7 @@ from ssgovern.capabilities.configuration.items_for import ItemsFor
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capabilities.nacos import limits as nacos_limits
 from ssgovern.capabilities.nacos.http.call import NacosCall
-from ssgovern.capabilities.nacos.items import APP_LABEL, KEY_LABEL, TAGS_LABEL, md5_of
+from ssgovern.capabilities.nacos.items import APP_LABEL, KEY_LABEL, TAGS_LABEL, md5_of, type_shown
 from ssgovern.capabilities.nacos.names import SpelledKey, our_group, their_group
 from ssgovern.errors import LimitExceededError, NotFoundError
 from ssgovern.model import ServiceKey
@@ -48,7 +48,7 @@ def _described(item: SpelledKey, version: ConfigVersion) -> dict[str, object]:
         "tenant": item.namespace,
         "content": (content or b"").decode(errors="replace"),
         "md5": "" if content is None else md5_of(content),
-        "type": version.type,
+        "type": type_shown(version),
         "appName": version.labels.get(APP_LABEL, ""),
         "encryptedDataKey": version.labels.get(KEY_LABEL, ""),
     }

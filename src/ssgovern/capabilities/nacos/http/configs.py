@@ -15,7 +15,13 @@ from ssgovern.capabilities.nacos import limits as nacos_limits
 from ssgovern.capabilities.nacos.fields import Fields
 from ssgovern.capabilities.nacos.http import browsing
 from ssgovern.capabilities.nacos.http.call import NO_RESOURCE, NacosCall, coded
-from ssgovern.capabilities.nacos.items import KEY_LABEL, identity_of, md5_of, read_publication
+from ssgovern.capabilities.nacos.items import (
+    KEY_LABEL,
+    identity_of,
+    md5_of,
+    read_publication,
+    type_shown,
+)
 from ssgovern.capabilities.nacos.listening import changed_items, open_readable
 from ssgovern.capabilities.nacos.names import NacosNames, SpelledKey
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, NotFoundError
@@ -47,7 +53,7 @@ async def read(call: NacosCall) -> Response:
         return coded(200, NO_RESOURCE, "resource not found", error.message)
     data_key, is_beta = version.labels.get(KEY_LABEL, ""), version.audience is not None
     if call.version == 1:
-        headers = {"content-md5": md5_of(content), "config-type": version.type, **_NO_CACHE}
+        headers = {"content-md5": md5_of(content), "config-type": type_shown(version), **_NO_CACHE}
         headers["last-modified"] = version.published_at.strftime("%a, %d %b %Y %H:%M:%S GMT")
         if data_key:
             headers["encrypted-data-key"] = quote(data_key, safe="+/=")
@@ -61,7 +67,7 @@ async def read(call: NacosCall) -> Response:
         {
             "content": text,
             "md5": md5_of(content),
-            "contentType": version.type,
+            "contentType": type_shown(version),
             "lastModified": version.published_at_ms,
             "encryptedDataKey": data_key,
             "beta": is_beta,
