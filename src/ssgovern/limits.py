@@ -19,11 +19,19 @@ HOST_BYTES_MAX = 255
 ZONE_BYTES_MAX = 128
 VERSION_BYTES_MAX = 128
 WEIGHT_MAX = 10_000.0
-METADATA_PAIRS_MAX = 64
-METADATA_KEY_BYTES_MAX = 128
-METADATA_VALUE_BYTES_MAX = 4096
-INSTANCE_BYTES_MAX = 16 << 10
-"""Size of one encoded instance."""
+METADATA_PAIRS_MAX = 4096
+METADATA_KEY_BYTES_MAX = 1024
+INSTANCE_BYTES_MAX = 512 << 10
+"""Size of one encoded instance, and the highest value of the setting `limits.instance_bytes_max`.
+
+Shards use this limit and `METADATA_PAIRS_MAX` when they apply an update, so changing either needs a
+new apply version.
+"""
+METADATA_VALUE_BYTES_MAX = INSTANCE_BYTES_MAX
+INSTANCE_BYTES_DEFAULT = 128 << 10
+"""The default of that setting. It fits a Dubbo interface with over a thousand methods."""
+INSTANCE_BYTES_SMALL = 16 << 10
+"""The lowest value of that setting. The compiled hot path leaves larger instances to Python."""
 CLIENT_NAME_BYTES_MAX = 128
 
 HOSTS_WARNED_MAX = 1_000
@@ -313,6 +321,8 @@ health checks.
 """
 HTTP_HEAD_BYTES_MAX = 16 << 10
 """Combined size of the request line and the headers."""
+FOREIGN_INSTANCE_BODY_BYTES_MAX = 3 * INSTANCE_BYTES_MAX
+"""The body of a registration in another registry's protocol, where escaping may triple the size."""
 HTTP_BODY_BYTES_MAX = 64 << 10
 HTTP_PIPELINED_MAX = 64
 """Pipelined requests queued on one connection."""

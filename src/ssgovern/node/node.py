@@ -214,6 +214,7 @@ class Node:
         self.descriptors = Descriptors(descriptors_max)
         self.tls: NodeTls | None = None
         self.listening = False
+        self._are_ports_open = False
         """Whether the node is fully assembled and accepts connections."""
         self.secrets = ClusterSecrets(config)
         self.access = open_access(config, runtime, self.secrets)
@@ -445,6 +446,7 @@ class Node:
         self.registry = RegistryService(
             self.states, self._session_table(), self._log_driver, self._runtime.wall_ms, placement
         )
+        self.registry.instance_bytes_max = self._config.limits.instance_bytes_max
         self.push = PushService(self.registry)
         self._push_driver = PushDriver(self.push)
         self._push_driver.clock = self._log_driver.clock = self._clock
@@ -547,6 +549,7 @@ class Node:
             if await self._wait_until_joined():
                 async with self._protocols() as protocols:
                     await lifecycle.serve(address, protocols)
+                    self._are_ports_open = True
                     self._report_ready(*address, entries_found)
                     await self._stop.wait()
                     await lifecycle.end()
@@ -685,7 +688,9 @@ class Node:
         """Return why clients should use another node; empty if this one is ready."""
         if self.is_stopping:
             return "stopping"
-        return self.membership.not_ready() if self.listening else "starting"
+        if not self.listening:
+            return "starting"
+        return self.membership.not_ready() or ("" if self._are_ports_open else "opening its ports")
 
     # --- queries ---------------------------------------------------------------------------
 

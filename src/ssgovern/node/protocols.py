@@ -58,6 +58,9 @@ async def serving(
             for name in config.protocols
         }
         node.protocol_responses = {name: each.responses for name, each in contexts.items()}
+        node.push.applied.unconfirmed_ports = lambda key: (
+            contexts if services.is_in_use(key) else ()
+        )
         yield contexts
 
 

@@ -4,6 +4,9 @@ Pure. In this module, a document is an instance as its owner registered it. A de
 under the instance id, so it outlives the owners. Subscribers get the document with the decision
 applied. The owner's original values are kept in the document's `own` field, so that a decision can
 be undone.
+
+A *mark* is an override that was set through another registry's protocol. It acts like any other,
+but ends as soon after its instance as it does in that registry.
 """
 
 from __future__ import annotations
@@ -12,6 +15,7 @@ from typing import NamedTuple
 
 from ssgovern import limits
 from ssgovern.errors import LimitExceededError, SsGovernError
+from ssgovern.registry.patch import UpdateLimits
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2
 
 
@@ -24,6 +28,10 @@ class OperatorDecision(NamedTuple):
     metadata_removed: tuple[str, ...] = ()
     left_ms: int = 0
     """When the last owner left, or 0 if there still is an owner or the time was not recorded."""
+    unmarked: OperatorDecision | None = None
+    """If the fields above include marks, the decision that remains when the marks end."""
+    marks_kept_ms: int = 0
+    """How long after `left_ms` the marks end."""
 
     @property
     def changes_document(self) -> bool:
@@ -32,12 +40,27 @@ class OperatorDecision(NamedTuple):
 
     @property
     def is_empty(self) -> bool:
-        """Whether the decision has no effect."""
+        """Whether the decision has no effect, now or after its marks end."""
+        if self.unmarked is not None and not self.unmarked.is_empty:
+            return False
         return not self.out_of_service and not self.changes_document
 
-    def has_lapsed(self, time_ms: int) -> bool:
-        """Whether the decision has expired: the last owner left over `DECISION_KEPT_MS` ago."""
-        return self.left_ms > 0 and time_ms - self.left_ms > limits.DECISION_KEPT_MS
+    def after_removal(self, time_ms: int) -> OperatorDecision:
+        """Return what remains of the decision when its instance is removed."""
+        if self.unmarked is not None and not self.marks_kept_ms:
+            return self.unmarked._replace(left_ms=time_ms)
+        return self._replace(left_ms=time_ms)
+
+    def after_return(self, time_ms: int) -> OperatorDecision:
+        """Return what remains of the decision when its instance is registered again."""
+        if not self.left_ms:
+            return self
+        gone_ms = time_ms - self.left_ms
+        if gone_ms > limits.DECISION_KEPT_MS:
+            return UNDECIDED
+        if self.unmarked is not None and gone_ms > self.marks_kept_ms:
+            return self.unmarked
+        return self._replace(left_ms=0)
 
 
 UNDECIDED = OperatorDecision()
@@ -62,12 +85,45 @@ def apply_decision(document: model_pb2.Instance, decision: OperatorDecision | No
 
 
 def decide(
-    before: OperatorDecision, change: native_pb2.InstanceChange, document: model_pb2.Instance
+    before: OperatorDecision,
+    change: native_pb2.InstanceChange,
+    document: model_pb2.Instance,
+    allowed: UpdateLimits,
+    mark_kept_ms: int | None,
 ) -> OperatorDecision | SsGovernError:
     """Merge an operator's change into a decision; return the new decision, or an error.
 
-    `document` is the instance as its owner registered it.
+    `document` is the instance as its owner registered it. `mark_kept_ms` makes the change a mark.
     """
+    decision = _merged(before, change, document, allowed)
+    if isinstance(decision, SsGovernError):
+        return decision
+    if mark_kept_ms is None:
+        if before.unmarked is None:
+            return decision
+        unmarked = _merged(before.unmarked, change, document, allowed)
+        if isinstance(unmarked, SsGovernError):
+            return unmarked
+    elif decision == before:
+        return before
+    else:
+        unmarked = before if before.unmarked is None else before.unmarked
+        # Enabling is final through any protocol, so that an ended drain never returns.
+        unmarked = unmarked._replace(
+            out_of_service=unmarked.out_of_service and decision.out_of_service
+        )
+        decision = decision._replace(marks_kept_ms=mark_kept_ms)
+    if decision._replace(unmarked=None, marks_kept_ms=0) == unmarked:
+        return unmarked
+    return decision._replace(unmarked=unmarked)
+
+
+def _merged(
+    before: OperatorDecision,
+    change: native_pb2.InstanceChange,
+    document: model_pb2.Instance,
+    allowed: UpdateLimits,
+) -> OperatorDecision | SsGovernError:
     decision = before
     if change.reset:
         decision = decision._replace(weight=None, metadata_set=(), metadata_removed=())
@@ -87,7 +143,7 @@ def decide(
     for name, value in change.metadata_set.items():
         pairs[name] = value
         removed.pop(name, None)
-    most = limits.METADATA_PAIRS_MAX
+    most = allowed.pairs_max
     if len(document.metadata.keys() - removed.keys() | pairs.keys()) > most or len(removed) > most:
         return LimitExceededError(
             f"more than {most} metadata pairs, or more than {most} keys removed by operators: "
@@ -102,11 +158,11 @@ def decide(
     result.CopyFrom(document)
     apply_decision(result, decision)
     result.ClearField("own")
-    if change.metadata_set and result.ByteSize() > limits.INSTANCE_BYTES_MAX:
+    if change.metadata_set and result.ByteSize() > allowed.bytes_max:
         return LimitExceededError(
-            f"the instance would be longer than {limits.INSTANCE_BYTES_MAX} bytes",
+            f"the instance would be longer than {allowed.bytes_max} bytes",
             field="instance",
-            limit=limits.INSTANCE_BYTES_MAX,
+            limit=allowed.bytes_max,
         )
     return decision
 
@@ -120,6 +176,8 @@ def decision_to_wire(instance_id: str, decision: OperatorDecision) -> log_pb2.De
         metadata_set=dict(decision.metadata_set),
         metadata_removed=decision.metadata_removed,
         left_ms=decision.left_ms,
+        unmarked=None if decision.unmarked is None else decision_to_wire("", decision.unmarked),
+        marks_kept_ms=decision.marks_kept_ms,
     )
 
 
@@ -131,4 +189,6 @@ def decision_from_wire(message: log_pb2.Decision) -> OperatorDecision:
         tuple(sorted(message.metadata_set.items())),
         tuple(message.metadata_removed),
         message.left_ms,
+        decision_from_wire(message.unmarked) if message.HasField("unmarked") else None,
+        message.marks_kept_ms,
     )

@@ -145,12 +145,9 @@ class Service(Topic[StoredInstance]):
         An override that has expired is deleted instead.
         """
         decision = self.decisions.get(instance_id)
-        if decision is not None and decision.has_lapsed(time_ms):
-            del self.decisions[instance_id]
-            return None
-        if decision is not None and decision.left_ms:
-            decision = self.decisions[instance_id] = decision._replace(left_ms=0)
-        return decision
+        if decision is not None:
+            self.note_decision(instance_id, decision.after_return(time_ms))
+        return self.decisions.get(instance_id)
 
     def note_decision(self, instance_id: str, decision: OperatorDecision) -> SsGovernError | None:
         """Store an instance id's operator override; return an error if the service has too many."""

@@ -38,13 +38,19 @@ from ssgovern.registry.entries import (
 from ssgovern.registry.events import DEREGISTERED, REGISTERED, UPDATED, RecentEvents
 from ssgovern.registry.health import carry_results, has_lost_owner, settle_health, split_definitions
 from ssgovern.registry.parts import Part, make_part
-from ssgovern.registry.patch import patch_instance
+from ssgovern.registry.patch import patch_instance, update_limits
 from ssgovern.registry.refusals import refusal, refused_by_limit, unmet
 from ssgovern.registry.topics import CatchUp, Topic, TopicChange, Topics
 from ssgovern.wire.codec import encode, key_from_wire
 from ssgovern.wire.handmade import registered_instance
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2
-from ssgovern.wire.records import InstanceToRegister, PartRecord, Record, registered_of
+from ssgovern.wire.records import (
+    APPLY_VERSION_WITH_MARKS,
+    InstanceToRegister,
+    PartRecord,
+    Record,
+    registered_of,
+)
 
 
 class ShardState(Topics[Service]):
@@ -325,15 +331,23 @@ class ShardState(Topics[Service]):
             own, operators = native_pb2.InstanceChange(), wanted
             if wanted.HasField("status"):
                 own.status = wanted.status
+        allowed = update_limits(self._apply_version)
+        is_mark = (
+            wanted.HasField("mark_kept_ms") and self._apply_version >= APPLY_VERSION_WITH_MARKS
+        )
         decision = decide(
-            service.decisions.get(entry.id, UNDECIDED), operators, own_document(mine or entry)
+            service.decisions.get(entry.id, UNDECIDED),
+            operators,
+            own_document(mine or entry),
+            allowed,
+            wanted.mark_kept_ms if is_mark else None,
         )
         if isinstance(decision, SsGovernError):
             return Outcome(error=decision)
         changed: dict[StoredInstance, StoredInstance] = {}
         for each in owners if mine is None else (mine,):
             document = own_document(each)
-            error = patch_instance(document, own)
+            error = patch_instance(document, own, allowed)
             if error is not None:
                 return Outcome(error=error)
             document.revision = revision
@@ -522,8 +536,7 @@ class ShardState(Topics[Service]):
         if entry.definitions:
             self._index_checks(entry, None)
         if self._apply_version and entry.id in service.decisions:
-            decision = service.decisions[entry.id]
-            service.decisions[entry.id] = decision._replace(left_ms=time_ms)
+            service.note_decision(entry.id, service.decisions[entry.id].after_removal(time_ms))
 
     def _index_checks(self, named: StoredInstance, now: StoredInstance | None) -> None:
         """Update the index of instances with health checks, after `named` was replaced by `now`.

@@ -151,6 +151,8 @@ class AppliedPositions:
         """Wakes the task that rechecks pending waits and asks subscribers for their positions."""
         self.on_delay: Callable[[float], None] = _ignore
         """Called with the delay, in seconds, from a commit until a subscriber has applied it."""
+        self.unconfirmed_ports: Callable[[ServiceKey], Iterable[str]] = lambda _key: ()
+        """Names the ports through which clients that confirm nothing may have read a service."""
 
     def __repr__(self) -> str:
         return (
@@ -474,6 +476,7 @@ class AppliedPositions:
             node_lacks=wait.target is None,
             rejected=[self._row(each, key, now_s) for each in rejected[:named]],
             rejected_total=len(rejected),
+            unconfirmed_ports=self.unconfirmed_ports(key),
         )
         for each in islice(laggards.connected, named):
             response.lacking.append(self._row(each, key, now_s))

@@ -153,6 +153,7 @@ class RegistryService:
         self.followers: Followers | None = None
         self.check_runner: CheckRunner | None = None
         self.check_policy = TargetPolicy()
+        self.instance_bytes_max = limits.INSTANCE_BYTES_DEFAULT
         self.claimed_ms: dict[ShardId, float] = {}
         """When this node last became the primary of each shard."""
         self.sessions = sessions
@@ -250,6 +251,7 @@ class RegistryService:
         self.placement.check_write(shard)
         state = self._states[shard]
         self._hosts.check(host, record, state)
+        sizes.check_instance_size(len(record.instance), self.instance_bytes_max)
         sizes.check_registered(state, record)
         return shard
 
@@ -345,6 +347,7 @@ class RegistryService:
         validation.change(request.change)
         shard = shard_of(*key)
         self.placement.check_write(shard)
+        sizes.check_instance_size(request.change.ByteSize(), self.instance_bytes_max)
         sizes.check_changed(self._states[shard], key, request.instance_id, request.change)
         self._proposer.check_room(1, request.ByteSize())
         record = log_pb2.Record(

@@ -1,4 +1,4 @@
-"""Enforces the size limit of a service before a write reaches the log.
+"""Enforces the size limits of instances and services before a write reaches the log.
 
 Pure. Invariant: an existing instance can be re-registered or changed as long as it does not grow,
 even in a service that is already over the limit.
@@ -13,6 +13,17 @@ from ssgovern.registry.entries import own_document, owned_by
 from ssgovern.registry.state import ShardState
 from ssgovern.wire.pb import native_pb2
 from ssgovern.wire.records import InstanceToRegister
+
+
+def check_instance_size(size_bytes: int, bytes_max: int) -> None:
+    """Raise LimitExceededError if an instance, or a change to one, exceeds the node's setting."""
+    if size_bytes > bytes_max:
+        raise LimitExceededError(
+            f"the instance has {size_bytes} bytes, and at most {bytes_max} are allowed: shorten "
+            "its metadata, or raise limits.instance_bytes_max on every node",
+            field="instance",
+            limit=bytes_max,
+        )
 
 
 def check_registered(state: ShardState, record: InstanceToRegister) -> None:

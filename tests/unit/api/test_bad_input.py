@@ -108,13 +108,17 @@ REQUESTS: dict[str, tuple[int, Message | bytes, ErrorCode]] = {
     "long version": (REGISTER, registration(version="v" * 129), LIMIT),
     "control character in the zone": (REGISTER, registration(zone="a\tb"), INVALID),
     # metadata
-    "too many pairs": (REGISTER, registration(metadata={f"k{n}": "" for n in range(65)}), LIMIT),
+    "too many pairs": (REGISTER, registration(metadata={f"k{n}": "" for n in range(4097)}), LIMIT),
     "empty key": (REGISTER, registration(metadata={"": "v"}), INVALID),
-    "long key": (REGISTER, registration(metadata={"k" * 129: "v"}), LIMIT),
+    "long key": (REGISTER, registration(metadata={"k" * 1025: "v"}), LIMIT),
     "control character in a key": (REGISTER, registration(metadata={"a\n": "v"}), INVALID),
-    "long value": (REGISTER, registration(metadata={"k": "v" * 4097}), LIMIT),
-    "value long in bytes": (REGISTER, registration(metadata={"k": "订" * 1400}), LIMIT),
-    "long in all": (REGISTER, registration(metadata={f"{n}": "v" * 4000 for n in range(5)}), LIMIT),
+    "long value": (REGISTER, registration(metadata={"k": "v" * 140_000}), LIMIT),
+    "value long in bytes": (REGISTER, registration(metadata={"k": "订" * 44_000}), LIMIT),
+    "long in all": (
+        REGISTER,
+        registration(metadata={f"{n}": "v" * 4000 for n in range(33)}),
+        LIMIT,
+    ),
     # batches
     "empty batch": (REGISTER, native_pb2.RegisterRequest(), INVALID),
     "id twice in a batch": (REGISTER, twice(), INVALID),
@@ -129,8 +133,8 @@ REQUESTS: dict[str, tuple[int, Message | bytes, ErrorCode]] = {
     "update weight NaN": (UPDATE, update(weight=math.nan), INVALID),
     "update weight negative": (UPDATE, update(weight=-1.0), INVALID),
     "update status": (UPDATE, update(status=7), INVALID),
-    "update long value": (UPDATE, update(metadata_set={"k": "v" * 4097}), LIMIT),
-    "update too many removals": (UPDATE, update(metadata_remove=["k"] * 65), LIMIT),
+    "update long value": (UPDATE, update(metadata_set={"k": "v" * 140_000}), LIMIT),
+    "update too many removals": (UPDATE, update(metadata_remove=["k"] * 4097), LIMIT),
     "update of nothing": (
         UPDATE,
         native_pb2.UpdateRequest(service=KEY, instance_id="none"),

@@ -249,7 +249,7 @@ def test_one_of_two_racing_writes_wins(
         {"ttl_ms": limits.LEASE_TTL_MS_MIN - 1},
         {"ttl_ms": limits.LEASE_TTL_MS_MAX + 1},
         {"metadata": {str(n): "" for n in range(limits.METADATA_PAIRS_MAX + 1)}},
-        {"metadata": {"k": "v" * (limits.METADATA_VALUE_BYTES_MAX + 1)}},
+        {"metadata": {"k" * (limits.METADATA_KEY_BYTES_MAX + 1): "v"}},
         {"metadata": {"": "v"}},
         {"metadata": {"k": 1}},
         {"zone": "z" * 200},

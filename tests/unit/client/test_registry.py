@@ -103,7 +103,7 @@ def test_close_says_goodbye() -> None:
         (lambda r: r.register("x" * 600, port=1, host="h"), LimitExceededError),
         (
             lambda r: r.register(
-                "orders", port=1, host="h", metadata={str(n): "v" * 4000 for n in range(5)}
+                "orders", port=1, host="h", metadata={str(n): "v" * 4000 for n in range(132)}
             ),
             LimitExceededError,
         ),

@@ -50,6 +50,14 @@ from ssgovern.wire.pb import native_pb2
 
 SHARDS = 8
 NODE = NodeId(1)
+INSTANCE_LIMITS = {
+    "INSTANCE_BYTES_MAX": 16 << 10,
+    "INSTANCE_BYTES_SMALL": 8 << 10,
+    "METADATA_KEY_BYTES_MAX": 128,
+    "METADATA_PAIRS_MAX": 64,
+    "METADATA_VALUE_BYTES_MAX": 4096,
+}
+"""Limits of every history, so that a request at a limit fits into one read."""
 SMALL_LIMITS = {
     "BATCH_BYTES_MAX": 400,
     "BATCH_ENTRIES_MAX": 3,
@@ -377,7 +385,7 @@ class HistoryNode:
 def play(seed: int, steps: int = 120) -> Seen:
     """Play the history of a seed."""
     rng = random.Random(seed)
-    knobs = dict(rng.sample(sorted(SMALL_LIMITS.items()), rng.choice((0, 1, 3))))
+    knobs = INSTANCE_LIMITS | dict(rng.sample(sorted(SMALL_LIMITS.items()), rng.choice((0, 1, 3))))
 
     async def main() -> Seen:
         return await HistoryNode(rng).play(steps, is_guarded=seed % 3 == 1)

@@ -132,9 +132,9 @@ def test_quick_and_thorough_checks_of_metadata_agree() -> None:
         {"a": "b"},
         {"": "b"},
         {"a\n": "b"},
-        {"k" * 129: "v"},
-        {"k": "v" * 4097},
-        {f"k{n}": "v" for n in range(65)},
+        {"k" * 1025: "v"},
+        {"k": "v" * 524_289},
+        {f"k{n}": "v" for n in range(4097)},
         {"订": "单"},
         {"k": "\n\0 anything"},
     ):

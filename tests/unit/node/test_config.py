@@ -73,6 +73,7 @@ def test_every_key_is_read_from_each_of_its_three_spellings(key, tmp_path: Path)
         "session.heartbeat_interval_ms": 500,
         "storage.segment_bytes": 1 << 20,
         "log.file_bytes": 1 << 20,
+        "limits.instance_bytes_max": 1 << 18,
         "storage.wal_bytes_before_snapshot": 1 << 21,
         "node.zone": "z",
         "telemetry.start": "never",

@@ -279,7 +279,7 @@ def test_decisions_keep_to_the_limits_of_an_instance(shard: Shard) -> None:
     shard.apply(registered("s", "a", metadata=pairs))
     for change in (
         native_pb2.InstanceChange(metadata_set={"more": "v"}),
-        native_pb2.InstanceChange(metadata_set={f"k{n}": "v" * 4000 for n in range(5)}),
+        native_pb2.InstanceChange(metadata_set={f"k{n}": "v" * 4000 for n in range(132)}),
     ):
         refused = shard.apply(updated("operator", "a", change, any_owner=True)).error
         assert refused is not None

@@ -23,6 +23,7 @@ from ssgovern.errors import ErrorCode
 from ssgovern.model import LogPosition, Outcome, ServiceKey
 from ssgovern.registry.decisions import OUT_OF_SERVICE
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2
+from ssgovern.wire.records import APPLY_VERSION
 
 Build = Callable[..., log_pb2.Record]
 
@@ -259,18 +260,20 @@ def test_an_operators_removal_clears_out_of_service(shard: Shard) -> None:
 
 def test_too_much_metadata_by_updates(shard: Shard) -> None:
     """Updates cannot grow an instance beyond the limits for a registration."""
+    shard.apply_version = APPLY_VERSION
     pairs = {f"k{n}": "v" for n in range(limits.METADATA_PAIRS_MAX)}
     shard.apply(registered("s", "a", metadata=pairs))
     one_more = native_pb2.InstanceChange(metadata_set={"more": "v"})
     assert code_of(shard.apply(updated("s", "a", one_more))) == ErrorCode.LIMIT_EXCEEDED
-    long = native_pb2.InstanceChange(metadata_set={f"k{n}": "v" * 4000 for n in range(5)})
+    long = native_pb2.InstanceChange(metadata_set={f"k{n}": "v" * 4000 for n in range(132)})
     assert code_of(shard.apply(updated("s", "a", long))) == ErrorCode.LIMIT_EXCEEDED
     assert dict(instances(shard)["a"].metadata) == pairs
 
 
 def test_the_largest_instance_can_be_taken_out_of_service(shard: Shard) -> None:
     """Fields that the node adds do not count towards an instance's size limit."""
-    pairs = {f"k{n}": "v" * 4000 for n in range(4)}
+    shard.apply_version = APPLY_VERSION
+    pairs = {f"k{n}": "v" * 4000 for n in range(130)}
     largest = registered("s", "a", metadata=pairs)
     missing = limits.INSTANCE_BYTES_MAX - largest.registered.instance.ByteSize()
     largest.registered.instance.zone = "z" * (missing - 3)

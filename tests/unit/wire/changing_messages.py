@@ -8,7 +8,7 @@ from google.protobuf.message import Message
 
 from ssgovern.wire.codec import encode
 from ssgovern.wire.frames import MessageType
-from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2
+from ssgovern.wire.pb import applied_pb2, log_pb2, model_pb2, native_pb2
 
 CONDITIONS = {
     "revision": native_pb2.Condition(revision=300),
@@ -151,4 +151,16 @@ SHARED = log_pb2.SnapshotChunk(
         )
     ]
 )
-PARTS: dict[str, Message] = {"instance-decided": DECIDED, "snapshot-owners": SHARED}
+PARTS: dict[str, Message] = {
+    "instance-decided": DECIDED,
+    "snapshot-owners": SHARED,
+    "change-mark": native_pb2.InstanceChange(out_of_service=True, mark_kept_ms=0),
+    "decision-marked": log_pb2.Decision(
+        instance_id="a",
+        out_of_service=True,
+        weight=1.0,
+        unmarked=log_pb2.Decision(weight=1.0),
+        marks_kept_ms=60_000,
+    ),
+    "applied-unconfirmed": applied_pb2.AwaitAppliedResponse(unconfirmed_ports=["eureka"]),
+}

@@ -177,12 +177,27 @@ class InstanceWriter:
     # --- as an operator, with the right `write` --------------------------------------------
 
     async def update(
-        self, caller: Caller, key: ServiceKey, instance_id: str, change: native_pb2.InstanceChange
+        self,
+        caller: Caller,
+        key: ServiceKey,
+        instance_id: str,
+        change: native_pb2.InstanceChange,
+        *,
+        kept_ms: int = 0,
+        as_owner: bool = False,
     ) -> model_pb2.Instance:
-        """Change an instance, however it was registered. Raises NotFoundError."""
+        """Change an instance, however it was registered. Raises NotFoundError.
+
+        The change is a mark: it survives re-registration, and ends `kept_ms` after the instance is
+        removed. With `as_owner`, weight and metadata last only until the next registration; that
+        raises NotOwnerError unless this protocol's lease owns the instance.
+        """
         name = LeaseName(key, instance_id)
         self._check(caller, "write", name)
-        response = await self._registrar.update(InstanceRef(key, instance_id), change)
+        mark = native_pb2.InstanceChange(mark_kept_ms=kept_ms)
+        mark.MergeFrom(change)
+        target = InstanceRef(key, instance_id, self._lease(name) if as_owner else None)
+        response = await self._registrar.update(target, mark)
         self._cache.note_write(key, response.instance.revision)
         self._note(caller, "update", name, changes_between(response.before, response.instance))
         return response.instance

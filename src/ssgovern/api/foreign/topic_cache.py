@@ -260,6 +260,10 @@ class TopicCache(Generic[M]):
         Until the deadline, reads wait for the copy to reach that revision.
         """
 
+    def is_in_use(self, key: ServiceKey) -> bool:
+        """Whether a client has recently read or follows a topic, alone or with its group."""
+        return key in self._topics or Pattern(key.namespace, key.group, "") in self._topics
+
     def __len__(self) -> int:
         return len(self._topics)
 

@@ -20,7 +20,7 @@ Pair = Annotated[
     str,
     StringConstraints(
         pattern=r"^[^=]+=",
-        max_length=limits.METADATA_KEY_BYTES_MAX + limits.METADATA_VALUE_BYTES_MAX + 1,
+        max_length=limits.HTTP_HEAD_BYTES_MAX,
     ),
 ]
 

@@ -39,6 +39,8 @@ Info = dict[str, Any]
 
 _RENEWAL_S, _DURATION_S = 30, 90
 _WEIGHT = 100.0
+_NO_PORT = 1
+"""The port of an instance that registers without a usable one. Its weight is 0."""
 _INT_MAX, _LONG_MAX = 2**31 - 1, 2**63 - 1
 _OWN_DATA_CENTER = "com.netflix.appinfo.InstanceInfo$DefaultDataCenterInfo"
 _AMAZON = "com.netflix.appinfo.AmazonInfo"
@@ -76,6 +78,17 @@ class Extras(NamedTuple):
     dirty_ms: int
     texts: dict[str, str]
 
+    @property
+    def used_port(self) -> int:
+        """The port that callers connect to."""
+        is_secure = self.secure_port[1] and not self.port[1]
+        return self.secure_port[0] if is_secure else self.port[0]
+
+    @property
+    def is_portless(self) -> bool:
+        """Whether the client serves nothing, or does not know its port yet."""
+        return not 0 < self.used_port <= 65535
+
 
 def read_registration(app: str, info: object) -> EurekaRegistration:
     """Validate a registration for the application in the path. Raises InvalidArgumentError."""
@@ -99,16 +112,13 @@ def read_registration(app: str, info: object) -> EurekaRegistration:
     if not _text(center.get("name")):
         raise InvalidArgumentError("Missing dataCenterInfo Name")
     metadata = _pairs(info.get("metadata"))
-    port, is_open = extras.port
-    if not is_open and extras.secure_port[1]:
-        port = extras.secure_port[0]
     zone = extras.data_center.get("metadata", {}).get("availability-zone", "")
     zone = metadata.get("zone", zone)
     instance = model_pb2.Instance(
         id=_text(info.get("instanceId")) or extras.host_name,
         host=address,
-        port=port,
-        weight=_WEIGHT,
+        port=_NO_PORT if extras.is_portless else extras.used_port,
+        weight=0.0 if extras.is_portless else _WEIGHT,
         status=NATIVE_STATUS[extras.status],
         # py-eureka-client sends "default" for no zone; Nacos would show that as a separate cluster.
         zone="" if zone == "default" else zone,
@@ -159,7 +169,8 @@ def status_of(instance: model_pb2.Instance, extras: Extras | None) -> str:
         return by_status.get(instance.status, DOWN)
     if instance.out_of_service:
         return _override_of(instance)
-    return UP if instance.weight > 0.0 else OUT_OF_SERVICE
+    is_portless = extras is not None and extras.is_portless
+    return UP if instance.weight > 0.0 or is_portless else OUT_OF_SERVICE
 
 
 def _override_of(instance: model_pb2.Instance) -> str:
@@ -287,11 +298,16 @@ def _number(value: object, default: int, most: int = _INT_MAX) -> int:
 
 def _port(value: object, default: int, *, is_open: bool) -> tuple[int, bool]:
     if not isinstance(value, dict):
-        return _number(value, default), is_open
+        return _port_number(value, default), is_open
     enabled = value.get("@enabled")
     if enabled is not None:
         is_open = _text(enabled).lower() == "true"
-    return _number(value.get("$"), default), is_open
+    return _port_number(value.get("$"), default), is_open
+
+
+def _port_number(value: object, default: int) -> int:
+    # Spring's `server.port=-1` switches the web server off.
+    return -1 if value in (-1, "-1") else _number(value, default)
 
 
 def _port_info(port: tuple[int, bool]) -> Info:

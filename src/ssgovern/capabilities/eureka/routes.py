@@ -13,6 +13,7 @@ from functools import lru_cache, partial
 from http import HTTPStatus
 from typing import NamedTuple
 
+from ssgovern import limits
 from ssgovern.api.foreign.callers import Caller
 from ssgovern.api.foreign.context import ProtocolContext
 from ssgovern.api.foreign.http import (
@@ -37,7 +38,7 @@ from ssgovern.capabilities.eureka.applications import (
 )
 from ssgovern.capabilities.eureka.views import NamespaceView, Views
 from ssgovern.capabilities.eureka.xml import read_xml
-from ssgovern.errors import InvalidArgumentError, NotFoundError, SsGovernError
+from ssgovern.errors import InvalidArgumentError, NotFoundError, NotOwnerError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, Reach, ServiceKey
 from ssgovern.wire.pb import model_pb2, native_pb2
 
@@ -101,7 +102,7 @@ class EurekaRoutes:
         ):
             for base in _BASES:
                 router.add(method, f"{base}/{path}", partial(self._authenticated, handle))
-        return Dialect(router, self._rejection)
+        return Dialect(router, self._rejection, _body_bytes_max)
 
     async def _authenticated(
         self, handle: Callable[[_Call], Awaitable[Response]], request: Request
@@ -197,7 +198,13 @@ class EurekaRoutes:
     async def _set_metadata(self, call: _Call) -> Response:
         listed = await self._named(call, "write")
         change = native_pb2.InstanceChange(metadata_set=call.request.query)
-        return await self._change(call, listed, change)
+        key = call.key(listed.service)
+        try:
+            # In Eureka, the client's next registration replaces these values.
+            await self._writer.update(call.caller, key, listed.instance.id, change, as_owner=True)
+        except NotOwnerError:
+            return await self._change(call, listed, change)
+        return Response()
 
     async def _change(
         self, call: _Call, listed: ListedInstance, change: native_pb2.InstanceChange
@@ -281,6 +288,11 @@ class EurekaRoutes:
         if not found:
             raise NotFoundError("no such instance")
         return Response(200, render_instance(found[0], call.form), call.form.value)
+
+
+def _body_bytes_max(method: str, _path: str) -> int:
+    is_registration = method == "POST"
+    return limits.FOREIGN_INSTANCE_BODY_BYTES_MAX if is_registration else limits.HTTP_BODY_BYTES_MAX
 
 
 def _listing(

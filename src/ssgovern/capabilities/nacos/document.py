@@ -129,6 +129,29 @@ def _document(holder: str, weight: float, *, is_portless: bool) -> bytes:
     return json_bytes({name: value for name, value in extras.items() if value})
 
 
+def with_probe(instance: model_pb2.Instance) -> model_pb2.Instance:
+    """Return a copy of a persistent instance with Nacos's default check.
+
+    Nacos connects every 2 to 7 s, and changes the health after three equal results. The registered
+    health holds until then.
+    """
+    probed = model_pb2.Instance()
+    probed.CopyFrom(instance)
+    is_down = instance.status == model_pb2.STATUS_DOWN
+    if is_down:
+        probed.status = model_pb2.STATUS_UP
+    probed.checks.add(
+        id="tcp",
+        kind=model_pb2.CHECK_KIND_TCP,
+        interval_ms=3_000,
+        timeout_ms=1_000,
+        failures_before_critical=3,
+        passes_before_passing=3,
+        state=model_pb2.CHECK_STATE_CRITICAL if is_down else model_pb2.CHECK_STATE_PASSING,
+    )
+    return probed
+
+
 class HeartbeatTimes(NamedTuple):
     """The heartbeat interval and timeouts of an instance."""
 
@@ -163,6 +186,11 @@ def is_at(instance: model_pb2.Instance, host: str, port: int) -> bool:
     if instance.host != host:
         return False
     return port == (0 if extras_of(instance).is_portless else instance.port)
+
+
+def is_portless(instance: model_pb2.Instance) -> bool:
+    """Whether an instance that `read_instance` returned was registered with port 0."""
+    return instance.port == _NO_PORT and not instance.weight
 
 
 def is_enabled(instance: model_pb2.Instance) -> bool:

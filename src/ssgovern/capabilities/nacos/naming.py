@@ -8,6 +8,7 @@ instances that were registered through other protocols, whatever their ids.
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable
 from typing import NamedTuple
 
@@ -22,15 +23,19 @@ from ssgovern.capabilities.nacos import limits as nacos_limits
 from ssgovern.capabilities.nacos.fields import Fields
 from ssgovern.capabilities.nacos.names import SpelledKey, our_group
 from ssgovern.client.operating.listing import list_services
-from ssgovern.errors import NotFoundError
+from ssgovern.errors import InvalidArgumentError, NotFoundError, UnsupportedTypeError
 from ssgovern.model import ServiceKey, check_name
 from ssgovern.model.instance import instance_id
 from ssgovern.wire.pb import model_pb2, native_pb2
+
+_logger = logging.getLogger("ssgovern.nacos")
 
 _POLL_MS = 1_000
 """How often HTTP clients are told to reread a list. They must poll, because we send no UDP pushes.
 """
 _RESYNC_MS = 10_000
+_MARK_KEPT_MS = 60_000
+"""How long an update outlives its instance: Nacos's `expired-metadata.expired-time`."""
 
 ChangeOf = Callable[[model_pb2.Instance], native_pb2.InstanceChange]
 
@@ -93,7 +98,8 @@ def selection_of(
 class Naming:
     """The registry as Nacos clients use it. Methods check rights and raise `SsGovernError`s."""
 
-    def __init__(self, context: ProtocolContext) -> None:
+    def __init__(self, context: ProtocolContext, *, probes_persistent: bool) -> None:
+        self._probes_persistent = probes_persistent
         self._context = context
         self._writer = context.instance_writer
 
@@ -152,7 +158,25 @@ class Naming:
                 # status DOWN. Undo that: heartbeats decide whether an ephemeral instance is
                 # healthy, but they never change its status, so it would stay DOWN.
                 instance.status = model_pb2.STATUS_UP
+        elif await self._maybe_register_probed(caller, key, instance):
+            return
         await self._writer.register(caller, key, instance, lifetime)
+
+    async def _maybe_register_probed(
+        self, caller: Caller, key: ServiceKey, instance: model_pb2.Instance
+    ) -> bool:
+        """Register a persistent instance with a check; return False if it cannot have one."""
+        if not self._probes_persistent or document.is_portless(instance):
+            return False
+        try:
+            await self._writer.register(caller, key, document.with_probe(instance), Lifetime())
+        except (InvalidArgumentError, UnsupportedTypeError) as error:
+            if error.fields.get("field") != "checks" and isinstance(error, InvalidArgumentError):
+                raise
+            # Nacos accepts this registration, so the lack of a probe must not reject it.
+            _logger.warning("%s %s will not be probed: %s", key, instance.id, error.message)
+            return False
+        return True
 
     async def beat(
         self, caller: Caller, key: ServiceKey, fields: Fields, beating: document.HeartbeatTimes
@@ -186,7 +210,7 @@ class Naming:
         """Change an instance, unless the change is empty."""
         change = change_of(instance)
         if change.ByteSize():
-            await self._writer.update(caller, key, instance.id, change)
+            await self._writer.update(caller, key, instance.id, change, kept_ms=_MARK_KEPT_MS)
 
 
 def no_instance(key: ServiceKey, address: tuple[str, int]) -> NotFoundError:

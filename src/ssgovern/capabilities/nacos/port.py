@@ -20,7 +20,8 @@ async def run(node: RunContext[None, NacosSettings]) -> AsyncIterator[None]:
     """Serve Nacos clients during the block."""
     context, settings = await node.protocol(), node.settings
     items = NacosItems(context)
-    parts = NacosParts(context, NacosNames(settings.namespace), Naming(context), items)
+    naming = Naming(context, probes_persistent=settings.probe_persistent)
+    parts = NacosParts(context, NacosNames(settings.namespace), naming, items)
     async with (
         context.serving_http(settings.host, settings.port, dialect_of(parts)),
         GrpcPort(parts).serving(settings.host, settings.port + GRPC_PORT_OFFSET),

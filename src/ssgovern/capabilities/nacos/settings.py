@@ -23,3 +23,6 @@ class NacosSettings(ProtocolSection):
             description="port for Nacos clients, usually 8848; gRPC uses it plus 1000; 0: off",
         ),
     ] = 0
+    probe_persistent: Annotated[
+        bool, Field(description="probe instances with ephemeral=false by TCP, as Nacos does")
+    ] = True

@@ -29,7 +29,8 @@ Examples:
   ss-govern drain orders 10.0.0.7:8080 --deregister --grace 10
 The instance is disabled, and stays disabled when it registers again: `ss-govern update
 orders 10.0.0.7:8080 --enable` puts it back. Exit code 1 if a subscriber did not confirm in
-time, or if the instance registered again meanwhile; it is then not deregistered.
+time, or if the instance registered again meanwhile; it is then not deregistered. Callers on
+the ports of other registries cannot confirm: a warning names those ports.
 """
 
 
@@ -208,6 +209,13 @@ def report(target: Target, release: Release) -> int:
             f"change: {_names(delivery.silent, delivery.silent_total)}.",
             err=True,
         )
+    if delivery.unconfirmed_ports:
+        ports = " or ".join(delivery.unconfirmed_ports)
+        click.echo(
+            f"Callers that use the port for {ports} cannot confirm the change, and may call the "
+            "instance until their next refresh: wait that long before you stop it.",
+            err=True,
+        )
     return EXIT_OK if known else EXIT_FAILED
 
 
@@ -223,6 +231,7 @@ def _delivery_document(delivery: Delivery | None) -> dict[str, object] | None:
         "lacking_total": delivery.lacking_total,
         "silent_total": delivery.silent_total,
         "unanswered": list(delivery.unanswered),
+        "unconfirmed_ports": list(delivery.unconfirmed_ports),
     }
 
 

@@ -195,6 +195,9 @@ def _delivery(
         silent_total=sum(each.silent_total for each in responses.values()),
         rejected=merged(rejected),
         rejected_total=sum(each.rejected_total for each in responses.values()),
+        unconfirmed_ports=tuple(
+            sorted({name for each in responses.values() for name in each.unconfirmed_ports})
+        ),
         unanswered=tuple(
             sorted({*answers.failed, *(node for node in responses if responses[node].node_lacks)})
         ),

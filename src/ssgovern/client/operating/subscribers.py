@@ -72,6 +72,11 @@ class Delivery:
     rejected: tuple[Subscriber, ...] = ()
     """A sample of the programs that received a configuration version and rejected it."""
     rejected_total: int = 0
+    unconfirmed_ports: tuple[str, ...] = ()
+    """The ports of other registries, such as `eureka`, through which callers may read the service.
+
+    These callers confirm nothing, so `complete` does not cover them.
+    """
 
     def __bool__(self) -> bool:
         return self.complete

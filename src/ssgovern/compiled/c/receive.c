@@ -46,6 +46,7 @@ static bool end_streak(Streak *streak) {
 
 static bool read_limits(Streak *streak) {
     InstanceLimits *limits = &streak->limits;
+    uint64_t small_bytes;
     OWNED weight_max = PyObject_GetItem(shared.limits, names.WEIGHT_MAX);
     if (weight_max == NULL) return false;
     limits->weight_max = PyFloat_AsDouble(weight_max);
@@ -58,8 +59,11 @@ static bool read_limits(Streak *streak) {
                          read_limit(names.METADATA_KEY_BYTES_MAX, &limits->key_bytes_max) &&
                          read_limit(names.METADATA_VALUE_BYTES_MAX, &limits->value_bytes_max) &&
                          read_limit(names.INSTANCE_BYTES_MAX, &limits->bytes_max) &&
+                         read_limit(names.INSTANCE_BYTES_SMALL, &small_bytes) &&
                          read_limit(names.IN_FLIGHT_PER_CONNECTION_MAX, &streak->in_flight_max) &&
                          read_limit(names.SERVICE_BYTES_MAX, &streak->service_bytes_max);
+    // Only Python knows the node's setting, which is never below this size.
+    if (streak->has_limits && small_bytes < limits->bytes_max) limits->bytes_max = small_bytes;
     return streak->has_limits;
 }
 

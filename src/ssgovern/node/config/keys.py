@@ -353,7 +353,7 @@ class StorageConfig(Section):
 
 
 class LimitsConfig(Section):
-    """`[limits]`: connection limits."""
+    """`[limits]`: limits on connections and instances."""
 
     connections_max: Annotated[int, Field(ge=1, le=1_000_000, description="connections in all")] = (
         limits.CONNECTIONS_MAX
@@ -361,6 +361,14 @@ class LimitsConfig(Section):
     connections_per_address_max: Annotated[
         int, Field(ge=1, le=1_000_000, description="connections from one address")
     ] = 20_000
+    instance_bytes_max: Annotated[
+        int,
+        Field(
+            ge=limits.INSTANCE_BYTES_SMALL,
+            le=limits.INSTANCE_BYTES_MAX,
+            description="size of one instance with its metadata",
+        ),
+    ] = limits.INSTANCE_BYTES_DEFAULT
 
 
 class LogConfig(Section):

@@ -32,6 +32,8 @@ from ssgovern.sim.judges.followers import (
 )
 from ssgovern.sim.plans import ClientPlan
 from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern.wire.codec import instance_from_wire, key_to_wire
+from ssgovern.wire.pb import native_pb2
 
 T = TypeVar("T")
 
@@ -436,14 +438,23 @@ class Life:
                 may_be_foreign=lambda: True,
             )
             return
-        result = await self._attempt(
-            self.registry.update(
-                key.service, name, enabled=self.rng.random() < 0.5, any_owner=True
-            ),
-            may_be_foreign=lambda: True,
-        )
+        drawn = self.rng.random()
+        if drawn < 0.7:
+            update = self.registry.update(key.service, name, enabled=drawn < 0.5, any_owner=True)
+        else:
+            update = self._mark(key, name, kept_ms=0 if drawn < 0.85 else 2_000)
+        result = await self._attempt(update, may_be_foreign=lambda: True)
         if isinstance(result, Instance):
             self._check_updated(key, name, result, floor)
+
+    async def _mark(self, key: ServiceKey, name: str, kept_ms: int) -> Instance:
+        """Disable an instance as the ports of other registries do; the SDK has no such method."""
+        change = native_pb2.InstanceChange(out_of_service=True, mark_kept_ms=kept_ms)
+        request = native_pb2.UpdateRequest(
+            service=key_to_wire(key), instance_id=name, any_owner=True, change=change
+        )
+        response = await self.registry._call_update(request, key, self.registry._deadline(None))
+        return instance_from_wire(response.instance)
 
     async def _read(self) -> None:
         if self.rng.random() < 0.2:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Callable, Iterator, Mapping
+from copy import deepcopy
 from dataclasses import dataclass, field, replace
 from functools import cache
 from types import MappingProxyType
@@ -22,6 +23,7 @@ from ssgovern.model import SHARDS, Instance, LogPosition, ServiceKey, Status, sh
 from ssgovern.registry.parts import Part
 from ssgovern.wire.codec import instance_from_wire, key_from_wire
 from ssgovern.wire.pb import log_pb2, native_pb2
+from ssgovern.wire.records import APPLY_VERSION_WITH_MARKS
 
 NO_INSTANCES: Mapping[str, Instance] = MappingProxyType({})
 
@@ -74,6 +76,9 @@ class OperatorDecisions:
     pairs: dict[str, str] = field(default_factory=dict)
     removed: set[str] = field(default_factory=set)
     left_ms: int = 0
+    unmarked: OperatorDecisions | None = None
+    """The overrides that remain when marks end; None if no mark was set."""
+    marks_kept_ms: int = 0
 
     def over(self, instance: Instance) -> Instance:
         metadata = {k: v for k, v in instance.metadata.items() if k not in self.removed}
@@ -212,6 +217,8 @@ class ShardLedger:
             gone_ms = record.time_ms - decided.left_ms if decided.left_ms else 0
             if record.apply_version and gone_ms > limits.DECISION_KEPT_MS:
                 del history.decided[name]
+            elif decided.unmarked is not None and gone_ms > decided.marks_kept_ms:
+                history.decided[name] = decided.unmarked
             decided.left_ms = 0
         mine = Owned(instance, change.session_id)
         if not joins:
@@ -252,19 +259,30 @@ class ShardLedger:
         if name not in history.now or not _may_change(history, change):
             return
         decided = history.decided.setdefault(name, OperatorDecisions())
-        if wanted.HasField("out_of_service"):
-            decided.out = wanted.out_of_service
-        if wanted.reset:
-            decided.weight, decided.pairs, decided.removed = None, {}, set()
+        is_mark = (
+            wanted.HasField("mark_kept_ms") and record.apply_version >= APPLY_VERSION_WITH_MARKS
+        )
+        before = deepcopy(decided)
+        layers = [decided] if is_mark or decided.unmarked is None else [decided, decided.unmarked]
+        for layer in layers:
+            if wanted.HasField("out_of_service"):
+                layer.out = wanted.out_of_service
+            if wanted.reset:
+                layer.weight, layer.pairs, layer.removed = None, {}, set()
         owners = history.owners[name]
         is_owner = any(each.session_id == change.session_id for each in owners)
         visible = history.now[name]
         has_owner = any(each.session_id for each in owners) or not visible.instance.healthy
         if not is_owner and change.any_owner and record.apply_version and has_owner:
-            _decide(decided, wanted, visible.session_id, owners)
+            for layer in layers:
+                _decide(layer, wanted, visible.session_id, owners)
             wanted = native_pb2.InstanceChange(
                 status=wanted.status if wanted.HasField("status") else None
             )
+        if is_mark and decided != before:
+            decided.unmarked = decided.unmarked or before
+            decided.unmarked.out &= decided.out
+            decided.marks_kept_ms = record.updated.change.mark_kept_ms
         history.owners[name] = [
             Owned(replace(patched(each.instance, wanted), revision=revision), each.session_id)
             if not is_owner or each.session_id == change.session_id
@@ -307,6 +325,8 @@ class ShardLedger:
         if not history.owners[name]:
             del history.owners[name], history.now[name]
             history.hidden.pop(name, None)
+            if decided.unmarked is not None and not decided.marks_kept_ms:
+                decided = history.decided[name] = decided.unmarked
             decided.left_ms = time_ms or decided.left_ms
             self._record_version(history, revision)
             return

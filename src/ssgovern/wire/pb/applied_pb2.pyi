@@ -92,7 +92,7 @@ class AwaitAppliedRequest(_message.Message):
     def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., epoch: _Optional[int] = ..., revision: _Optional[int] = ..., timeout_ms: _Optional[int] = ...) -> None: ...
 
 class AwaitAppliedResponse(_message.Message):
-    __slots__ = ("applied", "lacking", "lacking_total", "silent", "silent_total", "subscribers_total", "node_lacks", "rejected", "rejected_total")
+    __slots__ = ("applied", "lacking", "lacking_total", "silent", "silent_total", "subscribers_total", "node_lacks", "rejected", "rejected_total", "unconfirmed_ports")
     APPLIED_FIELD_NUMBER: _ClassVar[int]
     LACKING_FIELD_NUMBER: _ClassVar[int]
     LACKING_TOTAL_FIELD_NUMBER: _ClassVar[int]
@@ -102,6 +102,7 @@ class AwaitAppliedResponse(_message.Message):
     NODE_LACKS_FIELD_NUMBER: _ClassVar[int]
     REJECTED_FIELD_NUMBER: _ClassVar[int]
     REJECTED_TOTAL_FIELD_NUMBER: _ClassVar[int]
+    UNCONFIRMED_PORTS_FIELD_NUMBER: _ClassVar[int]
     applied: bool
     lacking: _containers.RepeatedCompositeFieldContainer[ServiceSubscriber]
     lacking_total: int
@@ -111,4 +112,5 @@ class AwaitAppliedResponse(_message.Message):
     node_lacks: bool
     rejected: _containers.RepeatedCompositeFieldContainer[ServiceSubscriber]
     rejected_total: int
-    def __init__(self, applied: _Optional[bool] = ..., lacking: _Optional[_Iterable[_Union[ServiceSubscriber, _Mapping]]] = ..., lacking_total: _Optional[int] = ..., silent: _Optional[_Iterable[_Union[ServiceSubscriber, _Mapping]]] = ..., silent_total: _Optional[int] = ..., subscribers_total: _Optional[int] = ..., node_lacks: _Optional[bool] = ..., rejected: _Optional[_Iterable[_Union[ServiceSubscriber, _Mapping]]] = ..., rejected_total: _Optional[int] = ...) -> None: ...
+    unconfirmed_ports: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, applied: _Optional[bool] = ..., lacking: _Optional[_Iterable[_Union[ServiceSubscriber, _Mapping]]] = ..., lacking_total: _Optional[int] = ..., silent: _Optional[_Iterable[_Union[ServiceSubscriber, _Mapping]]] = ..., silent_total: _Optional[int] = ..., subscribers_total: _Optional[int] = ..., node_lacks: _Optional[bool] = ..., rejected: _Optional[_Iterable[_Union[ServiceSubscriber, _Mapping]]] = ..., rejected_total: _Optional[int] = ..., unconfirmed_ports: _Optional[_Iterable[str]] = ...) -> None: ...

@@ -306,7 +306,7 @@ class UpdateRequest(_message.Message):
     def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., instance_id: _Optional[str] = ..., any_owner: _Optional[bool] = ..., if_revision: _Optional[int] = ..., change: _Optional[_Union[InstanceChange, _Mapping]] = ..., lease: _Optional[_Union[Lease, _Mapping]] = ..., tell_before: _Optional[bool] = ...) -> None: ...
 
 class InstanceChange(_message.Message):
-    __slots__ = ("weight", "status", "out_of_service", "metadata_set", "metadata_remove", "metadata_clear", "reset")
+    __slots__ = ("weight", "status", "out_of_service", "metadata_set", "metadata_remove", "metadata_clear", "reset", "mark_kept_ms")
     class MetadataSetEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -321,6 +321,7 @@ class InstanceChange(_message.Message):
     METADATA_REMOVE_FIELD_NUMBER: _ClassVar[int]
     METADATA_CLEAR_FIELD_NUMBER: _ClassVar[int]
     RESET_FIELD_NUMBER: _ClassVar[int]
+    MARK_KEPT_MS_FIELD_NUMBER: _ClassVar[int]
     weight: float
     status: _model_pb2.Status
     out_of_service: bool
@@ -328,7 +329,8 @@ class InstanceChange(_message.Message):
     metadata_remove: _containers.RepeatedScalarFieldContainer[str]
     metadata_clear: bool
     reset: bool
-    def __init__(self, weight: _Optional[float] = ..., status: _Optional[_Union[_model_pb2.Status, str]] = ..., out_of_service: _Optional[bool] = ..., metadata_set: _Optional[_Mapping[str, str]] = ..., metadata_remove: _Optional[_Iterable[str]] = ..., metadata_clear: _Optional[bool] = ..., reset: _Optional[bool] = ...) -> None: ...
+    mark_kept_ms: int
+    def __init__(self, weight: _Optional[float] = ..., status: _Optional[_Union[_model_pb2.Status, str]] = ..., out_of_service: _Optional[bool] = ..., metadata_set: _Optional[_Mapping[str, str]] = ..., metadata_remove: _Optional[_Iterable[str]] = ..., metadata_clear: _Optional[bool] = ..., reset: _Optional[bool] = ..., mark_kept_ms: _Optional[int] = ...) -> None: ...
 
 class UpdateResponse(_message.Message):
     __slots__ = ("epoch", "revision", "instance", "before")

@@ -258,3 +258,53 @@ def test_empty_answers_keep_their_order_and_headers(tmp_path: Path) -> None:
         assert answers[3].endswith(b"connection: close\r\n\r\n")
 
     with_protocols(tmp_path, "eureka", body)
+
+
+def test_changes_last_as_long_as_in_eureka(tmp_path: Path) -> None:
+    """Metadata ends with the next registration, and a status override with the lease."""
+
+    async def body(served: Served) -> None:
+        http, path = served.http["eureka"], "/eureka/apps/PAY"
+        sent = info("pay", "i", leaseInfo={"durationInSecs": 2, "renewalIntervalInSecs": 1})
+        await http.post(path, json=sent)
+        await http.put(f"{path}/i/metadata?lane=gray")
+        await http.put(f"{path}/i/status?value=OUT_OF_SERVICE")
+        assert (await read(http, "apps/PAY/i"))["metadata"] == {"lane": "gray"}
+        await http.post(path, json=sent)
+        again = await read(http, "apps/PAY/i")
+        assert (again["status"], "lane" in again["metadata"]) == ("OUT_OF_SERVICE", False)
+        while (await http.get(f"{path}/i")).status_code != 404:
+            await asyncio.sleep(0.05)
+        await http.post(path, json=sent)
+        assert (await read(http, "apps/PAY/i"))["status"] == "UP"
+
+    with_protocols(tmp_path, "eureka", body)
+
+
+def test_a_client_without_a_port_registers(tmp_path: Path) -> None:
+    """Eureka's clients see the registered port; other callers never choose the instance."""
+
+    async def body(served: Served) -> None:
+        http = served.http["eureka"]
+        for port in (0, -1):
+            sent = info("job", "i", port={"$": port, "@enabled": "true"})
+            assert (await http.post("/eureka/apps/JOB", json=sent)).status_code == 204
+            listed = await read(http, "apps/JOB/i")
+            assert (listed["port"]["$"], listed["status"]) == (port, "UP")
+            assert [each.available for each in await served.registry.get("job")] == [False]
+
+    with_protocols(tmp_path, "eureka", body)
+
+
+def test_a_drain_names_the_port_that_it_cannot_vouch_for(tmp_path: Path) -> None:
+    """The port is named once one of its clients has read the service."""
+
+    async def body(served: Served) -> None:
+        for port, expected in ((81, ()), (82, ("eureka",))):
+            await served.registry.register("pay", host="10.0.0.2", port=port)
+            release = await served.registry.drain("pay", f"10.0.0.2:{port}")
+            assert release.drained is not None
+            assert release.drained.unconfirmed_ports == expected
+            await read(served.http["eureka"], "apps")
+
+    with_protocols(tmp_path, "eureka", body)

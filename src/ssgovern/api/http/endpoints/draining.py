@@ -89,6 +89,7 @@ async def drain(context: ApiContext, request: ApiRequest) -> Answer:
             lacking=[_subscriber(each) for each in lacking],
             lacking_total=delivery.lacking_total,
             silent_total=delivery.silent_total,
+            unconfirmed_ports=list(delivery.unconfirmed_ports),
             unreachable_nodes=list(delivery.unanswered),
         )
     )

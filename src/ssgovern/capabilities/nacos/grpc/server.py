@@ -204,7 +204,7 @@ class GrpcConnection(TcpConnection):
 
     def _set_up(self, payload: Payload) -> None:
         body = payload.body
-        if len(repr(body.values)) + len(payload.client_ip) > limits.INSTANCE_BYTES_MAX:
+        if len(repr(body.values)) + len(payload.client_ip) > limits.INSTANCE_BYTES_SMALL:
             raise RemoteProtocolError("the setup request is too long")
         # Java clients add the prefix `app_` to the labels that the application sets.
         labels = {name.removeprefix("app_"): each for name, each in body.pairs("labels").items()}

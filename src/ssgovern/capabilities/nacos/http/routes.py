@@ -103,6 +103,8 @@ def dialect_of(parts: NacosParts) -> Dialect:
 
 
 def _body_bytes_max(method: str, path: str) -> int:
+    if method in ("POST", "PUT", "PATCH") and "/ns/instance" in path:
+        return limits.FOREIGN_INSTANCE_BODY_BYTES_MAX
     is_long = method == "POST" and "/cs/config" in path
     return config_limits.HTTP_CONFIG_BODY_BYTES_MAX if is_long else limits.HTTP_BODY_BYTES_MAX
 

@@ -70,9 +70,18 @@ async def set_health(call: NacosCall) -> Response:
     call.fields.required("healthy")
     is_healthy = call.fields.flag("healthy", default=True)
     status = model_pb2.STATUS_UP if is_healthy else model_pb2.STATUS_DOWN
-    change = native_pb2.InstanceChange(status=status)
+
+    def change_of(found: model_pb2.Instance) -> native_pb2.InstanceChange:
+        if is_healthy and found.failing:
+            raise InvalidArgumentError(
+                f"a health check of {found.id} fails: repair the instance, or set "
+                "nacos.probe_persistent = false and register it again",
+                field="healthy",
+            )
+        return native_pb2.InstanceChange(status=status)
+
     address = document.address_in(call.fields)
-    await call.parts.naming.change(call.caller, call.service().key, address, lambda _: change)
+    await call.parts.naming.change(call.caller, call.service().key, address, change_of)
     return call.ok()
 
 
@@ -141,8 +150,9 @@ async def service(call: NacosCall) -> Response:
     found = (await call.parts.naming.copy_of(call.caller, named.key)).messages()
     if not found:
         raise NotFoundError(f"service {named.grouped} has no instances", service=named.key.service)
+    checker = {"type": "TCP" if any(each.checks for each in found) else "NONE"}
     clusters = {
-        name: {"name": name, "clusterName": name, "healthChecker": {"type": "NONE"}, "metadata": {}}
+        name: {"name": name, "clusterName": name, "healthChecker": checker, "metadata": {}}
         for name in sorted(map(document.cluster_of, found))
     }
     namespace = call.written_namespace or PUBLIC

@@ -1,0 +1,98 @@
+"""What Nacos accepts and does, the Nacos port accepts and does."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import socket
+from pathlib import Path
+
+import pytest
+from foreign import Served
+from nacos_clients import hosts, with_nacos
+
+INSTANCE, CONFIGS = "/nacos/v1/ns/instance", "/nacos/v1/cs/configs"
+
+
+async def publish(served: Served, name: str, content: str, type_: str = "json") -> int:
+    form = {"dataId": name, "group": "DEFAULT_GROUP", "content": content, "type": type_}
+    return (await served.http["nacos"].post(CONFIGS, data=form)).status_code
+
+
+def test_invalid_content_is_stored_as_text_until_it_is_valid_again(tmp_path: Path) -> None:
+    """The version has a note, and Nacos clients keep their type."""
+
+    async def body(served: Served) -> None:
+        centre = served.registry.configuration
+        assert await publish(served, "app", "{\n// why\n}") == 200
+        stored = await centre.get("app")
+        assert (stored.type, dict(stored.labels)) == ("text", {"invalid-as": "json"})
+        assert stored.comment == "stored as text: not accepted as json (line 2)"
+        read = await served.http["nacos"].get(f"{CONFIGS}?dataId=app&group=DEFAULT_GROUP")
+        assert (read.text, read.headers["config-type"]) == ("{\n// why\n}", "json")
+        assert await publish(served, "app", "{}", "text") == 200
+        stored = await centre.get("app")
+        assert (stored.type, dict(stored.labels), stored.comment) == ("json", {}, "")
+
+        assert await publish(served, "t.yaml", "a: {{ .Name }}\n{{ end }}", "yaml") == 200
+        # An Avro schema has our suffix for schemas, but guards nothing.
+        assert await publish(served, "order.schema.json", '{"type": "record"}') == 200
+        assert await publish(served, "order", "[1]") == 200
+
+    with_nacos(tmp_path, body)
+
+
+@pytest.mark.parametrize("schema", ["app.schema.json", ".schema.json"])
+def test_text_is_no_way_around_a_schema(tmp_path: Path, schema: str) -> None:
+    """Neither a guarded item nor its schema falls back to text."""
+
+    async def body(served: Served) -> None:
+        assert await publish(served, schema, '{"type": "object"}') == 200
+        assert await publish(served, "app", "{ // why }") == 400
+        assert await publish(served, schema, '{"type": "record"}') == 400
+        assert await publish(served, "app", "[]") == 400
+        assert await publish(served, "app", "{}") == 200
+
+    with_nacos(tmp_path, body)
+
+
+@pytest.mark.parametrize("is_raised", [False, True])
+def test_large_metadata_is_limited_by_a_setting(tmp_path: Path, is_raised: bool) -> None:
+    """Hundreds of Dubbo methods fit by default, and the error for more names the setting."""
+
+    async def body(served: Served) -> None:
+        http = served.http["nacos"]
+        for count in (800, 3000):
+            names = [f"findOrdersByCustomer{n}" for n in range(count)]
+            metadata = {"methods": ",".join(names)} | {f"{each}.timeout": "1" for each in names}
+            form = {"serviceName": "wide", "ip": "127.0.0.2", "port": "1"}
+            response = await http.post(INSTANCE, data=form | {"metadata": json.dumps(metadata)})
+            if count == 800 or is_raised:
+                assert (await http.put(INSTANCE, data=form | {"weight": "2"})).text == "ok"
+                assert (await hosts(http, "wide"))[0]["metadata"] == metadata
+            else:
+                assert "limits.instance_bytes_max" in response.text
+
+    with_nacos(tmp_path, body, {"limits.instance_bytes_max": "524288"} if is_raised else {})
+
+
+@pytest.mark.parametrize("probes", ["true", "false"])
+def test_persistent_instances_are_probed_where_allowed(
+    tmp_path: Path, probes: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    """An address that may not be probed is registered all the same, with a warning."""
+
+    async def body(served: Served) -> None:
+        http = served.http["nacos"]
+        with socket.socket() as closed:
+            closed.bind(("127.0.0.1", 0))
+            form = {"serviceName": "db", "port": closed.getsockname()[1], "ephemeral": "false"}
+            for ip in ("127.0.0.1", "127.0.0.2"):
+                assert (await http.post(INSTANCE, data=form | {"ip": ip})).text == "ok"
+            checks = {each.host: len(each.checks) for each in await served.registry.get("db")}
+            assert checks == {"127.0.0.1": probes == "true", "127.0.0.2": 0}
+            assert ("checks.allowed_networks" in caplog.text) is (probes == "true")
+            while probes == "true" and len(await hosts(http, "db", healthyOnly="true")) != 1:
+                await asyncio.sleep(0.1)
+
+    with_nacos(tmp_path, body, {"nacos.probe_persistent": probes})

@@ -1,0 +1,77 @@
+"""Marks: overrides that were set through another registry's protocol."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from builders import ORDERS, Shard, ended, registered, updated
+
+from ssgovern.registry.snapshot import capture, encode_chunks, restore
+from ssgovern.registry.state import ShardState
+from ssgovern.wire.pb import model_pb2
+from ssgovern.wire.records import APPLY_VERSION
+
+LEFT_MS = 1_000_000
+
+
+def marked(*changes: dict[str, Any], apply_version: int = APPLY_VERSION) -> Shard:
+    shard = Shard(apply_version)
+    shard.apply(registered("old", "a", weight=10.0))
+    for change in changes:
+        assert shard.apply(updated("other", "a", any_owner=True, **change)).error is None
+    return shard
+
+
+def shown(shard: Shard) -> tuple[bool, float]:
+    instance = model_pb2.Instance.FromString(shard.state.services[ORDERS].instances["a"].encoded)
+    return instance.out_of_service, instance.weight
+
+
+def successor(shard: Shard, after_ms: int) -> tuple[bool, float]:
+    """End the instance, restore the shard from a snapshot, and register a new process."""
+    end = ended("old")
+    end.time_ms = LEFT_MS
+    shard.apply(end)
+    copy = ShardState(shard.state.shard)
+    restore(copy, shard.state.position, encode_chunks(capture(shard.state)))
+    shard.state = copy
+    shard.apply(registered("new", "a", weight=10.0, time_ms=LEFT_MS + after_ms))
+    copy.validate()
+    return shown(shard)
+
+
+@pytest.mark.parametrize(
+    ("kept_ms", "after_ms", "holds"),
+    [(0, 0, False), (60_000, 60_000, True), (60_000, 60_001, False)],
+)
+def test_a_mark_ends_after_its_instance(kept_ms: int, after_ms: int, holds: bool) -> None:
+    """A mark survives re-registration, and outlives its instance only by its own time."""
+    shard = marked({"out_of_service": True, "weight": 1.0, "mark_kept_ms": kept_ms})
+    shard.apply(registered("old", "a", weight=20.0))
+    assert shown(shard) == (True, 1.0)
+    assert successor(shard, after_ms) == ((True, 1.0) if holds else (False, 10.0))
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_an_operators_decision_outlasts_a_mark(order: int) -> None:
+    """An operator's drain remains when a mark ends, whichever was set first."""
+    changes = [{"out_of_service": True}, {"out_of_service": True, "weight": 1.0, "mark_kept_ms": 0}]
+    assert successor(marked(*changes[::order]), 1) == (True, 10.0)
+
+
+def test_enabling_through_any_protocol_is_final() -> None:
+    """A drain that a mark has ended does not return when the mark ends."""
+    enable = {"out_of_service": False, "weight": 1.0, "mark_kept_ms": 0}
+    assert successor(marked({"out_of_service": True}, enable), 1) == (False, 10.0)
+
+
+def test_older_entries_are_applied_as_older_nodes_apply_them() -> None:
+    """Before apply version 4, a mark is an ordinary override, and updates have the old limits."""
+    shard = marked({"out_of_service": True, "mark_kept_ms": 0}, apply_version=3)
+    assert successor(shard, 100_000) == (True, 10.0)
+    for change in ({str(n): "" for n in range(65)}, {"k": "v" * 17_000}):
+        for version, is_accepted in ((3, False), (4, True)):
+            shard.apply_version = version
+            outcome = shard.apply(updated("new", "a", metadata_set=change, metadata_clear=True))
+            assert (outcome.error is None) is is_accepted
