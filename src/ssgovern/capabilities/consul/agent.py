@@ -2,20 +2,19 @@
 
 The node imitates a Consul agent for each caller, which is called the caller's virtual agent.
 
-Invariant: the agent's routes register and deregister only the services of the caller's own agent,
-so several hosts can use the same service ID.
+Invariant: an ID means the service or check of the caller's own agent if that has it or recently
+had it, so several hosts can use the same ID. Otherwise it means that of the only agent that has it.
 """
 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from functools import partial
 
 from ssgovern.api.foreign.context import ProtocolContext
 from ssgovern.api.foreign.http import Response, json_bytes, text_response
-from ssgovern.api.foreign.instance_writer import LeaseName, Lifetime
-from ssgovern.capabilities.consul import definitions, limits, names
+from ssgovern.capabilities.consul import definitions, names
 from ssgovern.capabilities.consul.calls import (
     TRUE,
     ConsulCall,
@@ -32,20 +31,26 @@ from ssgovern.capabilities.consul.definitions import (
     Definition,
 )
 from ssgovern.capabilities.consul.directory import NodeDirectory
-from ssgovern.capabilities.consul.entries import REASON, SAMPLE, ConsulEntry, Json, worst_status
+from ssgovern.capabilities.consul.entries import (
+    NO_REASON,
+    NODE_CHECK,
+    SAMPLE,
+    ConsulEntry,
+    Json,
+    node_checks_of,
+    worst_status,
+)
 from ssgovern.capabilities.consul.fields import BodyFields
 from ssgovern.capabilities.consul.reads import ServiceReads
+from ssgovern.capabilities.consul.registrations import Registrations
 from ssgovern.capabilities.consul.settings import ConsulSettings
 from ssgovern.errors import (
     InvalidArgumentError,
     NotFoundError,
-    OverloadedError,
-    RevisionConflictError,
 )
-from ssgovern.registry.entries import undecided
-from ssgovern.wire.pb import model_pb2, native_pb2
+from ssgovern.wire.pb import model_pb2
 
-_DURABLE = Lifetime()
+_Find = Callable[[str, str], ConsulEntry | None]
 _HEALTH_STATUSES = {PASSING: 200, WARNING: 429, CRITICAL: 503}
 
 
@@ -72,6 +77,7 @@ class AgentRoutes:
         self._settings = settings
         self._directory = directory
         self._reads = reads
+        self._registrations = Registrations(context, directory, reads)
 
     def routes(self) -> list[ConsulRoute]:
         """Return the routes."""
@@ -98,146 +104,105 @@ class AgentRoutes:
     def _node(self, call: ConsulCall) -> str:
         return agent_of(call, self._settings).name
 
+    async def _find(
+        self, call: ConsulCall, some_id: str, find: _Find, missing: NotFoundError
+    ) -> ConsulEntry:
+        """Return what `find` finds on the caller's agent, or else on exactly one other agent.
+
+        A site with one central Consul registers on one host and deregisters on another.
+        """
+        node, directory = self._node(call), self._directory
+        found = await directory.awaited(partial(find, node, some_id))
+        if found is not None:
+            return found
+        others = (find(each, some_id) for each in directory.agents())
+        candidates = [each for each in others if each is not None and each.is_of_consul]
+        # A repeated deregistration must not remove another host's service of the same ID.
+        if len(candidates) == 1 and not directory.has_had(node, some_id):
+            return candidates[0]
+        if candidates:
+            raise NotFoundError(
+                f"{missing.message} Each client address has its own agent, and only other agents "
+                "have this ID: send the request from the host that registered it, or set "
+                "consul.shared_agent."
+            )
+        raise missing
+
     # --- services --------------------------------------------------------------------------
 
     async def _register(self, call: ConsulCall) -> Response:
         wanted = definitions.read_agent_service(call.request.body, agent_of(call, self._settings))
-        await self._put(call, wanted, keeps_checks=not call.flag("replace-existing-checks"))
+        keeps_checks = not call.flag("replace-existing-checks")
+        await self._registrations.put(call.caller, wanted, keeps_checks=keeps_checks)
         return Response()
 
-    async def _put(self, call: ConsulCall, wanted: Definition, *, keeps_checks: bool) -> None:
-        key = self._reads.key(wanted.service)
-        self._context.access.check(call.caller.principal, "register", *key)
-        old = await self._directory.before_registering(wanted.extras.node, wanted.extras.id)
-        is_renamed = old is not None and old.service != wanted.service
-        if old is not None and is_renamed:
-            old_key = self._reads.key(old.service)
-            self._context.access.check(call.caller.principal, "register", *old_key)
-        if old is not None and keeps_checks:
-            wanted.keep_checks(old.instance, old.extras)
-        await self._writer.register(call.caller, key, wanted.finished(), _DURABLE)
-        if old is not None and is_renamed:
-            await self._remove(call, old)
-
     async def _deregister(self, call: ConsulCall) -> Response:
-        if not await self._remove(call, await self._own(call, call.request.path["id"])):
+        entry = await self._with_id(call, call.request.path["id"])
+        if not await self._registrations.remove(call.caller, entry):
             raise _unknown_service(call.request.path["id"])
         return Response()
 
-    async def _remove(self, call: ConsulCall, entry: ConsulEntry) -> bool:
-        name = LeaseName(self._reads.key(entry.service), entry.instance.id)
-        return await self._writer.deregister(call.caller, name)
-
-    async def _own(self, call: ConsulCall, service_id: str, node: str = "") -> ConsulEntry:
-        """Return a service of the caller's agent, or of `node` if given. Raises NotFoundError."""
+    async def _with_id(self, call: ConsulCall, service_id: str) -> ConsulEntry:
         self._context.access.check_somewhere(call.caller.principal, "register")
-        find = partial(self._directory.registered, node or self._node(call), service_id)
-        found = await self._directory.awaited(find)
-        if found is None:
-            raise _unknown_service(service_id)
-        return found
+        find = self._directory.registered
+        return await self._find(call, service_id, find, _unknown_service(service_id))
 
     async def _service_maintenance(self, call: ConsulCall) -> Response:
-        change, service_id = self._maintenance(call), call.request.path["id"]
-        node, directory = self._node(call), self._directory
+        reason, service_id = self._maintenance(call), call.request.path["id"]
+        own, directory = self._node(call), self._directory
 
-        def find() -> list[ConsulEntry] | None:
-            own = directory.registered(node, service_id)
-            found = [own] if own else directory.named(node, service_id)
-            return found or directory.with_instance_id(service_id) or None
+        def find(node: str, some_id: str) -> ConsulEntry | None:
+            if (registered := directory.registered(node, some_id)) or node != own:
+                return registered
+            found = directory.named(node, some_id) or directory.with_instance_id(some_id)
+            if len(found) > 1:
+                raise InvalidArgumentError(
+                    f"several services have an instance {some_id!r}: use `ss-govern` to name one"
+                )
+            return next(iter(found), None)
 
-        found = await directory.awaited(find)
-        if found is None:
-            raise _unknown_service(service_id)
-        if len(found) > 1:
-            raise InvalidArgumentError(
-                f"several services have an instance {service_id!r}: use `ss-govern` to name one"
-            )
-        await self._change(call, found, change)
+        entry = await self._find(call, service_id, find, _unknown_service(service_id))
+        await self._registrations.set_maintenance(call.caller, entry, reason)
         return Response()
 
     async def _node_maintenance(self, call: ConsulCall) -> Response:
-        change = self._maintenance(call)
-        await self._directory.current()
-        entries = self._directory.on_node(self._node(call))
-        await self._change(call, [each for each in entries if each.is_of_consul], change)
+        node, reason = agent_of(call, self._settings), self._maintenance(call)
+        await self._registrations.set_node_maintenance(call.caller, node, reason)
         return Response()
 
-    def _maintenance(self, call: ConsulCall) -> native_pb2.InstanceChange:
+    def _maintenance(self, call: ConsulCall) -> str | None:
+        """Return the reason for a maintenance, or None if the request ends it."""
         self._context.access.check_somewhere(call.caller.principal, "write")
         if "enable" not in call.request.query:
             raise InvalidArgumentError("Missing value for enable", field="enable")
-        change = native_pb2.InstanceChange(out_of_service=call.flag("enable"))
-        if change.out_of_service and call.request.query.get("reason"):
-            change.metadata_set[REASON] = call.request.query["reason"]
-        return change
-
-    async def _change(
-        self, call: ConsulCall, entries: Iterable[ConsulEntry], change: native_pb2.InstanceChange
-    ) -> None:
-        for entry in entries:
-            own = native_pb2.InstanceChange()
-            own.CopyFrom(change)
-            if REASON in entry.instance.metadata and not change.metadata_set:
-                own.metadata_remove.append(REASON)
-            key = self._reads.key(entry.service)
-            await self._writer.update(call.caller, key, entry.instance.id, own)
+        return (call.request.query.get("reason") or NO_REASON) if call.flag("enable") else None
 
     # --- checks ----------------------------------------------------------------------------
 
     async def _register_check(self, call: ConsulCall) -> Response:
+        self._context.access.check_somewhere(call.caller.principal, "register")
         sent = BodyFields.parse(call.request.body, definitions.CHECK_FIELDS)
         if not sent.get("name", str):
             raise InvalidArgumentError("Missing check name", field="Name")
         check_id = sent.get("id", str) or sent.get("checkid", str) or sent.get("name", str)
-        entry = await self._own(call, _service_of_check(sent))
-        await self._edit(call, entry, lambda wanted: wanted.add_check(sent, check_id))
+        add = partial(Definition.add_check, sent=sent, check_id=check_id)
+        if service_id := sent.get("serviceid", str):
+            await self._registrations.edit(call.caller, await self._with_id(call, service_id), add)
+        else:
+            node = agent_of(call, self._settings)
+            await self._registrations.add_node_check(call.caller, node, check_id, add)
         return Response()
 
     async def _deregister_check(self, call: ConsulCall) -> Response:
         check_id = call.request.path["id"]
-        entry = await self._with_check(call, self._node(call), check_id)
-        await self._edit(call, entry, lambda wanted: wanted.remove_check(check_id))
+        entry = await self._with_check(call, check_id)
+        await self._registrations.remove_check(call.caller, entry, check_id)
         return Response()
 
-    async def _edit(
-        self, call: ConsulCall, entry: ConsulEntry, edit: Callable[[Definition], None]
-    ) -> None:
-        """Apply `edit` to a service's checks and register the service again.
-
-        If the service changes concurrently, the edit is repeated on the new registration.
-        """
-        for _ in range(limits.CONSUL_ATTEMPTS_MAX):
-            extras = ConsulExtras.decode(entry.instance.foreign.document)
-            assert extras is not None, "the entry was made from this document"
-            instance = model_pb2.Instance()
-            instance.CopyFrom(entry.instance)
-            instance.unhealthy = instance.failing = False
-            wanted = Definition(entry.service, undecided(instance), extras)
-            edit(wanted)
-            _check_complete(wanted)
-            key = self._reads.key(entry.service)
-            condition = native_pb2.Condition(revision=entry.instance.revision)
-            try:
-                await self._writer.register(
-                    call.caller, key, wanted.finished(), _DURABLE, condition=condition
-                )
-            except RevisionConflictError:
-                await self._directory.awaited(partial(self._is_replaced, entry))
-                entry = await self._own(call, extras.id, extras.node)
-            else:
-                return
-        raise OverloadedError("the service keeps changing: try again")
-
-    def _is_replaced(self, entry: ConsulEntry) -> bool | None:
-        return self._directory.registered(entry.extras.node, entry.extras.id) is not entry or None
-
-    async def _with_check(self, call: ConsulCall, node: str, check_id: str) -> ConsulEntry:
+    async def _with_check(self, call: ConsulCall, check_id: str) -> ConsulEntry:
         self._context.access.check_somewhere(call.caller.principal, "register")
-        found = await self._directory.awaited(partial(self._directory.with_check, node, check_id))
-        if found is None:
-            raise _unknown_check(check_id)
-        return found
+        find = self._directory.with_check
+        return await self._find(call, check_id, find, _unknown_check(check_id))
 
     async def _note_check(self, status: str, call: ConsulCall) -> Response:
         return await self._report(call, status, call.request.query.get("note", ""))
@@ -249,17 +214,21 @@ class AgentRoutes:
 
     async def _report(self, call: ConsulCall, status: str, output: str) -> Response:
         check_id = call.request.path["id"]
-        entry = await self._with_check(call, self._node(call), check_id)
-        key, instance = self._reads.key(entry.service), entry.instance
-        self._context.access.check(call.caller.principal, "register", *key)
-        kinds = [each.kind for each in instance.checks if each.id == check_id]
+        entry = await self._with_check(call, check_id)
+        holders = self._registrations.holders_of(call.caller, entry, check_id)
+        kinds = [each.kind for each in entry.instance.checks if each.id == check_id]
         if kinds != [model_pb2.CHECK_KIND_TTL]:
             raise rejected(500, f'CheckID "{check_id}" does not have associated TTL')
         state = definitions.STATES[status]
-        try:
-            await self._writer.report_check(call.caller, key, instance.id, check_id, state, output)
-        except NotFoundError:
-            raise _unknown_check(check_id) from None
+        for each in holders:
+            key, instance_id = self._reads.key_of(each), each.instance.id
+            try:
+                await self._writer.report_check(
+                    call.caller, key, instance_id, check_id, state, output
+                )
+            except NotFoundError:
+                if each is entry:
+                    raise _unknown_check(check_id) from None
         return Response()
 
     # --- reads -----------------------------------------------------------------------------
@@ -282,25 +251,33 @@ class AgentRoutes:
 
     async def _checks(self, call: ConsulCall) -> Response:
         fits = call.filter(SAMPLE.checks[0])
-        found = (check for each in await self._listed(call) for check in each.checks)
+        entries = await self._listed(call)
+        if (record := self._directory.records.get(self._node(call).lower())) is not None:
+            entries += self._reads.readable(call, [record])
+        found = [each for each in node_checks_of(entries) if each["CheckID"] != NODE_CHECK]
+        found += (check for each in entries for check in each.checks)
         return json_response({each["CheckID"]: each for each in found if not fits or fits(each)})
 
+    async def _readable(self, call: ConsulCall, missing: str) -> ConsulEntry:
+        """Return the service whose ID is in the path, if the caller may read it."""
+        self._context.access.check_somewhere(call.caller.principal, "read")
+
+        def find(node: str, service_id: str) -> ConsulEntry | None:
+            found = self._directory.registered(node, service_id)
+            return found if found is not None and self._reads.readable(call, [found]) else None
+
+        return await self._find(call, call.request.path["id"], find, NotFoundError(missing))
+
     async def _service(self, call: ConsulCall) -> Response:
-        service_id = call.request.path["id"]
-        for each in await self._listed(call):
-            if each.extras.id == service_id:
-                own = dict(each.of_agent)
-                own["ContentHash"] = hashlib.sha256(json_bytes(own)).hexdigest()[:16]
-                own["Datacenter"] = own.pop("Datacenter")
-                return json_response(own)
-        raise NotFoundError(f"unknown service ID: {service_id}")
+        entry = await self._readable(call, f"unknown service ID: {call.request.path['id']}")
+        own = dict(entry.of_agent)
+        own["ContentHash"] = hashlib.sha256(json_bytes(own)).hexdigest()[:16]
+        own["Datacenter"] = own.pop("Datacenter")
+        return json_response(own)
 
     async def _health_by_id(self, call: ConsulCall) -> Response:
-        service_id = call.request.path["id"]
-        found = [each for each in await self._listed(call) if each.extras.id == service_id]
-        if not found:
-            raise NotFoundError(f"ServiceId {service_id} not found")
-        return _health(call, found, _health_of(found[0]))
+        entry = await self._readable(call, f"ServiceId {call.request.path['id']} not found")
+        return _health(call, [entry], _health_of(entry))
 
     async def _health_by_name(self, call: ConsulCall) -> Response:
         found = [
@@ -311,28 +288,58 @@ class AgentRoutes:
     # --- the catalog -----------------------------------------------------------------------
 
     async def _register_in_catalog(self, call: ConsulCall) -> Response:
+        access, caller, registrations = self._context.access, call.caller, self._registrations
+        access.check_somewhere(caller.principal, "register")
         sent = BodyFields.parse(call.request.body)
-        node = AgentNode(sent.get("node", str), sent.get("address", str))
         service, checks = sent.inner("service"), list(definitions.checks_in(sent, None))
-        if not node.name or not (node.address or sent.get("skipnodeupdate", bool)):
-            raise InvalidArgumentError("Must provide node and address", field="Node")
-        if not service.values and not checks:
-            raise InvalidArgumentError(
-                "a node exists only through its services: add a Service", field="Service"
-            )
-        owners = [_service_of_check(each) for each in checks]
+        described, is_known = await self._node_in(sent)
+        node = AgentNode(described.node, described.node_address)
+        wanted = None
         if service.values:
             wanted = definitions.read_service(service, service.get("service", str), node)
-            wanted.extras.node_meta = sent.pairs("nodemeta")
-            for owner, check in zip(owners, checks, strict=True):
-                if owner == wanted.extras.id:
-                    wanted.add_written_check(check)
-            await self._put(call, wanted, keeps_checks=True)
-        for owner, check in zip(owners, checks, strict=True):
-            if not service.values or owner != wanted.extras.id:
-                entry = await self._own(call, owner, node.name)
-                await self._edit(call, entry, partial(Definition.add_written_check, sent=check))
+            wanted.copy_node(described)
+            for check in [
+                each for each in checks if each.get("serviceid", str) == wanted.extras.id
+            ]:
+                wanted.add_written_check(check)
+                checks.remove(check)
+        # A token with rights to services only may still register them on an external node.
+        may_store = access.allows(caller.principal, "register", self._reads.records_key)
+        if not is_known and (may_store or not (wanted or checks)):
+            await registrations.put_node(caller, described)
+        for check in (each for each in checks if not each.get("serviceid", str)):
+            check_id = check.get("checkid", str) or check.get("name", str)
+            add = partial(Definition.add_written_check, sent=check)
+            await registrations.add_node_check(caller, node, check_id, add)
+        if wanted is not None:
+            await registrations.put(caller, wanted, keeps_checks=True)
+        for check in checks:
+            if owner := check.get("serviceid", str):
+                find = partial(self._directory.registered, node.name, owner)
+                if (entry := await self._directory.awaited(find)) is None:
+                    raise _unknown_service(owner)
+                add = partial(Definition.add_written_check, sent=check)
+                await registrations.edit(caller, entry, add)
         return TRUE
+
+    async def _node_in(self, sent: BodyFields) -> tuple[ConsulExtras, bool]:
+        """Return the node that a registration describes, and whether it is to stay as it is."""
+        name, address = sent.get("node", str), sent.get("address", str)
+        await self._directory.current()
+        known = self._directory.records.get(name.lower()) or next(
+            self._directory.on_node(name), None
+        )
+        if known is not None and sent.get("skipnodeupdate", bool):
+            return known.extras, True
+        if not (name and address):
+            raise InvalidArgumentError("Must provide node and address", field="Node")
+        described = ConsulExtras(
+            node=name if known is None else known.extras.node,
+            node_address=address,
+            node_meta=sent.pairs("nodemeta"),
+            node_tagged_addresses=sent.pairs("taggedaddresses"),
+        )
+        return described, False
 
     async def _deregister_in_catalog(self, call: ConsulCall) -> Response:
         self._context.access.check_somewhere(call.caller.principal, "register")
@@ -345,37 +352,16 @@ class AgentRoutes:
         def services() -> list[ConsulEntry] | None:
             if service_id:
                 return directory.named(node, service_id) or None
-            return [each for each in directory.on_node(node) if each.is_of_consul] or None
+            found = [each for each in directory.on_node(node) if each.is_of_consul]
+            record = directory.records.get(node.lower())
+            return (found if record is None else [*found, record]) or None
 
         if service_id or not check_id:
             for entry in await directory.awaited(services) or ():
-                await self._remove(call, entry)
+                await self._registrations.remove(call.caller, entry)
         elif found := await directory.awaited(partial(directory.with_check, node, check_id)):
-            await self._edit(call, found, lambda wanted: wanted.remove_check(check_id))
+            await self._registrations.remove_check(call.caller, found, check_id)
         return TRUE
-
-
-def _check_complete(wanted: Definition) -> None:
-    """Raise if registering the service again would lose a check's HTTP headers or body.
-
-    This node's copy of an instance omits the headers and bodies of its checks, so an edit that is
-    based on that copy cannot keep them.
-    """
-    for check in wanted.instance.checks:
-        if check.id in wanted.extras.private_checks and not (check.headers or check.body):
-            raise InvalidArgumentError(
-                f"the check {check.id!r} has a Header or Body, which cannot be kept: register the "
-                "service again with all its checks",
-                field="Check",
-            )
-
-
-def _service_of_check(check: BodyFields) -> str:
-    if not check.get("serviceid", str):
-        raise InvalidArgumentError(
-            "checks of a whole node are not supported: add a ServiceID", field="ServiceID"
-        )
-    return check.get("serviceid", str)
 
 
 def _unknown_service(service_id: str) -> NotFoundError:
@@ -400,7 +386,7 @@ def _health_of(entry: ConsulEntry) -> Json:
 
 
 def _health(call: ConsulCall, entries: list[ConsulEntry], body: object) -> Response:
-    status = worst_status(check for each in entries for check in each.checks)
+    status = worst_status(check for each in entries for check in (*each.node_checks, *each.checks))
     code = _HEALTH_STATUSES[status] if entries else 404
     request = call.request
     if request.query.get("format") == "text" or "text/plain" in request.headers.get("accept", ""):

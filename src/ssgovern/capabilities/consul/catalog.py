@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Iterator
 from ssgovern.api.foreign.http import Response, json_bytes
 from ssgovern.capabilities.consul.calls import ConsulCall, ConsulRoute
 from ssgovern.capabilities.consul.definitions import PASSING
-from ssgovern.capabilities.consul.entries import SAMPLE, ConsulEntry, Json, node_check
+from ssgovern.capabilities.consul.entries import SAMPLE, ConsulEntry, Json, node_checks_of
 from ssgovern.capabilities.consul.reads import ServiceReads
 
 _HEALTH = SAMPLE.of_health() | {"Checks": SAMPLE.checks}
@@ -68,10 +68,10 @@ class CatalogRoutes:
         select = _selection(call, SAMPLE.node, lambda entry: entry.node)
 
         def render(entries: Iterable[ConsulEntry]) -> bytes:
-            by_node = {each.extras.node: each for each in select(entries)}
+            by_node = {each.extras.node.lower(): each for each in select(entries)}
             return json_bytes([by_node[name].node for name in sorted(by_node)])
 
-        return await self._reads.all(call, render)
+        return await self._reads.all(call, render, with_records=True)
 
     async def _node(self, call: ConsulCall) -> Response:
         return await self._of_node(call, lambda found: {each["ID"]: each for each in found})
@@ -86,21 +86,25 @@ class CatalogRoutes:
 
         def render(entries: Iterable[ConsulEntry]) -> bytes:
             found = list(entries)
-            services = collect(each.of_node() for each in select(found))
-            return json_bytes({"Node": found[0].node, "Services": services} if found else None)
+            services = collect(each.of_node() for each in select(found) if not each.is_node)
+            return json_bytes({"Node": found[-1].node, "Services": services} if found else None)
 
-        return await self._reads.all(call, render, node=call.request.path["node"])
+        return await self._reads.all(
+            call, render, node=call.request.path["node"], with_records=True
+        )
 
     async def _service_checks(self, call: ConsulCall) -> Response:
         return await self._reads.one(call, _checks(call, "any", with_nodes=False))
 
     async def _checks_in_state(self, call: ConsulCall) -> Response:
         render = _checks(call, call.request.path["state"], with_nodes=True)
-        return await self._reads.all(call, render)
+        return await self._reads.all(call, render, with_records=True)
 
     async def _node_checks(self, call: ConsulCall) -> Response:
         render = _checks(call, "any", with_nodes=True)
-        return await self._reads.all(call, render, node=call.request.path["node"])
+        return await self._reads.all(
+            call, render, node=call.request.path["node"], with_records=True
+        )
 
 
 def _selection(
@@ -124,8 +128,10 @@ def _checks(
 
     def render(entries: Iterable[ConsulEntry]) -> bytes:
         found = [each for each in entries if fits_node is None or fits_node(each.node)]
-        nodes = sorted({each.extras.node for each in found}) if with_nodes else []
-        checks = [*map(node_check, nodes), *(check for each in found for check in each.checks)]
+        checks = [
+            *(node_checks_of(found) if with_nodes else ()),
+            *(check for each in found for check in each.checks),
+        ]
         in_state = (each for each in checks if state in ("any", each["Status"]))
         return json_bytes([each for each in in_state if fits is None or fits(each)])
 

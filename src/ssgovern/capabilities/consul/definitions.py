@@ -110,6 +110,9 @@ class ConsulExtras:
     Reading an instance never returns those headers or that body. These checks would therefore be
     incomplete if they were copied from a read into a new registration.
     """
+    node_checks: list[str] = field(default_factory=list)
+    """The ids of the checks that belong to the node, of which this instance has a copy."""
+    node_tagged_addresses: dict[str, str] = field(default_factory=dict)
 
     def encode(self) -> bytes:
         """Encode the fields that are set."""
@@ -139,6 +142,8 @@ class ConsulExtras:
                 _tagged_addresses(sent),
                 {name: _notes(each) for name, each in sent.get("checks", dict).items()},
                 sent.texts("privatechecks"),
+                sent.texts("nodechecks"),
+                sent.pairs("nodetaggedaddresses"),
             )
         except InvalidArgumentError:
             return None
@@ -208,16 +213,40 @@ class Definition(NamedTuple):
         for at in [at for at, each in enumerate(checks) if each.id == check_id]:
             del checks[at]
         self.extras.checks.pop(check_id, None)
-        if check_id in self.extras.private_checks:
-            self.extras.private_checks.remove(check_id)
+        for ids in (self.extras.private_checks, self.extras.node_checks):
+            if check_id in ids:
+                ids.remove(check_id)
+
+    def copy_node_check(
+        self, node: model_pb2.Instance, extras: ConsulExtras, check_id: str
+    ) -> None:
+        """Copy a check from a node's record, unless the service has its own with that id."""
+        is_taken = check_id in self.extras.checks or any(
+            each.id == check_id for each in self.instance.checks
+        )
+        if is_taken and check_id not in self.extras.node_checks:
+            return
+        self.remove_check(check_id)
+        self.instance.checks.extend(each for each in node.checks if each.id == check_id)
+        self.extras.checks[check_id] = extras.checks.get(check_id, CheckNotes())
+        self.extras.node_checks.append(check_id)
+
+    def copy_node(self, node: ConsulExtras) -> None:
+        """Copy a node's addresses and metadata."""
+        extras = self.extras
+        extras.node_address, extras.node_meta = node.node_address, node.node_meta
+        extras.node_tagged_addresses = node.node_tagged_addresses
+        if extras.lacks_address:
+            self.instance.host = node.node_address
 
     def keep_checks(self, old: model_pb2.Instance, old_extras: ConsulExtras) -> None:
         """Keep each check of the earlier registration, unless the new one has the same check id.
 
-        Checks with headers or a body are not copied; see `ConsulExtras.private_checks`.
+        Checks with headers or a body are not copied; see `ConsulExtras.private_checks`. Neither are
+        the node's checks, which come from its record.
         """
         own = {each.id for each in self.instance.checks} | self.extras.checks.keys()
-        own.update(old_extras.private_checks)
+        own.update(old_extras.private_checks, old_extras.node_checks)
         kept = [each for each in old.checks if each.id not in own]
         self.instance.checks.extend(kept)
         self.extras.checks.update(each for each in old_extras.checks.items() if each[0] not in own)

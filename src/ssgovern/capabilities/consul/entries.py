@@ -39,6 +39,10 @@ REASON = "maintenance.reason"
 
 It cannot collide with a client's keys, because Consul does not allow dots in them.
 """
+NODE_REASON = "maintenance.node-reason"
+"""Like `REASON`, but present while the instance's whole node is in maintenance."""
+NO_REASON = "Taken out of service"
+NODE_MAINTENANCE = "_node_maintenance"
 NODE_CHECK = "serfHealth"
 _STATUS_NAMES = {state: name for name, state in STATES.items()}
 _TYPES = {
@@ -89,10 +93,15 @@ def node_document(node: AgentNode, datacenter: str, meta: dict[str, str]) -> Jso
     }
 
 
-def node_check(node: str) -> Json:
+def _agent_check(node: str) -> Json:
     """Return the check of a node itself. It always passes, because there is no agent to fail."""
     notes = CheckNotes("Serf Health Status", "", PASSING, "Agent alive and reachable")
     return _check_document(node, NODE_CHECK, notes, "")
+
+
+def node_maintenance(reason: str) -> CheckNotes:
+    """Return the check that a node has during its maintenance."""
+    return CheckNotes("Node Maintenance Mode", reason, CRITICAL)
 
 
 def _check_document(node: str, check_id: str, notes: CheckNotes, type_: str) -> Json:
@@ -122,7 +131,11 @@ class ConsulEntry:
     Each JSON document is built on first use. Callers must not change the documents.
     """
 
-    def __init__(self, service: str, instance: model_pb2.Instance, datacenter: str) -> None:
+    def __init__(
+        self, service: str, instance: model_pb2.Instance, datacenter: str, *, is_node: bool = False
+    ) -> None:
+        self.is_node = is_node
+        """Whether the instance is the record of a node, and not a service."""
         self.service = service
         """Our name of the service."""
         self.instance = instance
@@ -143,6 +156,12 @@ class ConsulEntry:
         """Consul's name of the service."""
         return names.unescaped(self.service)
 
+    @property
+    def check_ids(self) -> set[str]:
+        """The ids of the checks that a client registered."""
+        ids = {each.id for each in self.instance.checks} | self.extras.checks.keys()
+        return ids - {NODE_MAINTENANCE} if self.is_of_consul else set()
+
     @cached_property
     def tags(self) -> list[str]:
         joined, exact = self.instance.metadata.get(TAGS, ""), self.extras.tags
@@ -156,11 +175,23 @@ class ConsulEntry:
     def node(self) -> Json:
         extras = self.extras
         node = AgentNode(extras.node, extras.node_address)
-        return node_document(node, self._datacenter, extras.node_meta)
+        found = node_document(node, self._datacenter, extras.node_meta)
+        found["TaggedAddresses"] |= extras.node_tagged_addresses
+        return found
 
     @cached_property
     def checks(self) -> list[Json]:
         """The service's checks, without the node's."""
+        return [each for each in self._all_checks if each["ServiceID"]]
+
+    @cached_property
+    def node_checks(self) -> list[Json]:
+        """The node's checks. An external node has no agent, and so no `serfHealth`."""
+        own = [each for each in self._all_checks if not each["ServiceID"]]
+        return [_agent_check(self.extras.node), *own] if names.is_agent(self.extras.node) else own
+
+    @cached_property
+    def _all_checks(self) -> list[Json]:
         instance, extras = self.instance, self.extras
         found = [
             self._check(
@@ -179,17 +210,26 @@ class ConsulEntry:
             output = "unhealthy" if instance.unhealthy else status
             notes = CheckNotes(status=CRITICAL if is_down else PASSING, output=output)
             found.append(self._check(f"{'_status' if found else 'service'}:{extras.id}", notes))
-        if instance.out_of_service or not (instance.weight or extras.lacks_port):
-            reason = instance.metadata.get(REASON) or "Taken out of service"
+        is_out = instance.out_of_service
+        if is_out and NODE_REASON in instance.metadata:
+            notes = node_maintenance(instance.metadata[NODE_REASON])
+            found.insert(0, self._check(NODE_MAINTENANCE, notes))
+            is_out = REASON in instance.metadata
+        if is_out or not (instance.weight or extras.lacks_port):
+            reason = instance.metadata.get(REASON) or NO_REASON
             notes = CheckNotes(
                 "Service Maintenance Mode",
-                reason if instance.out_of_service else "The weight is 0",
+                reason if is_out else "The weight is 0",
                 CRITICAL,
             )
             found.insert(0, self._check(f"_service_maintenance:{extras.id}", notes, "maintenance"))
         return found
 
     def _check(self, check_id: str, notes: CheckNotes, type_: str = "") -> Json:
+        if check_id == NODE_MAINTENANCE:
+            return _check_document(self.extras.node, check_id, notes, "maintenance")
+        if self.is_node or check_id in self.extras.node_checks:
+            return _check_document(self.extras.node, check_id, notes, type_)
         named = notes._replace(name=notes.name or f"Service '{self.name}' check")
         return _check_document(self.extras.node, check_id, named, type_) | {
             "ServiceID": self.extras.id,
@@ -204,7 +244,7 @@ class ConsulEntry:
 
     @cached_property
     def status(self) -> str:
-        return worst_status(self.checks)
+        return worst_status(self._all_checks)
 
     @cached_property
     def of_agent(self) -> Json:
@@ -234,7 +274,9 @@ class ConsulEntry:
         instance = self.instance
         fields = {"zone": instance.zone, "version": instance.version, TAGS: self.extras.meta_tags}
         meta = {name: value for name, value in fields.items() if value}
-        meta.update(each for each in instance.metadata.items() if each[0] not in (TAGS, REASON))
+        meta.update(
+            each for each in instance.metadata.items() if each[0] not in (TAGS, REASON, NODE_REASON)
+        )
         return dict(sorted(meta.items()))
 
     def of_node(self) -> Json:
@@ -251,7 +293,7 @@ class ConsulEntry:
 
     def of_health(self) -> Json:
         """Return this instance as one element of the response to `health/service`."""
-        checks = [node_check(self.extras.node), *self.checks]
+        checks = [*self.node_checks, *self.checks]
         return {"Node": self.node, "Service": self.of_node(), "Checks": checks}
 
     @cached_property
@@ -280,6 +322,12 @@ class ConsulEntry:
             "ServiceConnect": {},
             **self._indexes(),
         }
+
+
+def node_checks_of(entries: Iterable[ConsulEntry]) -> list[Json]:
+    """Return each check of the entries' nodes once. Of several copies, the last one counts."""
+    found = {(at["Node"].lower(), at["CheckID"]): at for each in entries for at in each.node_checks}
+    return [found[name] for name in sorted(found)]
 
 
 def _sample() -> ConsulEntry:

@@ -10,6 +10,8 @@ from __future__ import annotations
 import re
 
 SHARED_NODE = "ss-govern"
+NODES_GROUP, NODES = "consul-nodes", "nodes"
+"""The group and the service whose instances are the records of Consul nodes."""
 _AGENT = "agent-"
 _FORBIDDEN = re.compile(r"[ *?]|%(?=2[05A]|3F)")
 _ESCAPED = re.compile(r"%(2[05A]|3F)")
@@ -28,6 +30,11 @@ def unescaped(name: str) -> str:
 def node_of(address: str) -> str:
     """Return the node name of the virtual agent at an address."""
     return f"{_AGENT}{address}"
+
+
+def is_agent(node: str) -> bool:
+    """Whether a node is an agent, and not an external node that was registered in the catalog."""
+    return node == SHARED_NODE or node.startswith(_AGENT)
 
 
 def instance_id_of(service_id: str, node: str) -> str:

@@ -15,7 +15,7 @@ from ssgovern.capabilities.consul.calls import ConsulCall, ConsulHandler, reject
 from ssgovern.capabilities.consul.catalog import CatalogRoutes
 from ssgovern.capabilities.consul.directory import NodeDirectory
 from ssgovern.capabilities.consul.kv import KeyRoutes
-from ssgovern.capabilities.consul.limits import CONSUL_TRANSACTION_BYTES_MAX
+from ssgovern.capabilities.consul.limits import CONSUL_LONG_BODY_BYTES_MAX
 from ssgovern.capabilities.consul.reads import ServiceReads
 from ssgovern.capabilities.consul.sessions import ConsulSessions, SessionRoutes
 from ssgovern.capabilities.consul.settings import ConsulSettings
@@ -103,7 +103,7 @@ def _rejection(
 
 
 def _body_bytes_max(_method: str, path: str) -> int:
-    if path.strip("/") == "v1/txn":
-        return CONSUL_TRANSACTION_BYTES_MAX
+    if path.strip("/") in ("v1/txn", "v1/agent/service/register", "v1/catalog/register"):
+        return CONSUL_LONG_BODY_BYTES_MAX
     is_value = path.lstrip("/").startswith("v1/kv/")
     return config_limits.CONFIG_CONTENT_BYTES_MAX if is_value else limits.HTTP_BODY_BYTES_MAX

@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
-from functools import lru_cache
+from contextlib import suppress
+from functools import lru_cache, partial
 
 from ssgovern import limits
 from ssgovern.api.foreign.context import ProtocolContext
 from ssgovern.api.foreign.http import JSON, Response
-from ssgovern.api.foreign.topic_cache import CachedServices
+from ssgovern.api.foreign.topic_cache import CachedServices, TopicCopy
 from ssgovern.capabilities.consul import limits as consul_limits
 from ssgovern.capabilities.consul import names
 from ssgovern.capabilities.consul.calls import (
@@ -27,6 +28,7 @@ from ssgovern.capabilities.consul.calls import (
 from ssgovern.capabilities.consul.directory import NodeDirectory
 from ssgovern.capabilities.consul.entries import ConsulEntry, index_of
 from ssgovern.capabilities.consul.settings import ConsulSettings
+from ssgovern.errors import UnavailableError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
 from ssgovern.wire.pb import model_pb2
 
@@ -43,6 +45,7 @@ class ServiceReads:
         self._directory = directory
         self._namespace = settings.namespace
         self._equals = EqualQueries()
+        self._awaits_directory = True
         self._random = context.backend.runtime.rng.random
 
         @lru_cache(maxsize=consul_limits.CONSUL_ENTRIES_CACHED)
@@ -56,30 +59,58 @@ class ServiceReads:
         """Return the key of a service, given our name for it."""
         return ServiceKey(self._namespace, DEFAULT_GROUP, service)
 
+    def key_of(self, entry: ConsulEntry) -> ServiceKey:
+        """Return the key under which an entry is stored."""
+        return self.records_key if entry.is_node else self.key(entry.service)
+
+    @property
+    def records_key(self) -> ServiceKey:
+        """The key of the records of nodes."""
+        return ServiceKey(self._namespace, names.NODES_GROUP, names.NODES)
+
     def readable(self, call: ConsulCall, entries: Iterable[ConsulEntry]) -> list[ConsulEntry]:
         """Return the entries that the caller may read. Raises if it may read no service at all."""
         reach = self._context.access.reach(call.caller.principal, "read")
-        return [each for each in entries if reach is None or reach.matches(self.key(each.service))]
+        return [each for each in entries if reach is None or reach.matches(self.key_of(each))]
 
     async def one(self, call: ConsulCall, render: Render) -> Response:
-        """Answer a query of the service in the path."""
+        """Answer a query of the service in the path, under all spellings of its name."""
         key = self.key(names.escaped(call.request.path["name"]))
         context, variant = self._context, call.variant()
         query = BlockingQuery(call, lambda: context.check_read(call.caller, key), self._random())
 
-        def render_copy() -> bytes:
-            return render(self._entry_of(key.service, each.encoded) for each in copy.documents)
+        def render_copies(copies: list[TopicCopy[model_pb2.Instance]]) -> bytes:
+            return render(
+                self._entry_of(copy.key.service, each.encoded)
+                for copy in copies
+                for each in copy.documents
+            )
 
         followed = await context.service_cache.follow(key)
-        kind = variant, query.index
+        if self._awaits_directory or followed.copy_of(key).is_empty:
+            # An outage of other shards must not fail a query that the service's own shard answers.
+            self._awaits_directory = False
+            with suppress(UnavailableError):
+                await self._directory.current()
+        topics = {key: followed}
         known: bytes | None = None
         while True:
-            copy = followed.copy_of(key)
-            body = cached(copy.rendered, variant, render_copy)
-            index = index_of(copy.revision)
+            await self._follow_spellings(call, key, topics)
+            followed = topics[key]
+            copies = [topics[each].copy_of(each) for each in sorted(topics)]
+            # The sum grows whenever one of the revisions does, although their shards differ.
+            index = index_of(sum(each.revision for each in copies))
+            kind: object = variant, query.index
+            version: object = variant
+            if len(copies) > 1:
+                # The readable spellings depend on the caller's rights.
+                kind = kind, call.caller.principal
+                version = variant, *((each.key, each.revision) for each in copies)
+            rendered = followed.copy_of(key).rendered
+            body = cached(rendered, version, partial(render_copies, copies))
             if known is None and index == query.index:
                 known = body
-            if copy.is_empty:
+            if all(each.is_empty for each in copies):
                 # Nodes may report different revisions for an empty service, so never return an
                 # index below the client's.
                 index = max(index, query.index)
@@ -93,9 +124,37 @@ class ServiceReads:
                 # briefly. If the copy does not catch up, we assume that the index came from another
                 # cluster, and answer with our lower index.
                 query.shorten(consul_limits.CONSUL_LAG_MS)
-            await self._equals.wait(kind, query, followed.changed)
-            if followed.watch.error is not None:
-                followed = await context.service_cache.follow(key)
+            await self._equals.wait(kind, query, partial(self._changed, key, topics.values()))
+
+    async def _follow_spellings(
+        self, call: ConsulCall, key: ServiceKey, topics: dict[ServiceKey, CachedServices]
+    ) -> None:
+        """Make `topics` hold a subscription for each spelling that the caller may read."""
+        allows = partial(self._context.access.allows, call.caller.principal, "read")
+        while True:
+            spelled = map(self.key, self._directory.spellings(key.service))
+            keys = [each for each in spelled if each == key or allows(each)]
+            missing = [each for each in keys if each not in topics or topics[each].watch.error]
+            if not missing:
+                break
+            topics[missing[0]] = await self._context.service_cache.follow(missing[0])
+        for each in topics.keys() - keys:
+            del topics[each]
+
+    async def _changed(self, key: ServiceKey, topics: Iterable[CachedServices]) -> None:
+        """Wait until one of the topics changes, or the name appears in a new spelling."""
+        changed = asyncio.Event()
+        by_name, folded = self._directory.spelling_observers, key.service.lower()
+        observers = [by_name.setdefault(folded, {}), *(each.observers for each in topics)]
+        for each in observers:
+            each[changed.set] = None
+        try:
+            await changed.wait()
+        finally:
+            for each in observers:
+                del each[changed.set]
+            if not by_name[folded]:
+                del by_name[folded]
 
     async def all(
         self,
@@ -104,8 +163,11 @@ class ServiceReads:
         *,
         node: str | None = None,
         on_registration: bool = False,
+        with_records: bool = False,
     ) -> Response:
         """Answer a query of all services, or of those on one node.
+
+        With `with_records`, the records of the nodes follow the services.
 
         With `on_registration`, a waiting query is answered whenever an instance is added or
         removed, even if the response is unchanged. API gateways rely on this: they reload their
@@ -118,7 +180,10 @@ class ServiceReads:
         index = SpanningIndex(self._context.service_cache.clock, query.index)
 
         def render_all() -> bytes:
-            entries = directory.all() if node is None else directory.on_node(node)
+            entries = directory.all() if node is None else list(directory.on_node(node))
+            if with_records:
+                records = sorted(directory.records.items())
+                entries += (each for name, each in records if node is None or name == node.lower())
             return render(self.readable(call, entries))
 
         known: bytes | None = None
@@ -141,7 +206,9 @@ class ServiceReads:
                 response = self._response(followed, body, number)
                 is_shared = is_new and not is_first
                 return self._equals.answer(kind, query, response) if is_shared else response
-            await self._equals.wait(kind, query, _next_change(followed, pause=not is_first))
+            await self._equals.wait(
+                kind, query, _next_change(directory, followed, pause=not is_first)
+            )
 
     def _response(self, followed: CachedServices, body: bytes, index: int) -> Response:
         # Tell the client that the data is current unless the node's copy has been stale for some
@@ -152,16 +219,18 @@ class ServiceReads:
         return indexed(Response(200, body, JSON), index, is_current=is_current)
 
 
-def _next_change(followed: CachedServices, *, pause: bool) -> Callable[[], Awaitable[None]]:
+def _next_change(
+    directory: NodeDirectory, followed: CachedServices, *, pause: bool
+) -> Callable[[], Awaitable[None]]:
     """Return a function that waits for any change made after this call."""
-    seen = followed.changed_at
+    seen = directory.changes
 
     async def changed() -> None:
         if pause:
             # Pause between renderings. In a busy namespace, rendering all services after every
             # change would take up too much of the node's time.
             await asyncio.sleep(consul_limits.CONSUL_PAUSE_MS / 1000.0)
-        if followed.changed_at == seen:
+        if directory.changes == seen:
             await followed.changed()
 
     return changed
