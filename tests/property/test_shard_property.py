@@ -202,6 +202,7 @@ OWNED_RECORDS = st.one_of(
             metadata_remove=st.lists(st.sampled_from("xy"), max_size=1),
             metadata_clear=st.booleans(),
             reset=st.booleans(),
+            mark_kept_ms=st.none() | st.sampled_from([0, 1, 60_000]),
         ),
         key=KEYS,
         any_owner=st.booleans(),
