@@ -22,7 +22,9 @@ from ssgovern.capabilities.eureka.document import (
     Extras,
     extras_of,
     info_of,
+    our_name,
     status_of,
+    their_name,
 )
 from ssgovern.wire.pb import model_pb2
 
@@ -154,15 +156,16 @@ class Applications:
 
     def find(self, app: str, instance_id: str) -> ListedInstance | None:
         """Return an instance of an application. `app` is matched case-insensitively."""
-        return self._apps.get(app.upper(), {}).get(instance_id)
+        return self._apps.get(our_name(app).upper(), {}).get(our_name(instance_id))
 
     def find_anywhere(self, instance_id: str) -> list[ListedInstance]:
         """Return the instances with this id, of all applications."""
-        return [each[instance_id] for each in self._apps.values() if instance_id in each]
+        name = our_name(instance_id)
+        return [each[name] for each in self._apps.values() if name in each]
 
     def of(self, app: str) -> list[ListedInstance]:
         """Return the instances of an application."""
-        return list(self._apps.get(app.upper(), {}).values())
+        return list(self._apps.get(our_name(app).upper(), {}).values())
 
     def all(self) -> list[ListedInstance]:
         """Return all instances."""
@@ -218,8 +221,8 @@ def render_applications(
 
 
 def _application(instances: Sequence[ListedInstance], form: Format) -> bytes:
-    encoded = [each.encoded(form) for each in instances]
+    encoded, app = [each.encoded(form) for each in instances], their_name(instances[0].app)
     if form is Format.XML:
-        name = xml.element("name", instances[0].app).encode()
+        name = xml.element("name", app).encode()
         return b"<application>%b%b</application>" % (name, b"".join(encoded))
-    return b'{"name":%b,"instance":[%b]}' % (json_bytes(instances[0].app), b",".join(encoded))
+    return b'{"name":%b,"instance":[%b]}' % (json_bytes(app), b",".join(encoded))

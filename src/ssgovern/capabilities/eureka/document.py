@@ -39,6 +39,7 @@ Info = dict[str, Any]
 
 _RENEWAL_S, _DURATION_S = 30, 90
 _WEIGHT = 100.0
+_SPACE = "\N{OPEN BOX}"
 _NO_PORT = 1
 """The port of an instance that registers without a usable one. Its weight is 0."""
 _INT_MAX, _LONG_MAX = 2**31 - 1, 2**63 - 1
@@ -90,6 +91,16 @@ class Extras(NamedTuple):
         return not 0 < self.used_port <= 65535
 
 
+def our_name(name: str) -> str:
+    """Return our spelling of an application or an instance id; our names have no spaces."""
+    return name.replace(" ", _SPACE)
+
+
+def their_name(name: str) -> str:
+    """The inverse of `our_name`."""
+    return name.replace(_SPACE, " ")
+
+
 def read_registration(app: str, info: object) -> EurekaRegistration:
     """Validate a registration for the application in the path. Raises InvalidArgumentError."""
     if not isinstance(info, dict):
@@ -115,7 +126,7 @@ def read_registration(app: str, info: object) -> EurekaRegistration:
     zone = extras.data_center.get("metadata", {}).get("availability-zone", "")
     zone = metadata.get("zone", zone)
     instance = model_pb2.Instance(
-        id=_text(info.get("instanceId")) or extras.host_name,
+        id=our_name(_text(info.get("instanceId")) or extras.host_name),
         host=address,
         port=_NO_PORT if extras.is_portless else extras.used_port,
         weight=0.0 if extras.is_portless else _WEIGHT,
@@ -134,7 +145,7 @@ def read_registration(app: str, info: object) -> EurekaRegistration:
         # Eureka upper-cases application names, but Spring clients also send the original spelling,
         # as the VIP address. So use the VIP address as the service name if the two differ only in
         # case.
-        vip if vip.upper() == named.upper() else named.lower(),
+        our_name(vip if vip.upper() == named.upper() else named.lower()),
         instance,
         # Add one renewal interval, so that a client that renews just in time never expires.
         (extras.duration_s + extras.renewal_s) * 1000,
@@ -190,9 +201,9 @@ def info_of(service: str, instance: model_pb2.Instance, extras: Extras | None) -
             if value:
                 metadata.setdefault(key, value)
     return {
-        "instanceId": instance.id,
+        "instanceId": their_name(instance.id),
         "hostName": extras.host_name or instance.host,
-        "app": service.upper(),
+        "app": their_name(service.upper()),
         "ipAddr": instance.host,
         "status": status,
         "overriddenStatus": _override_of(instance) if instance.out_of_service else UNKNOWN,

@@ -308,3 +308,20 @@ def test_a_drain_names_the_port_that_it_cannot_vouch_for(tmp_path: Path) -> None
             await read(served.http["eureka"], "apps")
 
     with_protocols(tmp_path, "eureka", body)
+
+
+def test_names_may_have_spaces(tmp_path: Path) -> None:
+    """A client whose application name has a space is listed, renewed and removed under it."""
+
+    async def body(served: Served) -> None:
+        http, path = served.http["eureka"], "/eureka/apps/MY%20SHOP"
+        assert (await http.post(path, json=info("My Shop", "h:My Shop:80"))).status_code == 204
+        app = await read(http, "apps/MY%20SHOP")
+        [listed] = app["instance"]
+        assert (app["name"], listed["app"]) == ("MY SHOP", "MY SHOP")
+        assert listed["instanceId"] == "h:My Shop:80"
+        assert len(await served.registry.get("My\N{OPEN BOX}Shop")) == 1
+        for method in ("PUT", "DELETE"):
+            assert (await http.request(method, f"{path}/h:My%20Shop:80")).status_code == 200
+
+    with_protocols(tmp_path, "eureka", body)
