@@ -95,6 +95,7 @@ def test_every_key_is_read_from_each_of_its_three_spellings(key, tmp_path: Path)
         "processes": 5,
         "cluster.min_in_sync": 2,
         "cluster.acks": "primary",
+        **{f"zookeeper.{each}_root": "/a77" for each in ("dubbo", "services", "config")},
         "tls.cert": "c",
         "tls.key": "k",
         "tls.ca": "a",

@@ -1,0 +1,26 @@
+"""Serves unmodified ZooKeeper clients."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from ssgovern.capability import Capability, LazyModule
+
+if TYPE_CHECKING:
+    import ssgovern.capabilities.zookeeper.port
+    import ssgovern.capabilities.zookeeper.settings
+
+    here = ssgovern.capabilities.zookeeper
+else:
+    here = LazyModule(__name__)
+
+
+def _describe() -> Capability[None, here.settings.ZooKeeperSettings]:
+    return Capability(
+        "zookeeper",
+        settings=lambda: here.settings.ZooKeeperSettings,
+        run=lambda: here.port.run,
+    )
+
+
+CAPABILITY = _describe()

@@ -1,0 +1,21 @@
+"""The limits of the ZooKeeper port."""
+
+FRAME_BYTES_MAX = (1 << 20) + 4096
+"""ZooKeeper's own limit on a node's data, and room for the path."""
+HANDSHAKE_BYTES_MAX = 128
+HANDSHAKE_MS = 10_000
+QUEUED_BYTES_MAX = 64 << 10
+"""With this many bytes of requests waiting, the connection is not read."""
+UNSENT_BYTES_MAX = 32 << 20
+"""With this many bytes waiting for a client that does not read, its connection is closed."""
+
+TIMEOUT_MS_MIN = 4_000
+TIMEOUT_MS_MAX = 40_000
+TICK_MS = 500
+"""How often the port looks for silent clients, due renewals and ended sessions."""
+
+EPHEMERALS_PER_SESSION_MAX = 1_200
+"""Their digests must fit into the session's record, which is an instance."""
+WATCHES_PER_CONNECTION_MAX = 100_000
+WATCHED_CHARS_PER_CONNECTION_MAX = 16 << 20
+REFUSALS_REMEMBERED_MAX = 4_096

@@ -1,0 +1,285 @@
+"""Answers one session's requests on the tree.
+
+Invariant: nothing is awaited between a read, the watch that it sets and the return of its
+response. A client installs a watch when the response arrives, and would miss an earlier event.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import NamedTuple
+
+from ssgovern import limits
+from ssgovern.api.foreign.callers import Caller
+from ssgovern.api.foreign.context import ProtocolContext
+from ssgovern.api.foreign.instance_writer import LeaseName, Lifetime
+from ssgovern.capabilities.zookeeper import wire
+from ssgovern.capabilities.zookeeper.documents import read_node
+from ssgovern.capabilities.zookeeper.folders import Children, InstanceFolders, with_children
+from ssgovern.capabilities.zookeeper.items import ItemNodes
+from ssgovern.capabilities.zookeeper.paths import FixedFolder, InstancePath, ItemPath, Layout
+from ssgovern.capabilities.zookeeper.sessions import ClientSession
+from ssgovern.capabilities.zookeeper.watches import Watcher, WatchKind
+from ssgovern.capabilities.zookeeper.wire import (
+    ANY_VERSION,
+    Code,
+    Op,
+    RecordReader,
+    RequestRefusedError,
+    WatchEvent,
+    Znode,
+)
+from ssgovern.errors import PermissionDeniedError
+from ssgovern.model import ServiceKey
+
+_PERSISTENT, _EPHEMERAL, _CONTAINER = 0, 1, 4
+_RECURSIVE_MODE = 1
+_WATCHER_TYPES = {1: [WatchKind.CHILDREN], 2: [WatchKind.DATA], 5: [WatchKind.RECURSIVE]}
+_ANY_WATCHER = 3
+_SERVED = frozenset(Op)
+
+
+class Tree(NamedTuple):
+    """The parts of the tree, which all connections of a port share."""
+
+    context: ProtocolContext
+    layout: Layout
+    folders: InstanceFolders
+    items: ItemNodes
+
+
+def _unsupported(what: str) -> RequestRefusedError:
+    return RequestRefusedError(
+        Code.UNIMPLEMENTED,
+        f"{what}. This port is a registry and a configuration centre: keep a ZooKeeper for locks, "
+        "elections, queues, Kafka and HBase (docs/zookeeper.md)",
+    )
+
+
+class TreeRequests:
+    """The requests of one connection, which must run one at a time."""
+
+    def __init__(self, tree: Tree, session: ClientSession, watcher: Watcher) -> None:
+        self._context, self._layout, self._folders, self._items = tree
+        self._session = session
+        self._watcher = watcher
+        self.path = ""
+        """The path of the last request, for the log."""
+
+    async def answer(self, caller: Caller, op: int, reader: RecordReader) -> bytes:
+        """Return the body of a response. Raises RequestRefusedError and `SsGovernError`s."""
+        self.path = ""
+        if op in (Op.SET_WATCHES, Op.SET_WATCHES2):
+            await self._restore_watches(caller, reader, has_lasting=op == Op.SET_WATCHES2)
+            return b""
+        if op not in _SERVED:
+            raise _unsupported(f"request {op} is not served (14 is multi, 7 setACL, 102 SASL)")
+        path = self.path = reader.text()
+        match op:
+            case Op.CREATE | Op.CREATE2 | Op.CREATE_CONTAINER:
+                data = reader.buffer()
+                reader.skip_acl()
+                node = await self._create(caller, path, data, reader.int32())
+                return wire.text(path) + (b"" if op == Op.CREATE else node.stat())
+            case Op.SET_DATA:
+                return (await self._set(caller, path, reader.buffer(), reader.int32())).stat()
+            case Op.DELETE:
+                await self._delete(caller, path, reader.int32())
+            case Op.ADD_WATCH:
+                await self._add_watch(caller, path, reader.int32())
+                return wire.INT.pack(Code.OK)
+            case Op.CHECK_WATCHES | Op.REMOVE_WATCHES:
+                self._find_watches(path, reader.int32(), removes=op == Op.REMOVE_WATCHES)
+            case Op.SYNC:
+                return wire.text(path)
+            case _:
+                return await self._get(caller, op, path, reader)
+        return b""
+
+    def check_rights(self, caller: Caller) -> None:
+        """Raise if the caller has lost the right to an application that it follows."""
+        for path in self._watcher.recursive_paths():
+            if isinstance(place := self._layout.place(path), InstancePath):
+                self._folders.check_read(caller, place)
+
+    # --- reading ---------------------------------------------------------------------------
+
+    async def _get(self, caller: Caller, op: int, path: str, reader: RecordReader) -> bytes:
+        lists = op in (Op.GET_CHILDREN, Op.GET_CHILDREN2)
+        watches = op != Op.GET_ACL and reader.flag()
+        found = await self._read(
+            caller,
+            path,
+            lists=lists,
+            watch_present=watches,
+            watch_absent=watches and op == Op.EXISTS,
+        )
+        if found is None:
+            raise RequestRefusedError(Code.NO_NODE)
+        if lists:
+            return found.encoded + (b"" if op == Op.GET_CHILDREN else found.node.stat())
+        if op == Op.GET_DATA:
+            return wire.buffer(found.node.data) + found.node.stat()
+        return (wire.OPEN_ACL if op == Op.GET_ACL else b"") + found.node.stat()
+
+    async def _read(
+        self,
+        caller: Caller,
+        path: str,
+        *,
+        lists: bool = False,
+        watch_present: bool = False,
+        watch_absent: bool = False,
+    ) -> Children | None:
+        found, watch_item = None, None
+        match place := self._layout.place(path):
+            case ItemPath():
+                found, watch_item = await self._items.read(caller, place.key, lists=lists)
+            case InstancePath():
+                await self._folders.ready()
+                found = self._folders.read(caller, place)
+            case FixedFolder():
+                names = set(place.children)
+                if lists and path in (self._layout.dubbo, self._layout.services):
+                    await self._folders.ready()
+                    names |= self._folders.names_in(caller, path)
+                found = with_children(names)
+            case None:
+                pass
+        if watch_absent if found is None else watch_present:
+            kind = WatchKind.CHILDREN if lists else WatchKind.DATA
+            (watch_item or Watcher.add)(self._watcher, kind, path)
+        return found
+
+    # --- watches ---------------------------------------------------------------------------
+
+    async def _add_watch(self, caller: Caller, path: str, mode: int) -> None:
+        place = self._layout.place(path)
+        if mode != _RECURSIVE_MODE or not isinstance(place, InstancePath) or place.category:
+            raise RequestRefusedError(
+                Code.UNIMPLEMENTED,
+                "a lasting watch must be recursive, and on an application: use one-time watches",
+            )
+        await self._read(caller, path)
+        self._watcher.add(WatchKind.RECURSIVE, path)
+
+    def _find_watches(self, path: str, type_: int, *, removes: bool) -> None:
+        kinds = list(WatchKind) if type_ == _ANY_WATCHER else _WATCHER_TYPES.get(type_, [])
+        if not any(self._watcher.has(kind, path) for kind in kinds):
+            raise RequestRefusedError(Code.NO_WATCHER)
+        for kind in kinds if removes else ():
+            self._watcher.remove(kind, path)
+
+    async def _restore_watches(
+        self, caller: Caller, reader: RecordReader, *, has_lasting: bool
+    ) -> None:
+        """Fire every watch that may have missed a change; the client then reads again."""
+        reader.int64()
+        on_data, on_existence, on_children = reader.texts(), reader.texts(), reader.texts()
+        recursive = [reader.texts(), reader.texts()][1] if has_lasting else []
+        for path in recursive:
+            with suppress(PermissionDeniedError):
+                await self._add_watch(caller, path, _RECURSIVE_MODE)
+        for paths, present in ((on_data, WatchEvent.CHANGED), (on_existence, WatchEvent.CREATED)):
+            for path in paths:
+                event: WatchEvent | None = present
+                # Without the right, the client learns of that when it reads again.
+                with suppress(PermissionDeniedError):
+                    existed = paths is on_data
+                    if await self._read(caller, path, watch_absent=not existed) is None:
+                        event = WatchEvent.DELETED if existed else None
+                if event is not None:
+                    self._watcher.fire(event, path)
+        for path in on_children:
+            self._watcher.fire(WatchEvent.CHILDREN, path)
+
+    # --- writing ---------------------------------------------------------------------------
+
+    def _writable(self, path: str, *, creates: bool = False) -> InstancePath | ServiceKey:
+        """Return the instance or the item at a path."""
+        place = self._layout.place(path)
+        if place is None:
+            raise _unsupported("the path stands for no instance and no configuration item")
+        if isinstance(place, InstancePath) and place.name:
+            return place
+        if isinstance(place, ItemPath) and place.key.service:
+            return place.key
+        if creates:
+            raise RequestRefusedError(Code.NODE_EXISTS)
+        raise _unsupported("this folder always exists and holds no data")
+
+    async def _create(self, caller: Caller, path: str, data: bytes, mode: int) -> Znode:
+        if mode not in (_PERSISTENT, _EPHEMERAL, _CONTAINER):
+            raise _unsupported("sequential nodes and nodes with a TTL are not served")
+        place = self._writable(path, creates=True)
+        if not isinstance(place, InstancePath):
+            if mode == _EPHEMERAL:
+                raise _unsupported("a configuration item cannot be ephemeral")
+            return await self._items.create(caller, place, data)
+        owner = self._session.id if mode == _EPHEMERAL else 0
+        service, instance = read_node(place, data, owner)
+        key = self._layout.key(service)
+        if self._session.owns(key, instance.id, path):
+            raise RequestRefusedError(Code.NODE_EXISTS)
+        if owner:
+            await self._session.put(caller, key, instance, path)
+        else:
+            self._context.access.check(caller.principal, "register", *key)
+            await self._folders.ready()
+            if self._folders.listed(place) is not None:
+                raise RequestRefusedError(Code.NODE_EXISTS)
+            await self._context.instance_writer.register(caller, key, instance, Lifetime())
+        return Znode(data, owner=owner)
+
+    async def _set(self, caller: Caller, path: str, data: bytes, version: int) -> Znode:
+        place = self._writable(path)
+        if not isinstance(place, InstancePath):
+            return await self._items.set(caller, place, data, version)
+        if place.category or version != ANY_VERSION:
+            raise _unsupported("only an application's instance can be set, with the version -1")
+        key = self._layout.key(place.subject)
+        if self._session.owns(key, place.name, path):
+            _, instance = read_node(place, data, self._session.id)
+            await self._session.put(caller, key, instance, path)
+            return Znode(data, owner=self._session.id)
+        found = await self._read(caller, path)
+        if found is None:
+            raise RequestRefusedError(Code.NO_NODE)
+        if found.node.owner:
+            raise RequestRefusedError(Code.NO_AUTH, "the instance belongs to another client")
+        _, instance = read_node(place, data, 0)
+        await self._context.instance_writer.register(caller, key, instance, Lifetime())
+        return Znode(data)
+
+    async def _delete(self, caller: Caller, path: str, version: int) -> None:
+        place = self._writable(path)
+        if not isinstance(place, InstancePath):
+            await self._items.delete(caller, place, version)
+            return
+        if version != ANY_VERSION:
+            raise _unsupported("an instance can be deleted only with the version -1")
+        service, instance_id = place.subject, place.name
+        if place.category:
+            service, instance = read_node(place, b"", 0)
+            instance_id = instance.id
+        key = self._layout.key(service)
+        if self._session.owns(key, instance_id, path):
+            await self._session.drop(caller, key, instance_id, path)
+            await self._until_unlisted(place)
+            return
+        self._context.access.check(caller.principal, "register", *key)
+        await self._folders.ready()
+        found, writer = self._folders.listed(place), self._context.instance_writer
+        if found is None or not await writer.deregister(caller, LeaseName(found.key, found.id)):
+            raise RequestRefusedError(Code.NO_NODE)
+
+    async def _until_unlisted(self, place: InstancePath) -> None:
+        """Wait for the copy, so that the session's next read does not show its deleted node."""
+        topic = await self._folders.ready()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(limits.FOREIGN_OWN_WRITE_MS / 1000.0):
+                while (found := self._folders.listed(place)) and (
+                    found.node.owner == self._session.id
+                ):
+                    await topic.changed()

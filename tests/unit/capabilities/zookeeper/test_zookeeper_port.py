@@ -1,0 +1,316 @@
+"""The ZooKeeper port, as kazoo and hand-made frames use it."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import socket
+import struct
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+from typing import Any
+from urllib.parse import quote_plus, unquote_plus
+
+import pytest
+from foreign import ADMIN, GUARDED, Served, with_protocols
+from kazoo import exceptions
+from kazoo.client import KazooClient
+from kazoo.recipe.cache import TreeCache
+from waiting import wait_until
+
+from ssgovern.capabilities.zookeeper import limits, wire
+from ssgovern.capabilities.zookeeper.wire import Code, Op
+from ssgovern.client.operating.access import AccessAdministration
+
+PROVIDERS = "/dubbo/com.shop.Orders/providers"
+URL = "dubbo://10.0.0.1:20880/com.shop.Orders?group=eu&methods=a,b&version=1.0"
+SERVICE = "providers:com.shop.Orders:1.0:eu"
+
+
+def curator(port: int, **metadata: str) -> bytes:
+    sent = {"address": "10.0.0.1", "port": port, "payload": {"metadata": metadata}}
+    return json.dumps(sent).encode()
+
+
+class Site:
+    """A node for a test that runs in a thread, because kazoo blocks."""
+
+    def __init__(self, served: Served, loop: asyncio.AbstractEventLoop) -> None:
+        self.port = served.ports["zookeeper"]
+        self.sdk = served.registry
+        self._loop = loop
+
+    def run(self, work: Any) -> Any:
+        async def awaited() -> Any:
+            return await work
+
+        return asyncio.run_coroutine_threadsafe(awaited(), self._loop).result(60)
+
+    def ports(self, service: str) -> list[int]:
+        return [each.port for each in self.run(self.sdk.get(service))]
+
+    @contextmanager
+    def kazoo(self, token: str = "") -> Iterator[Any]:
+        auth = [("digest", f"any:{token}")] if token else None
+        client = KazooClient(f"127.0.0.1:{self.port}", timeout=30, auth_data=auth)
+        client.start(60)
+        try:
+            yield client
+        finally:
+            client.stop()
+            client.close()
+
+
+def with_site(
+    tmp_path: Path, body: Callable[[Site], None], settings: Mapping[str, str] | None = None
+) -> None:
+    async def in_thread(served: Served) -> None:
+        await asyncio.to_thread(body, Site(served, asyncio.get_running_loop()))
+
+    with_protocols(tmp_path, "zookeeper", in_thread, settings)
+
+
+class Raw:
+    """A client that neither pings nor reconnects."""
+
+    def __init__(self, port: int, session: tuple[int, bytes] = (0, b""), ms: int = 40_000) -> None:
+        self._socket = socket.create_connection(("127.0.0.1", port), 60)
+        self._stream = self._socket.makefile("rb")
+        self.send(struct.pack(">iqiq", 0, 99, ms, session[0]) + wire.buffer(session[1]))
+        reader = self.receive()
+        reader.int32()
+        self.timeout_ms, self.session = reader.int32(), (reader.int64(), reader.buffer())
+        self.events: list[tuple[int, str]] = []
+
+    def __enter__(self) -> Raw:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._stream.close()
+        self._socket.close()
+
+    def send(self, frame: bytes) -> None:
+        self._socket.sendall(wire.buffer(frame))
+
+    def receive(self) -> wire.RecordReader:
+        return wire.RecordReader(self._stream.read(int.from_bytes(self._stream.read(4))))
+
+    def until_closed(self) -> bytes:
+        return self._stream.read()
+
+    def ask(self, op: int, body: bytes) -> int:
+        self.send(struct.pack(">ii", 1, op) + body)
+        while True:
+            reader = self.receive()
+            xid, _, code = reader.int32(), reader.int64(), reader.int32()
+            if xid != -1:
+                return code
+            event, _, path = reader.int32(), reader.int32(), reader.text()
+            self.events.append((event, path))
+
+    def create(self, path: str, data: bytes) -> int:
+        return self.ask(Op.CREATE, wire.text(path) + wire.buffer(data) + struct.pack(">ii", 0, 1))
+
+
+def test_nodes_are_instances_and_instances_are_nodes(tmp_path: Path) -> None:
+    """Both sides see each other's instances and changes, and a closed session leaves none."""
+
+    def body(site: Site) -> None:
+        with site.kazoo() as watcher:
+            providers: list[list[str]] = []
+            watcher.ChildrenWatch(PROVIDERS, providers.append)
+            with site.kazoo() as owner:
+                owner.create(f"{PROVIDERS}/{quote_plus(URL)}", ephemeral=True, makepath=True)
+                assert owner.get_children(PROVIDERS) == [quote_plus(URL)]
+                (found,) = site.run(site.sdk.get(SERVICE))
+                assert (found.id, found.metadata["methods"]) == ("10.0.0.1:20880", "a,b")
+                site.run(site.sdk.update(SERVICE, found.id, weight=7, any_owner=True))
+                wait_until(lambda: "weight=7" in unquote_plus("".join(providers[-1])))
+
+                owner.create("/services/shop/a", curator(80), ephemeral=True)
+                with pytest.raises(exceptions.NodeExistsError):
+                    owner.create("/services/shop/a", curator(80), ephemeral=True)
+                owner.set("/services/shop/a", curator(81))
+                data, stat = owner.get("/services/shop/a")
+                assert (data, stat.ephemeralOwner) == (curator(81), owner.client_id[0])
+                assert owner.get_children("/services") == ["shop"]
+                owner.delete("/services/shop/a")
+                assert owner.exists("/services/shop/a") is None
+            assert site.ports(SERVICE) == []
+            wait_until(lambda: providers[-1] == [])
+
+            site.run(site.sdk.register("cart", host="10.0.0.2", port=82, metadata={"k": "v"}))
+            wait_until(lambda: watcher.get_children("/services/cart") == ["10.0.0.2:82"])
+            shown = json.loads(watcher.get("/services/cart/10.0.0.2:82")[0])
+            assert (shown["port"], shown["payload"]["metadata"]) == (82, {"k": "v"})
+            site.run(site.sdk.update("cart", "10.0.0.2:82", enabled=False, any_owner=True))
+            wait_until(lambda: watcher.get_children("/services/cart") == [])
+
+    with_site(tmp_path, body)
+
+
+def test_nodes_are_items(tmp_path: Path) -> None:
+    """Versions guard writes, and watchers follow items and the folders above them."""
+
+    def body(site: Site) -> None:
+        configuration = site.sdk.configuration
+        with site.kazoo() as client:
+            path, seen = "/dubbo/mapping/com.shop.Orders", []
+            client.DataWatch(path, lambda data, _stat: seen.append(data))
+            client.create(path, b"a")
+            with pytest.raises(exceptions.NodeExistsError):
+                client.create(path, b"a")
+            assert client.set(path, b"a,b", version=0).version == 1
+            with pytest.raises(exceptions.BadVersionError):
+                client.set(path, b"c", version=0)
+            assert site.run(configuration.get("com.shop.Orders", group="mapping")).version == 2
+            wait_until(lambda: seen[-1] == b"a,b")
+            client.delete(path)
+            wait_until(lambda: seen[-1] is None)
+            with pytest.raises(exceptions.NoNodeError):
+                client.set(path, b"c")
+            client.create(path, b"again")
+            wait_until(lambda: seen[-1] == b"again")
+
+            tree = TreeCache(client, "/config/shop")
+            tree.start()
+            publish = partial(configuration.publish, "shop/db/url", group="zookeeper-config")
+
+            def cached() -> object:
+                return getattr(tree.get_data("/config/shop/db/url"), "data", None)
+
+            site.run(publish("one"))
+            wait_until(lambda: cached() == b"one")
+            site.run(publish("two"))
+            wait_until(lambda: cached() == b"two")
+            with pytest.raises(exceptions.NotEmptyError):
+                client.delete("/config/shop")
+            client.create("/config/cart/a/b", b"1", makepath=True)
+            assert client.get_children("/config") == ["cart", "shop"]
+            client.delete("/config/cart", recursive=True)
+            client.delete("/config/shop/db/url")
+            wait_until(lambda: tree.get_data("/config/shop/db") is None)
+            tree.close()
+
+    with_site(tmp_path, body)
+
+
+def test_coordination_is_refused_with_a_reason(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    """Locks, foreign trees and transactions fail at their first write; bad input stores nothing."""
+
+    def body(site: Site) -> None:
+        with site.kazoo() as client:
+            for use in (
+                client.Lock("/locks/a").acquire,
+                client.Lock("/services/shop").acquire,
+                partial(client.create, "/brokers"),
+                partial(client.create, "/config/leader", ephemeral=True),
+                client.transaction().commit,
+            ):
+                with pytest.raises(exceptions.UnimplementedError):
+                    use()
+            for path in ("/services/shop/a", f"{PROVIDERS}/a"):
+                with pytest.raises(exceptions.BadArgumentsError):
+                    client.create(path, b"{}", ephemeral=True)
+            assert client.exists("/brokers") is None
+            assert client.command(b"ruok") == "imok"
+        with Raw(site.port) as raw:
+            raw.send(b"\0")
+            assert raw.until_closed() == b""
+
+    with_site(tmp_path, body)
+    assert "keep a ZooKeeper for locks" in caplog.text
+
+
+def test_a_session_resumes_until_it_has_ended(tmp_path: Path) -> None:
+    """A resume keeps the instances and fires watches; a wrong password or a loss expires it."""
+
+    def body(site: Site) -> None:
+        with Raw(site.port) as first:
+            assert first.create("/services/shop/a", curator(80)) == Code.OK
+            assert first.create("/services/shop/b", curator(81)) == Code.OK
+            with Raw(site.port, (first.session[0], bytes(16))) as stranger:
+                assert stranger.timeout_ms == 0
+            with Raw(site.port, first.session) as second:
+                assert (second.session, first.until_closed()) == (first.session, b"")
+                lists = [], ["/services/shop/a", "/services/shop/c"], ["/services/shop"]
+                assert second.ask(Op.SET_WATCHES, bytes(8) + b"".join(map(wire.texts, lists))) == 0
+                assert second.events == [(1, "/services/shop/a"), (4, "/services/shop")]
+                # The end of this session shows that the first connection's grace is over too.
+                with Raw(site.port) as other:
+                    assert other.create("/services/cart/a", curator(82)) == Code.OK
+                wait_until(lambda: not site.ports("cart"))
+                assert site.ports("shop") == [80, 81]
+                assert second.create("/services/shop/a", curator(80)) == Code.NODE_EXISTS
+        with Raw(site.port, other.session) as late:
+            assert late.timeout_ms == 0
+        wait_until(lambda: not site.ports("shop"))
+
+        with Raw(site.port, ms=1) as robbed:
+            assert robbed.timeout_ms == limits.TIMEOUT_MS_MIN
+            assert robbed.create("/services/shop/a", curator(80)) == Code.OK
+            site.run(site.sdk.deregister("shop", "a", any_owner=True))
+            assert robbed.until_closed() == b""
+        with Raw(site.port, robbed.session) as late:
+            assert late.timeout_ms == 0
+
+    with_site(tmp_path, body, {"zookeeper.grace_ms": "0"})
+
+
+def test_limits_of_a_session(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Too many watches or instances are refused, and a silent client loses its instances."""
+    monkeypatch.setattr(limits, "WATCHES_PER_CONNECTION_MAX", 1)
+    monkeypatch.setattr(limits, "EPHEMERALS_PER_SESSION_MAX", 1)
+
+    def body(site: Site) -> None:
+        with Raw(site.port, ms=1) as raw:
+            watched = [raw.ask(Op.EXISTS, wire.text(each) + b"\1") for each in ("/a", "/b")]
+            assert watched == [Code.NO_NODE, Code.BAD_ARGUMENTS]
+            created = [raw.create(f"/services/shop/{each}", curator(80)) for each in "ab"]
+            assert created == [Code.OK, Code.BAD_ARGUMENTS]
+            assert raw.until_closed() == b""
+            wait_until(lambda: not site.ports("shop"))
+
+    with_site(tmp_path, body)
+
+
+def test_rights_replace_acls(tmp_path: Path) -> None:
+    """A client reads and writes only what its role allows, and a lost right ends its instances."""
+
+    def body(site: Site) -> None:
+        access = AccessAdministration(site.sdk)
+        site.run(access.set_role("app", [("default", "shop", ("read", "register"))]))
+        token = site.run(access.create_token(roles=["app"])).token
+        with site.kazoo(ADMIN.text) as admin, site.kazoo(token) as app, site.kazoo() as nobody:
+            admin.create("/services/cart/a", curator(80), ephemeral=True)
+            admin.create("/services/shop/b", curator(80), ephemeral=True)
+            admin.create(f"{PROVIDERS}/{quote_plus(URL)}", ephemeral=True)
+            admin.create("/config/cart", b"x")
+            app.create("/services/shop/a", curator(81), ephemeral=True)
+            assert app.get_children("/services") == ["shop"]
+            for use in (
+                partial(nobody.exists, "/services/shop"),
+                partial(app.get_children, "/services/cart"),
+                partial(app.get_children, PROVIDERS),
+                partial(app.get, "/services/cart/a"),
+                partial(app.create, "/services/cart/b", curator(80), ephemeral=True),
+                partial(app.delete, "/services/cart/a"),
+                partial(app.delete, "/services/shop/b"),
+                partial(app.set, "/services/shop/b", curator(1)),
+                partial(app.get, "/config/cart"),
+                partial(app.set, "/config/cart", b"y"),
+                partial(app.create, "/dubbo/mapping/a", b"y"),
+            ):
+                with pytest.raises(exceptions.NoAuthError):
+                    use()
+            with Raw(site.port) as raw:
+                wrong = bytes(4) + wire.text("digest") + wire.text("ann:wrong")
+                assert raw.ask(Op.AUTH, wrong) == Code.AUTH_FAILED
+            site.run(access.set_role("app", [("default", "shop", ("read",))]))
+            wait_until(lambda: site.ports("shop") == [80])
+
+    with_site(tmp_path, body, {**GUARDED, "zookeeper.grace_ms": "0"})
