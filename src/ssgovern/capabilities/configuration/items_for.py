@@ -10,7 +10,7 @@ when asked for, to a caller with `config-read-secret`, with an audit entry.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Protocol, TypeAlias, TypeVar
@@ -277,20 +277,11 @@ class ItemsFor:
         publish = partial(
             self.publish, key, if_version=if_version, was_secret=was_secret, repeatable=repeatable
         )
-        meant = version.labels.pop(INVALID_AS, "")
-        if version.type == "text" and meant in TYPES:
-            version.type = meant
-        try:
-            return await publish(version)
-        except InvalidArgumentError as error:
-            if AS_TEXT not in error.fields:
-                raise
-            # The error's message may quote the content, so only its position is stored.
-            where = f" (line {error.fields['line']})" if "line" in error.fields else ""
-        what = "JSON Schema" if key.service.endswith(SCHEMA) else version.type
-        version.comment = version.comment or f"stored as text: not accepted as {what}{where}"
-        version.labels[INVALID_AS], version.type = version.type, "text"
-        return await publish(version)
+        return await _or_text(publish, key, version)
+
+    async def validate_or_text(self, key: ServiceKey, version: pb.ConfigVersion) -> None:
+        """Modify `version` as `publish_or_text` would, without publishing it."""
+        await _or_text(partial(self.validate, key), key, version)
 
     async def validate(
         self,
@@ -417,6 +408,27 @@ class ItemsFor:
             repeatable=repeatable,
             key=topic_of(CONFIG, key),
         )
+
+
+async def _or_text(
+    publish: Callable[[pb.ConfigVersion], Awaitable[pb.PublishConfigResponse]],
+    key: ServiceKey,
+    version: pb.ConfigVersion,
+) -> pb.PublishConfigResponse:
+    meant = version.labels.pop(INVALID_AS, "")
+    if version.type == "text" and meant in TYPES:
+        version.type = meant
+    try:
+        return await publish(version)
+    except InvalidArgumentError as error:
+        if AS_TEXT not in error.fields:
+            raise
+        # The error's message may quote the content, so only its position is stored.
+        where = f" (line {error.fields['line']})" if "line" in error.fields else ""
+    what = "JSON Schema" if key.service.endswith(SCHEMA) else version.type
+    version.comment = version.comment or f"stored as text: not accepted as {what}{where}"
+    version.labels[INVALID_AS], version.type = version.type, "text"
+    return await publish(version)
 
 
 class _CallerClient(CapabilityClient):

@@ -14,7 +14,7 @@ from functools import partial
 
 from ssgovern.api.foreign.context import ProtocolContext
 from ssgovern.api.foreign.http import Response, json_bytes, text_response
-from ssgovern.capabilities.consul import definitions, names
+from ssgovern.capabilities.consul import definitions
 from ssgovern.capabilities.consul.calls import (
     TRUE,
     ConsulCall,
@@ -41,7 +41,7 @@ from ssgovern.capabilities.consul.entries import (
     worst_status,
 )
 from ssgovern.capabilities.consul.fields import BodyFields
-from ssgovern.capabilities.consul.reads import ServiceReads
+from ssgovern.capabilities.consul.reads import ServiceReads, agent_of
 from ssgovern.capabilities.consul.registrations import Registrations
 from ssgovern.capabilities.consul.settings import ConsulSettings
 from ssgovern.errors import (
@@ -52,14 +52,6 @@ from ssgovern.wire.pb import model_pb2
 
 _Find = Callable[[str, str], ConsulEntry | None]
 _HEALTH_STATUSES = {PASSING: 200, WARNING: 429, CRITICAL: 503}
-
-
-def agent_of(call: ConsulCall, settings: ConsulSettings) -> AgentNode:
-    """Return the caller's virtual agent."""
-    address = call.caller.address
-    return AgentNode(
-        names.SHARED_NODE if settings.shared_agent else names.node_of(address), address
-    )
 
 
 class AgentRoutes:

@@ -35,7 +35,14 @@ class CatalogRoutes:
             ("GET", "health/checks/{name...}", self._service_checks),
             ("GET", "health/state/{state}", self._checks_in_state),
             ("GET", "health/node/{node}", self._node_checks),
+            ("GET", "catalog/connect/{name...}", self._in_mesh),
+            ("GET", "health/connect/{name...}", self._in_mesh),
         ]
+
+    async def _in_mesh(self, call: ConsulCall) -> Response:
+        """List a service's members of the mesh: none, because their registration is rejected."""
+        call.filter(_HEALTH | _CATALOG)
+        return await self._reads.one(call, lambda _: b"[]")
 
     async def _health(self, call: ConsulCall) -> Response:
         select = _selection(call, _HEALTH, ConsulEntry.of_health)

@@ -328,6 +328,11 @@ def read_service(sent: BodyFields, name: str, node: AgentNode) -> Definition:
     return Definition(names.escaped(name), instance, extras)
 
 
+def new_record(node: AgentNode) -> Definition:
+    """Return the record of a node, without checks."""
+    return read_service(BodyFields({"id": "node"}), names.NODES, node)
+
+
 def split_tags(joined: str) -> list[str]:
     """Return the tags in the metadata value."""
     return [each for each in joined.split(",") if each]

@@ -137,6 +137,10 @@ class NodeDirectory:
         """Return the nodes that are agents and have a service or a record."""
         return sorted(filter(names.is_agent, self._nodes.keys() | self.records.keys()))
 
+    def has_node(self, node: str) -> bool:
+        """Whether a node has a service or a record."""
+        return node.lower() in self._nodes or node.lower() in self.records
+
     def has_had(self, node: str, some_id: str) -> bool:
         """Whether a node recently had a service with this ID, or one with a check of this ID."""
         return (node.lower(), some_id) in self._removed

@@ -47,8 +47,8 @@ CONSUL_SWEEP_MS = 1_000
 ends.
 """
 CONSUL_OPERATIONS_MAX = 128
-CONSUL_LONG_BODY_BYTES_MAX = 1 << 20
-"""The body of a transaction or a registration. The largest value fits into it in Base64."""
+CONSUL_TRANSACTION_BYTES_MAX = 1 << 20
+"""The body of a transaction. The largest value fits into it in Base64."""
 CONSUL_REMOVED_KEPT = 16_384
 """How many removed service IDs and check IDs, and how many names of emptied services, a node
 remembers.

@@ -15,7 +15,7 @@ from ssgovern.capabilities.consul.calls import ConsulCall, ConsulHandler, reject
 from ssgovern.capabilities.consul.catalog import CatalogRoutes
 from ssgovern.capabilities.consul.directory import NodeDirectory
 from ssgovern.capabilities.consul.kv import KeyRoutes
-from ssgovern.capabilities.consul.limits import CONSUL_LONG_BODY_BYTES_MAX
+from ssgovern.capabilities.consul.limits import CONSUL_TRANSACTION_BYTES_MAX
 from ssgovern.capabilities.consul.reads import ServiceReads
 from ssgovern.capabilities.consul.sessions import ConsulSessions, SessionRoutes
 from ssgovern.capabilities.consul.settings import ConsulSettings
@@ -26,7 +26,7 @@ from ssgovern.node.lifecycle import RunContext
 
 _UNSUPPORTED = (
     *("acl", "config", "connect", "coordinate", "event", "operator", "peering", "peerings"),
-    *("query", "snapshot", "agent/connect", "health/connect", "catalog/connect"),
+    *("query", "snapshot", "agent/connect", "agent/token", "discovery-chain"),
 )
 
 
@@ -78,7 +78,7 @@ async def _authenticated(
 
 
 async def _unsupported(part: str, _request: Request) -> Response:
-    if part == "acl":
+    if part in ("acl", "agent/token"):
         # Clients stop trying to look up their token only if they get exactly this response.
         return text_response("ACL support disabled", 401)
     return text_response(f"/v1/{part} is not supported by ss-govern", 501)
@@ -103,7 +103,9 @@ def _rejection(
 
 
 def _body_bytes_max(_method: str, path: str) -> int:
-    if path.strip("/") in ("v1/txn", "v1/agent/service/register", "v1/catalog/register"):
-        return CONSUL_LONG_BODY_BYTES_MAX
+    if path.strip("/") == "v1/txn":
+        return CONSUL_TRANSACTION_BYTES_MAX
+    if path.strip("/") in ("v1/agent/service/register", "v1/catalog/register"):
+        return limits.FOREIGN_INSTANCE_BODY_BYTES_MAX
     is_value = path.lstrip("/").startswith("v1/kv/")
     return config_limits.CONFIG_CONTENT_BYTES_MAX if is_value else limits.HTTP_BODY_BYTES_MAX

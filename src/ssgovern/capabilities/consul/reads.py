@@ -25,14 +25,23 @@ from ssgovern.capabilities.consul.calls import (
     cached,
     indexed,
 )
+from ssgovern.capabilities.consul.definitions import AgentNode, new_record
 from ssgovern.capabilities.consul.directory import NodeDirectory
-from ssgovern.capabilities.consul.entries import ConsulEntry, index_of
+from ssgovern.capabilities.consul.entries import PROTOCOL, ConsulEntry, index_of
 from ssgovern.capabilities.consul.settings import ConsulSettings
 from ssgovern.errors import UnavailableError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
 from ssgovern.wire.pb import model_pb2
 
 Render = Callable[[Iterable[ConsulEntry]], bytes]
+
+
+def agent_of(call: ConsulCall, settings: ConsulSettings) -> AgentNode:
+    """Return the caller's virtual agent."""
+    address = call.caller.address
+    return AgentNode(
+        names.SHARED_NODE if settings.shared_agent else names.node_of(address), address
+    )
 
 
 class ServiceReads:
@@ -44,6 +53,7 @@ class ServiceReads:
         self._context = context
         self._directory = directory
         self._namespace = settings.namespace
+        self._settings = settings
         self._equals = EqualQueries()
         self._awaits_directory = True
         self._random = context.backend.runtime.rng.random
@@ -167,7 +177,8 @@ class ServiceReads:
     ) -> Response:
         """Answer a query of all services, or of those on one node.
 
-        With `with_records`, the records of the nodes follow the services.
+        With `with_records`, the records of the nodes follow the services. As in Consul, the
+        caller's own agent then exists even without services.
 
         With `on_registration`, a waiting query is answered whenever an instance is added or
         removed, even if the response is unchanged. API gateways rely on this: they reload their
@@ -178,23 +189,31 @@ class ServiceReads:
             call, lambda: access.check_somewhere(principal, "read"), self._random()
         )
         index = SpanningIndex(self._context.service_cache.clock, query.index)
+        agent = agent_of(call, self._settings) if with_records else None
 
-        def render_all() -> bytes:
+        def render_all(idle: AgentNode | None) -> bytes:
             entries = directory.all() if node is None else list(directory.on_node(node))
             if with_records:
                 records = sorted(directory.records.items())
                 entries += (each for name, each in records if node is None or name == node.lower())
-            return render(self.readable(call, entries))
+            found = self.readable(call, entries)
+            if idle is not None and (node or idle.name).lower() == idle.name.lower():
+                instance = new_record(idle).finished()
+                instance.foreign.protocol = PROTOCOL
+                datacenter = self._settings.datacenter
+                found.append(ConsulEntry(names.NODES, instance, datacenter, is_node=True))
+            return render(found)
 
         known: bytes | None = None
         while True:
             followed = await directory.current()
             reach = access.reach(principal, "read")
-            variant = call.variant(), None if reach is None else tuple(reach.patterns)
-            body = cached(directory.rendered, variant, render_all)
+            idle = agent if agent is not None and not directory.has_node(agent.name) else None
+            variant = call.variant(), idle, None if reach is None else tuple(reach.patterns)
+            body = cached(directory.rendered, variant, partial(render_all, idle))
             # Let queries share a response only if they have the same principal. Two principals with
             # equal rights now may have different rights after the wait.
-            kind, is_first = (call.variant(), index.digest, principal), known is None
+            kind, is_first = (call.variant(), index.digest, principal, agent), known is None
             if is_first and index.is_known(body):
                 known = body
             changed_at = followed.changed_at if is_first else 0

@@ -23,7 +23,7 @@ from ssgovern.capabilities.consul.definitions import (
     AgentNode,
     ConsulExtras,
     Definition,
-    read_service,
+    new_record,
 )
 from ssgovern.capabilities.consul.directory import NodeDirectory
 from ssgovern.capabilities.consul.entries import (
@@ -34,7 +34,6 @@ from ssgovern.capabilities.consul.entries import (
     ConsulEntry,
     node_maintenance,
 )
-from ssgovern.capabilities.consul.fields import BodyFields
 from ssgovern.capabilities.consul.reads import ServiceReads
 from ssgovern.errors import (
     InvalidArgumentError,
@@ -171,7 +170,7 @@ class Registrations:
         for entry in self._services_of(node.name):
             self._check(caller, "register", entry)
             _check_complete(_definition_of(entry))
-        source = _new_record(node)
+        source = new_record(node)
         add(source)
         is_probed = any(each.kind != model_pb2.CHECK_KIND_TTL for each in source.instance.checks)
         if source.extras.private_checks or (is_probed and node.name == names.SHARED_NODE):
@@ -233,7 +232,7 @@ class Registrations:
             if (record := self._directory.records.get(node.name.lower())) is not None:
                 await self.edit(caller, record, edit)
             else:
-                edit(wanted := _new_record(node))
+                edit(wanted := new_record(node))
                 key = self._reads.records_key
                 await self._writer.register(caller, key, wanted.finished(), _DURABLE)
         await self._directory.current()
@@ -254,10 +253,6 @@ class Registrations:
 
     def _as_node(self, caller: Caller) -> Caller:
         return Caller(self._own, caller.address)
-
-
-def _new_record(node: AgentNode) -> Definition:
-    return read_service(BodyFields({"id": "node"}), names.NODES, node)
 
 
 def _node_fields(extras: ConsulExtras) -> tuple[object, ...]:

@@ -19,7 +19,6 @@ from ssgovern.api.foreign.http import JSON, Response, json_bytes
 from ssgovern.api.foreign.instance_writer import LeaseName, Lifetime
 from ssgovern.api.foreign.topic_cache import CachedServices
 from ssgovern.api.http.endpoints.leases import registrar_of
-from ssgovern.capabilities.consul.agent import agent_of
 from ssgovern.capabilities.consul.calls import (
     TRUE,
     BlockingQuery,
@@ -33,6 +32,7 @@ from ssgovern.capabilities.consul.calls import (
 from ssgovern.capabilities.consul.entries import NODE_CHECK, Json, index_of
 from ssgovern.capabilities.consul.fields import NS_PER_MS, BodyFields, parse_duration_ms
 from ssgovern.capabilities.consul.locks import DELETE, RELEASE, LockHolder
+from ssgovern.capabilities.consul.reads import agent_of
 from ssgovern.capabilities.consul.settings import ConsulSettings
 from ssgovern.errors import InvalidArgumentError, NotFoundError
 from ssgovern.model import Reach, ServiceKey

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from ssgovern.api.foreign.context import ProtocolContext
 from ssgovern.api.foreign.http import Request, Response
-from ssgovern.capabilities.consul.agent import agent_of
 from ssgovern.capabilities.consul.calls import ConsulCall, ConsulRoute, json_response
 from ssgovern.capabilities.consul.entries import Json, node_document
+from ssgovern.capabilities.consul.reads import agent_of
 from ssgovern.capabilities.consul.settings import ConsulSettings
 from ssgovern.version import __version__
 
@@ -35,11 +35,14 @@ class StatusRoutes:
 
     async def leader(self, _request: Request) -> Response:
         """Return the controller's address; it is empty while there is none."""
+        return json_response(self._leader())
+
+    def _leader(self) -> str:
         status = self._context.backend.cluster_status(shards=False)
         # A single node has neither a controller nor candidates, and leads itself.
         leader_id = status.controller_id if status.candidates else status.node_id
         found = (each.address for each in status.nodes if each.node_id == leader_id)
-        return json_response(next(found, ""))
+        return next(found, "")
 
     async def peers(self, _request: Request) -> Response:
         """Return the addresses of the candidates."""
@@ -51,7 +54,10 @@ class StatusRoutes:
         return json_response([self._settings.datacenter])
 
     async def _members(self, call: ConsulCall) -> Response:
-        return json_response([self._member(call)])
+        member = self._member(call)
+        if call.flag("wan"):
+            member["Name"] += f".{self._settings.datacenter}"
+        return json_response([member])
 
     def _member(self, call: ConsulCall) -> Json:
         name, address = agent_of(call, self._settings)
@@ -74,6 +80,7 @@ class StatusRoutes:
             {
                 "Config": config,
                 "DebugConfig": {},
+                "Stats": {"consul": {"leader_addr": self._leader(), "server": "false"}},
                 "Member": self._member(call),
                 "Meta": node["Meta"],
             }

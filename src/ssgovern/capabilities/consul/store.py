@@ -294,6 +294,9 @@ class KeyStore:
             names.escaped(key): ToRelease(_version_of(found[key], each), found[key].newest)
             for key, each in changes.items()
         }
+        for item, each in wanted.items():
+            if not each.version.deleted:
+                await items.validate_or_text(self.item_of(names.unescaped(item)), each.version)
         # The name starts like a key, so that a right to the keys' prefix covers the release.
         unique = self._context.backend.runtime.random_bytes(8).hex()
         name = self.item_of(f"{min(changes)[:_RELEASE_PREFIX_CHARS_MAX]}.txn-{unique}")
@@ -307,7 +310,7 @@ class KeyStore:
         """Publish a new version of a key; return its number, or 0 if another writer came first."""
         item, version = self.item_of(found.key), _version_of(found, change)
         try:
-            response = await items.publish(
+            response = await items.publish_or_text(
                 item, version, if_version=found.newest, was_secret=found.is_secret, repeatable=False
             )
         except RevisionConflictError:

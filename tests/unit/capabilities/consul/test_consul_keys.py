@@ -39,7 +39,6 @@ def test_keys_are_items(tmp_path: Path) -> None:
         await items.publish("app/sub/a.json", "{}", description="kept")
         created = await entry(http, "app/sub/a.json")
         await put(http, "app/sub/a.json", b"[]")
-        assert (await http.put("/v1/kv/app/sub/a.json", content=b"[")).status_code == 400
         assert [each.description for each in await items.history("app/sub/a.json")] == ["kept"] * 2
         assert (await entry(http, "app/sub/a.json"))["CreateIndex"] == created["ModifyIndex"]
         await put(http, "app/a b%3F")

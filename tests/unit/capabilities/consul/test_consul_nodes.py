@@ -131,7 +131,7 @@ def test_external_nodes(tmp_path: Path) -> None:
 
     async def body(served: Served) -> None:
         http, node = served.http["consul"], {"Node": "db1", "Address": "10.0.0.5"}
-        [listed] = await after(http, "catalog/nodes", "catalog/register", node)
+        _, listed = await after(http, "catalog/nodes", "catalog/register", node)
         assert listed.items() >= node.items()
         service = {"Service": {"Service": "db", "Port": 5432}}
         await put(http, "catalog/register", node | service | {"Check": {"Name": "up"}})
@@ -144,7 +144,7 @@ def test_external_nodes(tmp_path: Path) -> None:
         assert (await get(http, "catalog/node/db1"))["Services"] == {}
         assert [each["CheckID"] for each in await get(http, "health/node/DB1")] == ["up"]
         await put(http, "catalog/deregister", {"Node": "db1"})
-        assert await get(http, "catalog/nodes") == []
+        assert [each["Node"] for each in await get(http, "catalog/nodes")] == ["agent-127.0.0.1"]
 
     with_protocols(tmp_path, "consul", body)
 
@@ -168,3 +168,28 @@ def test_a_right_to_a_service_covers_no_node_and_no_other_spelling(tmp_path: Pat
             assert (await http.put(f"/v1/{path}", json=sent)).status_code == 403
 
     with_protocols(tmp_path, "consul", body, GUARDED)
+
+
+def test_an_idle_agent_describes_itself(tmp_path: Path) -> None:
+    """An agent without services is a healthy node, which knows the leader and has no mesh."""
+
+    async def body(served: Served) -> None:
+        http = served.http["consul"]
+        own = await get(http, "agent/self")
+        [check] = await get(http, f"health/node/{own['Config']['NodeName']}")
+        assert (check["CheckID"], check["Status"]) == ("serfHealth", "passing")
+        assert own["Stats"]["consul"]["leader_addr"] == await get(http, "status/leader")
+        assert await get(http, "health/node/other") == await get(http, "health/connect/web") == []
+
+    with_protocols(tmp_path, "consul", body)
+
+
+def test_long_tags(tmp_path: Path) -> None:
+    """Tags are bounded only by the size of the instance."""
+
+    async def body(served: Served) -> None:
+        http, tags = served.http["consul"], [f"route.{n}={'x' * 300}" for n in range(250)]
+        await put(http, "agent/service/register", WEB | {"Tags": tags})
+        assert (await get(http, "agent/service/web"))["Tags"] == tags
+
+    with_protocols(tmp_path, "consul", body)

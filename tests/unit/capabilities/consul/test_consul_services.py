@@ -204,7 +204,7 @@ def test_catalog_writes(tmp_path: Path) -> None:
         assert len(await get(http, "health/service/db?passing&node-meta=external:true")) == 1
         assert list((await get(http, "catalog/node/db1"))["Services"]) == ["db"]
         await put(http, "catalog/deregister", {"Node": "db1"})
-        assert await get(http, "catalog/nodes") == []
+        assert [each["Node"] for each in await get(http, "catalog/nodes")] == ["agent-127.0.0.1"]
 
     with_protocols(tmp_path, "consul", body)
 

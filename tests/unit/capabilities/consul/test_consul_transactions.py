@@ -84,3 +84,18 @@ def test_rights_in_a_transaction(tmp_path: Path) -> None:
         assert [each["Key"] for each in found] == ["app/a", "app/b"]
 
     with_protocols(tmp_path, "consul", body, GUARDED)
+
+
+def test_any_value_is_stored(tmp_path: Path) -> None:
+    """A value that is invalid for its key's type is stored as text, also in a transaction."""
+
+    async def body(served: Served) -> None:
+        http, items = served.http["consul"], served.registry.configuration
+        await http.put("/v1/kv/a.json", content=b"{ // note")
+        await results(http, op("set", "b.json", b"{ // note"), op("set", "c.json", b"{}"))
+        types = [(await items.get(f"{name}.json")).type for name in "abc"]
+        assert types == ["text", "text", "json"]
+        await http.put("/v1/kv/b.json", content=b"{}")
+        assert (await items.get("b.json")).type == "json"
+
+    with_protocols(tmp_path, "consul", body)
