@@ -38,12 +38,13 @@ def test_a_write_keeps_the_item_and_quotes_no_secret(
         assert (found.version, found.type, found.description) == (2, "yaml", "d")
         assert (found.labels["team"], found.secret) == ("x", True)
         broken = f"a: {SECRET}: b\n"
-        refused = await put(served, protocol, broken)
-        assert "line 1, column" in refused.text
+        assert (await put(served, protocol, broken)).status_code == 200
+        stored = await store.get("orders")
+        assert (stored.type, stored.secret, "line 1" in stored.comment) == ("text", True, True)
         long = await put(served, protocol, broken.ljust(limits.CONFIG_CONTENT_BYTES_MAX + 1, "x"))
         assert str(limits.CONFIG_CONTENT_BYTES_MAX) in long.text
         audit = served.node.audit.page(native_pb2.AuditRequest())
-        assert SECRET not in f"{refused.text} {long.text} {audit} {caplog.text}"
+        assert SECRET not in f"{stored.comment} {long.text} {audit} {caplog.text}"
 
     settings = {"config.keys": "0a" * 32}
     if protocol == "nacos":

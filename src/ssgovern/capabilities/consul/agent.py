@@ -370,10 +370,11 @@ def _unknown_check(check_id: str) -> NotFoundError:
 
 
 def _health_of(entry: ConsulEntry) -> Json:
+    node_checks = (each for each in entry.node_checks if each["CheckID"] != NODE_CHECK)
     return {
         "AggregatedStatus": "maintenance" if entry.instance.out_of_service else entry.status,
         "Service": entry.of_agent,
-        "Checks": entry.checks,
+        "Checks": [*node_checks, *entry.checks],
     }
 
 

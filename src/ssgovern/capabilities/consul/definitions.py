@@ -17,6 +17,7 @@ from ssgovern.api.foreign.http import json_bytes
 from ssgovern.capabilities.consul import names
 from ssgovern.capabilities.consul.fields import BodyFields, field_names, undecodable
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.model.hosts import why_uncallable
 from ssgovern.wire.pb import model_pb2
 
 TAGS = "tags"
@@ -113,6 +114,10 @@ class ConsulExtras:
     node_checks: list[str] = field(default_factory=list)
     """The ids of the checks that belong to the node, of which this instance has a copy."""
     node_tagged_addresses: dict[str, str] = field(default_factory=dict)
+    odd_address: str = ""
+    """An `Address` that is no host, such as a URL. The instance then has no port either."""
+    odd_port: int = 0
+    """The `Port` to show, if the instance has none because it or the address cannot be dialled."""
 
     def encode(self) -> bytes:
         """Encode the fields that are set."""
@@ -144,6 +149,8 @@ class ConsulExtras:
                 sent.texts("privatechecks"),
                 sent.texts("nodechecks"),
                 sent.pairs("nodetaggedaddresses"),
+                sent.get("oddaddress", str),
+                _port_in(sent, "oddport"),
             )
         except InvalidArgumentError:
             return None
@@ -155,6 +162,13 @@ def _notes(value: object) -> CheckNotes:
     if len(texts) != len(CheckNotes._fields) or texts[2] not in ("", *STATES):
         raise undecodable("not the notes of a check")
     return CheckNotes(*texts)
+
+
+def _port_in(sent: BodyFields, name: str) -> int:
+    port = sent.get(name, int)
+    if abs(port) >= 1 << 31:
+        raise undecodable("port is out of range")
+    return port
 
 
 def _tagged_addresses(sent: BodyFields) -> dict[str, dict[str, object]]:
@@ -292,9 +306,13 @@ def read_service(sent: BodyFields, name: str, node: AgentNode) -> Definition:
     if not name:
         raise InvalidArgumentError("Missing service name", field="Name")
     _reject_mesh(sent)
-    address, port = sent.get("address", str), sent.number("port", _NUMBER_MAX)
+    address, port = sent.get("address", str), _port_in(sent, "port")
     if address in ("0.0.0.0", "::", "[::]"):
         raise InvalidArgumentError("Invalid service address", field="Address")
+    # Consul stores any address and port. Only its own clients see those that cannot be dialled.
+    odd_address = address if address and why_uncallable(address) else ""
+    odd_port = port if odd_address or not 0 <= port <= _NUMBER_MAX else 0
+    address, port = "" if odd_address else address, 0 if odd_port else port
     weights, meta, tags = sent.inner("weights"), sent.pairs("meta"), sent.texts("tags")
     passing = weights.number("passing", _NUMBER_MAX) or 1
     joined = ",".join(tags)
@@ -308,6 +326,8 @@ def read_service(sent: BodyFields, name: str, node: AgentNode) -> Definition:
         # (`SHARED_NODE`) has no usable address, so its services always show their own host.
         lacks_address=not address and node.name != names.SHARED_NODE,
         lacks_port=not port,
+        odd_address=odd_address,
+        odd_port=odd_port,
         passing=0 if passing == 1 else passing,
         warning=weights.number("warning", _NUMBER_MAX),
         tag_override=sent.get("enabletagoverride", bool),

@@ -250,8 +250,8 @@ class ConsulEntry:
     def of_agent(self) -> Json:
         """This instance in the form in which Consul's `agent` endpoints return a service."""
         instance, extras = self.instance, self.extras
-        address = "" if extras.lacks_address else instance.host
-        port = 0 if extras.lacks_port else instance.port
+        address = extras.odd_address or ("" if extras.lacks_address else instance.host)
+        port = extras.odd_port if extras.lacks_port else instance.port
         family = _family(address)
         tagged = {f"{side}{family}": {"Address": address, "Port": port} for side in ("lan", "wan")}
         passing = extras.passing or 1

@@ -74,7 +74,11 @@ def _as_registered(instance: model_pb2.Instance) -> model_pb2.Instance:
         document = parse_json(instance.foreign.document)
     except InvalidArgumentError:
         return instance
-    if not isinstance(document, dict) or not document.get("lacks_port"):
+    if (
+        not isinstance(document, dict)
+        or not document.get("lacks_port")
+        or "odd_address" in document
+    ):
         return instance
     restored = model_pb2.Instance()
     restored.CopyFrom(instance)

@@ -193,3 +193,17 @@ def test_long_tags(tmp_path: Path) -> None:
         assert (await get(http, "agent/service/web"))["Tags"] == tags
 
     with_protocols(tmp_path, "consul", body)
+
+
+def test_odd_addresses_and_ports(tmp_path: Path) -> None:
+    """A target that cannot be dialled reads back in Consul, and gets no traffic elsewhere."""
+
+    async def body(served: Served) -> None:
+        http = served.http["consul"]
+        for address, port in (("https://db.test/x", 443), ("10.0.0.1:80", 0), ("10.0.0.1", -1)):
+            await put(http, "agent/service/register", WEB | {"Address": address, "Port": port})
+            [entry] = await get(http, "health/service/web?passing")
+            assert (entry["Service"]["Address"], entry["Service"]["Port"]) == (address, port)
+            assert [each.weight for each in await served.registry.get("web")] == [0]
+
+    with_protocols(tmp_path, "consul", body)
