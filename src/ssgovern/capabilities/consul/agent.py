@@ -239,7 +239,7 @@ class AgentRoutes:
     async def _services(self, call: ConsulCall) -> Response:
         fits = call.filter(SAMPLE.of_agent)
         found = (each.of_agent for each in await self._listed(call))
-        return json_response({each["ID"]: each for each in found if fits is None or fits(each)})
+        return json_response({each["ID"]: _shown(each) for each in found if not fits or fits(each)})
 
     async def _checks(self, call: ConsulCall) -> Response:
         fits = call.filter(SAMPLE.checks[0])
@@ -262,7 +262,7 @@ class AgentRoutes:
 
     async def _service(self, call: ConsulCall) -> Response:
         entry = await self._readable(call, f"unknown service ID: {call.request.path['id']}")
-        own = dict(entry.of_agent)
+        own = _shown(entry.of_agent)
         own["ContentHash"] = hashlib.sha256(json_bytes(own)).hexdigest()[:16]
         own["Datacenter"] = own.pop("Datacenter")
         return json_response(own)
@@ -279,10 +279,16 @@ class AgentRoutes:
 
     # --- the catalog -----------------------------------------------------------------------
 
+    def _catalog_body(self, call: ConsulCall) -> BodyFields:
+        sent = BodyFields.parse(call.request.body)
+        if sent.get("datacenter", str) not in ("", self._settings.datacenter):
+            raise rejected(500, "No path to datacenter")
+        return sent
+
     async def _register_in_catalog(self, call: ConsulCall) -> Response:
         access, caller, registrations = self._context.access, call.caller, self._registrations
         access.check_somewhere(caller.principal, "register")
-        sent = BodyFields.parse(call.request.body)
+        sent = self._catalog_body(call)
         service, checks = sent.inner("service"), list(definitions.checks_in(sent, None))
         described, is_known = await self._node_in(sent)
         node = AgentNode(described.node, described.node_address)
@@ -335,7 +341,7 @@ class AgentRoutes:
 
     async def _deregister_in_catalog(self, call: ConsulCall) -> Response:
         self._context.access.check_somewhere(call.caller.principal, "register")
-        sent, directory = BodyFields.parse(call.request.body), self._directory
+        sent, directory = self._catalog_body(call), self._directory
         node, check_id = sent.get("node", str), sent.get("checkid", str)
         if not node:
             raise InvalidArgumentError("Must provide node", field="Node")
@@ -369,11 +375,16 @@ def _unknown_check(check_id: str) -> NotFoundError:
     )
 
 
+def _shown(service: Json) -> Json:
+    """Return a copy of an agent's service without empty `TaggedAddresses`, which Consul omits."""
+    return {name: value for name, value in service.items() if value or name != "TaggedAddresses"}
+
+
 def _health_of(entry: ConsulEntry) -> Json:
     node_checks = (each for each in entry.node_checks if each["CheckID"] != NODE_CHECK)
     return {
         "AggregatedStatus": "maintenance" if entry.instance.out_of_service else entry.status,
-        "Service": entry.of_agent,
+        "Service": _shown(entry.of_agent),
         "Checks": [*node_checks, *entry.checks],
     }
 

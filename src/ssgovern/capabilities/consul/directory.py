@@ -49,7 +49,7 @@ class NodeDirectory:
         self._spellings: dict[str, dict[str, int]] = {}
         """For each service name in lower case, the number of instances under each spelling."""
         self._emptied: OrderedDict[str, None] = OrderedDict()
-        """The spellings without instances, which stay so that the index of a query never falls."""
+        """The spellings without instances, which stay so that a query sees their last change."""
         self._removed: OrderedDict[tuple[str, str], None] = OrderedDict()
         """The (node, service ID or check ID) of recently removed services."""
         self.spelling_observers: dict[str, dict[Callable[[], None], None]] = {}

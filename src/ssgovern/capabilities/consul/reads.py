@@ -1,7 +1,8 @@
 """Answers blocking queries of services from this node's copies.
 
 Invariants: a response is encoded once for all its waiters; the index of a service is the same on
-every node; a client's index decreases only if it is from another cluster or this node's copy lags.
+every node; a client's index decreases only if it is from another cluster, this node's copy lags, or
+the spellings of the service's name have changed.
 """
 
 from __future__ import annotations
@@ -109,7 +110,9 @@ class ServiceReads:
             followed = topics[key]
             copies = [topics[each].copy_of(each) for each in sorted(topics)]
             # The sum grows whenever one of the revisions does, although their shards differ.
-            index = index_of(sum(each.revision for each in copies))
+            # Empty spellings are left out if possible, because nodes disagree on their revisions.
+            counted = [each for each in copies if not each.is_empty] or copies
+            index = index_of(sum(each.revision for each in counted))
             kind: object = variant, query.index
             version: object = variant
             if len(copies) > 1:

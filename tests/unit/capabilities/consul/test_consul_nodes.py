@@ -35,13 +35,13 @@ async def passing(http: httpx.AsyncClient, name: str = "web") -> list[str]:
 
 
 async def after(http: httpx.AsyncClient, url: str, path: str, body: object = None) -> Any:
-    """Return the answer of a query that waits while a write is made; its index must grow."""
+    """Return the answer of a query that waits while a write is made; its index must change."""
     index = int((await http.get(f"/v1/{url}")).headers["x-consul-index"])
     waiting = asyncio.create_task(http.get(f"/v1/{url}?index={index}&wait=5m"))
     await http.get(f"/v1/{url}?index={index}&wait=20ms")
     await put(http, path, body)
     response = await waiting
-    assert int(response.headers["x-consul-index"]) > index
+    assert int(response.headers["x-consul-index"]) != index
     return response.json()
 
 
@@ -55,6 +55,8 @@ def test_names_in_any_case(tmp_path: Path) -> None:
             (register, {"Name": "web"}, ["Web", "web"]),
             (register, {"Name": "WEB"}, ["WEB", "Web", "web"]),
             ("agent/service/deregister/Web", None, ["WEB", "web"]),
+            ("agent/service/deregister/web", None, ["WEB"]),
+            ("agent/service/deregister/WEB", None, []),
         ):
             assert [each["ServiceName"] for each in await after(http, url, path, sent)] == wanted
 
@@ -133,6 +135,9 @@ def test_external_nodes(tmp_path: Path) -> None:
         http, node = served.http["consul"], {"Node": "db1", "Address": "10.0.0.5"}
         _, listed = await after(http, "catalog/nodes", "catalog/register", node)
         assert listed.items() >= node.items()
+        for path in ("register", "deregister"):
+            elsewhere = await http.put(f"/v1/catalog/{path}", json=node | {"Datacenter": "dc2"})
+            assert (elsewhere.status_code, elsewhere.text) == (500, "No path to datacenter")
         service = {"Service": {"Service": "db", "Port": 5432}}
         await put(http, "catalog/register", node | service | {"Check": {"Name": "up"}})
         assert await passing(http, "db") == []
