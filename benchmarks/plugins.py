@@ -35,6 +35,7 @@ from benchmarks import (
     protocol_cases,
     rule_cases,
     telemetry_cases,
+    zookeeper_cases,
 )
 from benchmarks.bench import Case
 from benchmarks.contender import Contender
@@ -66,6 +67,7 @@ NODE = Section(
         *rule_cases.CASES,
         *nacos_cases.CASES,
         *protocol_cases.CASES,
+        *zookeeper_cases.CASES,
         *dns_cases.CASES,
         *coexistence.CASES,
         *call_cases.CASES,
