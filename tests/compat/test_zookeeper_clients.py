@@ -129,6 +129,7 @@ def test_dubbo_finds_applications_and_obeys_a_rule(site: Site) -> None:
     only = "-Ddubbo.application.service-discovery.migration=FORCE_APPLICATION"
     first = site.provider("dubbo3", "2.0", 20883, ZOOKEEPER, remote)
     consumer = site.consumer("dubbo3", "2.0", "app-consumer", ZOOKEEPER, only)
+    reach([consumer], "20883")
     site.provider("dubbo3", "2.0", 20884, ZOOKEEPER, options)
     reach([consumer], "20883 20884")
 

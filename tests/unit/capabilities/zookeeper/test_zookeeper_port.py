@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import json
+import random
 import socket
 import struct
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -23,6 +24,7 @@ from waiting import wait_until
 from ssgovern.capabilities.zookeeper import limits, wire
 from ssgovern.capabilities.zookeeper.wire import Code, Op
 from ssgovern.client.operating.access import AccessAdministration
+from ssgovern.errors import RemoteProtocolError
 
 PROVIDERS = "/dubbo/com.shop.Orders/providers"
 URL = "dubbo://10.0.0.1:20880/com.shop.Orders?group=eu&methods=a,b&version=1.0"
@@ -314,3 +316,56 @@ def test_rights_replace_acls(tmp_path: Path) -> None:
             wait_until(lambda: site.ports("shop") == [80])
 
     with_site(tmp_path, body, {**GUARDED, "zookeeper.grace_ms": "0"})
+
+
+def test_arbitrary_requests_leave_the_node_serving(tmp_path: Path) -> None:
+    """Any mix of requests, paths and damaged bytes gets an answer or a closed connection."""
+    rng = random.Random(0)
+    roots = [PROVIDERS, "/dubbo", "/dubbo/config/dubbo", "/dubbo/metadata", "/services", "/config"]
+    names = ["a", "a", "b", "a b", "*", "@a", "..", "x" * 600, "a.json", quote_plus(URL)]
+    contents = [b"", b"\xff", b"[" * 999, b'{"port":' + b"9" * 5000 + b"}", *[curator(80)] * 3]
+
+    def request() -> tuple[int, bytes]:
+        op = rng.choice([*Op, *[Op.CREATE] * 5, 14])
+        body = wire.text("/".join([rng.choice(roots), *rng.choices(names, k=rng.randrange(3))]))
+        if op in (Op.CREATE, Op.CREATE2, Op.CREATE_CONTAINER):
+            body += wire.buffer(rng.choice(contents)) + bytes(4) + wire.INT.pack(rng.randrange(3))
+        elif op == Op.SET_DATA:
+            body += wire.buffer(rng.choice(contents))
+        body += wire.INT.pack(rng.choice([-1, -1, 0, 1, 3]))
+        if rng.random() < 0.05:
+            at = rng.randrange(len(body))
+            body = body[:at] + rng.randbytes(1) + body[at + 1 :]
+        return op, body
+
+    def body(site: Site) -> None:
+        codes = set()
+        for _ in range(40):
+            with Raw(site.port) as raw, suppress(RemoteProtocolError, ConnectionError):
+                for _ in range(100):
+                    codes.add(raw.ask(*request()))
+        assert {Code.OK, Code.NO_NODE, Code.BAD_ARGUMENTS} <= codes <= set(Code)
+        with Raw(site.port) as raw:
+            assert raw.create("/services/after/a", curator(80)) == Code.OK
+
+    with_site(tmp_path, body)
+
+
+def test_other_roots_second_owners_and_persistent_instances(tmp_path: Path) -> None:
+    """A node outlives its first session if a second one created it too, or if it is persistent."""
+
+    def body(site: Site) -> None:
+        folder = "/prod/apps/shop"
+        with site.kazoo() as second:
+            with site.kazoo() as first:
+                for client in (first, second):
+                    client.create(f"{folder}/a", curator(80), ephemeral=True)
+                first.create(f"{folder}/b", curator(81))
+            assert second.get_children(folder) == ["a", "b"]
+            assert second.get_children("/") == ["config", "dubbo", "prod", "zookeeper"]
+            second.set(f"{folder}/b", curator(82))
+            assert site.ports("shop") == [80, 82]
+            second.delete(f"{folder}/b")
+            assert second.get_children(folder) == ["a"]
+
+    with_site(tmp_path, body, {"zookeeper.services_root": "/prod/apps"})
