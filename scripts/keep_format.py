@@ -111,6 +111,7 @@ def fill_over_http(token: str | None) -> None:
         "leaseInfo": {"durationInSecs": LEASE_MS // 1000},
     }
     send("POST", EUREKA_PORT, "/eureka/apps/USERS", {"instance": info}, token)
+    send("PUT", EUREKA_PORT, "/eureka/apps/USERS/e/metadata?tier=gold", None, token)
 
 
 def keep(target: Path, nodes: int) -> None:

@@ -95,6 +95,7 @@ def check_other_protocols(ports: tuple[int, int], version: str, token: str = "")
     assert {each["CheckID"]: each["Notes"] for each in entry["Checks"]}["alive"] == "kept"
     info = get(eureka, "/eureka/apps/USERS/e")["instance"]
     assert info["homePageUrl"] == "http://users.example.com/home"
+    assert int(version) < 5 or info["metadata"]["tier"] == "gold"
 
 
 @pytest.mark.parametrize("version", VERSIONS)
