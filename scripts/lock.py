@@ -208,6 +208,12 @@ def entries_of(packages: dict[str, dict[str, Any]], markers: dict[str, str]) -> 
     return entries
 
 
+def markers_of(requirements: list[str]) -> dict[str, str]:
+    """Return the environment marker of each requirement that pins one version, by name."""
+    pins = (each for each in requirements if "==" in each.partition(";")[0])
+    return {each.partition("==")[0]: each.partition(";")[2] for each in pins}
+
+
 def write(file: str, requirements: list[str], entries: list[str], includes: str = "") -> None:
     text = HEAD + "".join(f"{REQUIREMENT_PREFIX}{each}\n" for each in requirements) + includes
     (FOLDER / f"{file}.txt").write_text(text + "".join(f"{each}\n" for each in entries), "utf-8")
@@ -221,7 +227,7 @@ def renew(*, keep: bool) -> None:
     kept = locked_versions(wanted) if keep else []
     packages = resolve(list(itertools.chain(*wanted.values())), kept)
     check_portable(packages)
-    entries = entries_of(packages, {})
+    entries = entries_of(packages, markers_of(wanted["dev"]))
     FOLDER.mkdir(exist_ok=True)
     included: list[str] = []
     for file, requirements in wanted.items():
@@ -235,7 +241,7 @@ def renew(*, keep: bool) -> None:
 
 def renew_oldest(pins: list[str], newest: dict[str, dict[str, Any]]) -> None:
     """Lock the pins, and those of their dependencies that the other files cannot supply."""
-    markers = {each.partition("==")[0]: each.partition(";")[2] for each in pins}
+    markers = markers_of(pins)
     packages = resolve([each.partition(";")[0] for each in pins], [])
     differing = {
         name: metadata

@@ -19,8 +19,10 @@ from programs import START_S_MAX, Program, is_listening
 from telemetry import Watched
 from waiting import wait_until
 
+from ssgovern.capabilities.proxy.envoy.binary import find_envoy
+
 pytestmark = pytest.mark.skipif(
-    not all(map(is_installed, ("envoy", "node", "go", "java"))), reason="a sender is not installed"
+    not all(map(is_installed, ("node", "go", "java"))), reason="a sender is not installed"
 )
 
 TRACE_ID = "0af7651916cd43dd8448eb211c80319c"
@@ -86,7 +88,7 @@ def watched(
         subprocess.run(build, cwd=TOOLS / "go", check=True)
         start("cart", by_others, f"./cart {ports['cart']} {ports['orders']}")
         start("web", by_node, f"node '{SENDERS}/web.js' {ports['web']} {ports['cart']}")
-        envoy = f"'{TOOLS}/envoy/bin/envoy' -c envoy.yaml --concurrency 1 --disable-hot-restart"
+        envoy = f"'{find_envoy().path}' -c envoy.yaml --concurrency 1 --disable-hot-restart"
         start("gateway", "grpc", envoy)
         url = f"http://127.0.0.1:{ports['gateway']}/orders"
         for number in range(CALLS - 1):
