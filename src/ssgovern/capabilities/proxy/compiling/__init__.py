@@ -1,0 +1,1 @@
+"""Compiles rules and instances into xDS resources. Pure; `compiler.py` is the way in."""
