@@ -134,7 +134,7 @@ def test_the_slow_service_is_two_clicks_away(page: Page, shot: Callable[[Page, s
 def test_charts_mark_deployments_and_rule_changes(page: Page) -> None:
     """The registry's page links to charts with marks, splits, and readings that outlast updates."""
     page.goto("/services/default/default/orders")
-    page.get_by_role("link", name="Calls and latency").click()
+    page.get_by_role("link", name="Calls", exact=True).click()
     expect(page.locator(".tm-mark.deployment").last).to_contain_text("v2")
     expect(page.locator(".tm-mark.rule")).to_contain_text("orders.call #1")
     expect(page.locator("#tm-chart-latency .mark.rule")).to_have_count(1)
@@ -147,6 +147,20 @@ def test_charts_mark_deployments_and_rule_changes(page: Page) -> None:
         expect(page.locator(".tm-reading")).to_contain_text(re.compile(r"p99 [\d.]+ m?s"))
     page.get_by_role("link", name="Version", exact=True).click()
     expect(page.locator("#tm-chart-rate .tm-key span")).to_have_text(["v1", "v2"])
+
+
+def test_tabs_of_a_service_keep_a_picked_time(page: Page) -> None:
+    """A time that is picked on one tab is the time of every other tab, under the same header."""
+    page.goto("/telemetry/services/default/orders")
+    page.get_by_text("Pick a time").click()
+    page.get_by_label("From").fill("2024-05-06T03:00")
+    page.get_by_label("To", exact=True).fill("2024-05-06T03:07")
+    page.get_by_role("button", name="Show").click()
+    for tab in ("Instances", "Rules", "Logs", "Configuration", "Calls", "Traces"):
+        page.locator(".tabs").get_by_role("link", name=tab).click()
+        expect(page.locator(".tabs [aria-current]")).to_have_text(tab)
+        expect(page.locator("h1")).to_have_text("orders")
+    expect(page.locator("#tm-window")).to_contain_text("03:00:00 – 2024-05-06 03:07:00")
 
 
 def test_layers_and_live_updates_keep_the_picture(page: Page, observed: Observed) -> None:

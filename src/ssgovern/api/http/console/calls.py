@@ -98,6 +98,11 @@ def user_of(call: ConsoleCall) -> str:
     return name if kind == "user" else ""
 
 
+def is_granted(call: ConsoleCall, action: str) -> bool:
+    """Whether the caller has a right anywhere. It decides which links to show, and no more."""
+    return call.who is None or action in call.who.everywhere or action in call.who.somewhere
+
+
 async def form_of(
     call: ConsoleCall, fields_max: int = 4, bytes_max: int = FORM_BYTES_MAX
 ) -> dict[str, list[str]]:

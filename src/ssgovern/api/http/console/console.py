@@ -26,6 +26,7 @@ from ssgovern.api.http.console import (
     assets,
     client_views,
     event_views,
+    service_frame,
     views,
 )
 from ssgovern.api.http.console.calls import (
@@ -186,7 +187,7 @@ class Console:
         site.page("/services", Page("services", self._services, self._listing))
         site.page(
             "/services/{namespace}/{group}/{service}",
-            Page("service", self._service, self._of_service, menu="services"),
+            Page("service", self._service, self._of_service, tab="instances"),
         )
         site.page("/cluster", Page("cluster", self._cluster, self._of_cluster))
         site.page("/sessions", Page("sessions", self._sessions, search))
@@ -268,7 +269,9 @@ class Console:
 
     async def _page(self, page: Page, call: ConsoleCall) -> Response:
         await self._summary.collect(self._wall_ms(), limits.CONSOLE_RENDER_WAIT_MS / 1000.0)
-        view = await page.make(call._replace(queries=self._queries.within(page.wait_ms / 1000.0)))
+        hurried = call._replace(queries=self._queries.within(page.wait_ms / 1000.0))
+        view = await service_frame.view_of(self._site, page, hurried)
+        of_service = service_frame.frame_of(self._site, page, call)
         query = dict(call.query)
         query.pop("lang", None)
         address = f"/live{call.path}?"
@@ -278,7 +281,8 @@ class Console:
             view=view,
             points=points_json(view.points),
             live=address + urlencode({**query, "token": token}),
-            **self._frame(call, page.template, page.menu),
+            **self._frame(call, page.template, "services" if of_service else page.menu),
+            of_service=of_service,
             **page.also(call),
         )
         return html(text)
@@ -319,7 +323,7 @@ class Console:
             await self._summary.collect(self._wall_ms())
             # Authenticate on every refresh: the user may have logged out or lost rights.
             who = None if self._gate is None else self._gate.who(call.headers)
-            return await page.make(wanted._replace(who=who))
+            return await service_frame.view_of(self._site, page, wanted._replace(who=who))
 
         token, asker = call.query.get("token", ""), reading.caller_of(call.scope)
         await self.streams.run(make, token, call.receive, send, asker)
@@ -392,15 +396,10 @@ class Console:
         followers = await call.queries.subscribers(key)
         names = views.node_names(self._summary)
         view.pieces["subscribers"] = client_views.subscribers(renderer, followers, names)
-        for id_, render in self._site.service_panels.items():
-            view.pieces[id_] = await render(call)
         return view
 
     def _of_service(self, call: ConsoleCall) -> dict[str, object]:
-        key = key_of(call)
-        links = [(e.menu, e.service_link(key)) for e in extensions() if e.service_link]
-        panels = list(self._site.service_panels)
-        return {"key": key, "filters": table_query_of(call), "links": links, "panels": panels}
+        return {"key": key_of(call), "filters": table_query_of(call)}
 
     async def _cluster(self, call: ConsoleCall) -> View:
         self._check_everywhere(call, "read")

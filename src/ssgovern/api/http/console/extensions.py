@@ -19,6 +19,17 @@ if TYPE_CHECKING:
     from ssgovern.api.http.console.site import Site
 
 
+class ServiceTab(NamedTuple):
+    """A tab of a service's page. Its label is the text with the key `tab_NAME`."""
+
+    name: str
+    url: Callable[[ServiceKey], str]
+    place: int
+    """Orders the tabs. Instances has 0, and the built-in tabs have multiples of 10."""
+    action: str = "read"
+    """The tab is hidden from a user who has this right nowhere."""
+
+
 class ConsoleExtension(NamedTuple):
     """The additions of one capability to the console.
 
@@ -48,16 +59,15 @@ class ConsoleExtension(NamedTuple):
     form_bytes_max: int = limits.HTTP_BODY_BYTES_MAX
     """The size limit for forms that are submitted to the capability's pages."""
     service_link: Callable[[ServiceKey], str] | None = None
-    """Returns the URL of the capability's page about a service.
-
-    The link's label is the text with the key `<menu>_of_service`.
-    """
+    """The older form of `service_tabs`: one last tab, with the text `<menu>_of_service`."""
     audit_routes: tuple[tuple[str, str, str], ...] = ()
     """The audit phrases of HTTP requests, as (method in lower case, path, WORD).
 
     The `{names}` in a path can be used in its word and its phrase. `{service}` includes the path's
     `{namespace}` and `{group}`, if it has them.
     """
+    service_tabs: tuple[ServiceTab, ...] = ()
+    """The capability's tabs on a service's page. The page behind a tab sets `Page.tab`."""
 
 
 @cache

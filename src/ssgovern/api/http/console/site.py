@@ -6,14 +6,16 @@ import json
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
+from markupsafe import Markup
 from starlette.responses import Response
 
 from ssgovern import limits
 from ssgovern.api.http.backend import Backend
-from ssgovern.api.http.console.calls import ConsoleCall
+from ssgovern.api.http.console.calls import ConsoleCall, key_of
 from ssgovern.api.http.console.rendering import View
 from ssgovern.api.http.console.summary import ClusterSummary
 from ssgovern.api.http.port.routing import Routes
+from ssgovern.model import ServiceKey
 from ssgovern.service.access import Access
 from ssgovern.transport.worker_queue import WorkerQueue
 
@@ -38,6 +40,22 @@ class Page(NamedTuple):
     """The menu entry to highlight; defaults to the template's name."""
     wait_ms: int = limits.CONSOLE_RENDER_WAIT_MS
     """How long loading the page waits for a query. Slower results come as live updates."""
+    tab: str = ""
+    """The name of the `ServiceTab` that this page is, if any."""
+    service: Callable[[ConsoleCall], ServiceKey | None] = key_of
+    """Returns the service whose tab is asked for; None shows the page without header and tabs."""
+
+
+class ServicePanel(NamedTuple):
+    """A live part of a service's page. It is shown to users who may read the service.
+
+    `render` returns the panel's HTML, which is empty if there is nothing to show. It must show its
+    own errors: one that it raises fails the whole page.
+    """
+
+    render: Callable[[ConsoleCall, ServiceKey], Awaitable[Markup]]
+    tab: str = ""
+    """The tab at whose end the panel stands. Without one, it stands above all tabs."""
 
 
 class Site:
@@ -57,11 +75,8 @@ class Site:
         """Renders a static page from a template, a menu entry and template values."""
         self.pages: Routes[Page] = Routes()
         self.handlers: Routes[Handler] = Routes()
-        self.service_panels: dict[str, Callable[[ConsoleCall], Awaitable[str]]] = {}
-        """Maps element ids to the functions that render the panels below a service's instances.
-
-        These panels are updated live.
-        """
+        self.service_panels: dict[str, ServicePanel] = {}
+        """The panels that capabilities add to a service's page, by their element ids."""
         self.worker_queue = WorkerQueue(backend.runtime)
         """Keeps long computations, such as diffs, off the event loop."""
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from ssgovern.api.http.console.extensions import ConsoleExtension
+from ssgovern.api.http.console.extensions import ConsoleExtension, ServiceTab
 from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.console.texts import TEXTS
 from ssgovern.capability import LazyModule
@@ -36,5 +36,8 @@ CONSOLE = ConsoleExtension(
         ("post", f"{_ITEM}/secret", "config_reveal"),
         ("post", f"{_ITEM}/proposal", "config_decide"),
         ("delete", _ITEM, "config_delete"),
+    ),
+    service_tabs=(
+        ServiceTab("config", lambda key: here.template_globals.items_url(key), 30, "config-read"),
     ),
 )

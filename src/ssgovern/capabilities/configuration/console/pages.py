@@ -41,6 +41,7 @@ from ssgovern.capabilities.configuration.items_for import (
 )
 from ssgovern.capabilities.configuration.sdk.content import type_of
 from ssgovern.capabilities.configuration.sdk.syntax import TYPES
+from ssgovern.capabilities.configuration.validating.formats import claim_on
 from ssgovern.errors import (
     InvalidArgumentError,
     NotFoundError,
@@ -80,7 +81,7 @@ def add(site: Site) -> None:
     """Add the pages to a console."""
     pages = ConfigPages(site)
     item = "/config/{namespace}/{group}/{service}"
-    site.page("/config", Page("config", pages.items, pages.of_items))
+    site.page("/config", Page("config", pages.items, pages.of_items, tab="config", service=_owner))
     site.page(item, Page("config_item", pages.item, pages.of_item, menu="config"))
     site.on("GET", "/config/edit", pages.form)
     site.on("POST", f"/review{item}", pages.review)
@@ -101,6 +102,8 @@ class ConfigPages:
     async def items(self, call: ConsoleCall) -> View:
         """Render one page of a group's item list."""
         renderer, filters = call.renderer, listing_of(call)
+        if owner := _owner(call):
+            filters = filters._replace(q=f"@{owner.service}/")
         stored = self._stored(call)
         request = pb.ListConfigRequest(
             namespace=filters.ns,
@@ -114,6 +117,9 @@ class ConfigPages:
         view = View()
         fault = renderer.fault(found) if isinstance(found, SsGovernError) else ""
         lines = [] if isinstance(found, SsGovernError) else found.items
+        if _owner(call):
+            # Items in a capability's format, such as rules, have pages of their own.
+            lines = [each for each in lines if claim_on(each.name) is None]
         following = None if isinstance(found, SsGovernError) else found.next_page_token
         left_out = [] if isinstance(found, SsGovernError) else found.left_out
         view.pieces["config-pager"] = renderer.piece("config_pager", filters, following, left_out)
@@ -364,6 +370,12 @@ class ConfigPages:
 
 
 # --- forms --------------------------------------------------------------------------------
+
+
+def _owner(call: ConsoleCall) -> ServiceKey | None:
+    """Return the service to whose own items the list is limited, if any."""
+    filters, service = listing_of(call), call.query.get("service", "")[: limits.NAME_CHARS_MAX]
+    return ServiceKey(filters.ns, filters.group, service) if service else None
 
 
 def listing_of(call: ConsoleCall) -> Listing:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from urllib.parse import urlencode
+
 from ssgovern.api.http.console.rendering import Renderer, part
 from ssgovern.model import ServiceKey
 from ssgovern.wire.pb import configuration_pb2 as pb
@@ -24,6 +26,12 @@ def template_globals(renderer: Renderer) -> dict[str, object]:
 def config_url(key: ServiceKey) -> str:
     """Return the URL of an item's page."""
     return f"/config/{part(key.namespace)}/{part(key.group)}/{part(key.service)}"
+
+
+def items_url(service: ServiceKey) -> str:
+    """Return the URL of the list of a service's own items."""
+    place = {"ns": service.namespace, "group": service.group, "service": service.service}
+    return f"/config?{urlencode(place)}"
 
 
 def audience_text(renderer: Renderer, audience: pb.ConfigAudience) -> str:

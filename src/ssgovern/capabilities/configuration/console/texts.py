@@ -28,6 +28,11 @@ TEXTS: dict[str, tuple[str, str]] = {
     "role_is_config_reader": ("reads configuration", "读取配置"),
     "role_is_config_publisher": ("also publishes configuration", "还可发布配置"),
     "config": ("Configuration", "配置"),
+    "tab_config": ("Configuration", "配置"),
+    "config_own": (
+        "The service's own items begin with {prefix}",
+        "该服务自己的配置项以 {prefix} 开头",
+    ),
     "config_text": (
         "Settings for your programs. Every change is a version; earlier ones can be restored.",
         "程序运行所用的配置。每次更改都是一个版本，早先的版本可以恢复。",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from ssgovern.api.http.console.extensions import ConsoleExtension
+from ssgovern.api.http.console.extensions import ConsoleExtension, ServiceTab
 from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.rules.console.texts import TEXTS
 from ssgovern.capability import LazyModule
@@ -24,4 +24,5 @@ CONSOLE = ConsoleExtension(
     template_globals=lambda: here.routes.template_globals,
     form_bytes_max=config_limits.HTTP_CONFIG_BODY_BYTES_MAX,
     audit_routes=(("post", "/do/rules/{namespace}/{group}/{service}/{action}", "rules_{action}"),),
+    service_tabs=(ServiceTab("rules", lambda key: here.routes.rules_url(key), 20),),
 )

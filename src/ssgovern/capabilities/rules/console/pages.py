@@ -83,10 +83,10 @@ def _key_in_query(call: ConsoleCall, service: str) -> ServiceKey:
 # --- one service ---------------------------------------------------------------------------
 
 
-async def panel(site: Site, call: ConsoleCall) -> str:
-    """Render a service's rules for the page of its instances."""
-    queries = RuleQueries(site, call, key_of(call))
-    return _table(site, call, queries, await queries.documents(), is_panel=True)
+def service_of_tab(_site: Site, call: ConsoleCall) -> ServiceKey | None:
+    """Return the service whose rules a page shows, or None for the rules of all services."""
+    key = rules_key(**call.names)
+    return None if key.service == EVERY_SERVICE else key
 
 
 async def service(site: Site, call: ConsoleCall) -> View:
@@ -138,8 +138,6 @@ def _table(
     call: ConsoleCall,
     queries: RuleQueries,
     found: list[StoredDocument] | SsGovernError,
-    *,
-    is_panel: bool = False,
 ) -> str:
     fault = call.renderer.fault(found) if isinstance(found, SsGovernError) else ""
     lines = [] if isinstance(found, SsGovernError) else _rule_rows(site, found)
@@ -151,7 +149,7 @@ def _table(
             DocumentName(service, "switch"),
             DocumentName(EVERY_SERVICE, "lane", "new"),
         )
-        if queries.may_edit(name) and not is_panel
+        if queries.may_edit(name)
     ]
     return call.renderer.piece(
         "rules_table",
@@ -161,7 +159,6 @@ def _table(
         fault,
         forms,
         call.query.get("kind", ""),
-        is_panel,
     )
 
 

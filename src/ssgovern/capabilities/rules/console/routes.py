@@ -26,10 +26,14 @@ def add(site: Site) -> None:
 
     site.page("/rules", Page("rules", lazily("pages", "listing"), lazily("pages", "of_listing")))
     service = Page(
-        "rules_service", lazily("pages", "service"), lazily("pages", "of_service"), menu="rules"
+        "rules_service",
+        lazily("pages", "service"),
+        lazily("pages", "of_service"),
+        menu="rules",
+        tab="rules",
+        service=lazily("pages", "service_of_tab"),
     )
     site.page(_SERVICE, service)
-    site.service_panels["rules-table"] = lazily("pages", "panel")
     site.on("POST", f"/review{_SERVICE}/explanation", lazily("pages", "explanation"))
     site.on("GET", "/rules/open", lazily("pages", "go_to_service"))
     site.on("GET", f"{_SERVICE}/edit", lazily("editing", "editor"))

@@ -11,7 +11,7 @@ TEXTS: dict[str, tuple[str, str]] = {
         ),
         "规则决定调用发往何处、何时被拒绝。客户端无需重启即可遵循更改。",
     ),
-    "rules_of_service": ("Manage rules", "管理规则"),
+    "tab_rules": ("Rules", "规则"),
     "rules_search": ("Search by service or kind", "按服务或类型搜索"),
     "rules_open": ("Open its rules", "打开其规则"),
     "rules_none": ("No documents", "没有规则文档"),
@@ -20,7 +20,6 @@ TEXTS: dict[str, tuple[str, str]] = {
         "请在下方打开某个服务的规则，或运行 ss-govern rules apply。",
     ),
     "rules_every": ("All services", "所有服务"),
-    "rules_instances": ("Instances", "实例"),
     "rules_wide": ("Lanes, and rules for all services", "泳道及适用于所有服务的规则"),
     "rules_wide_none": ("This namespace has none.", "此命名空间中没有。"),
     "rules_defaults": (

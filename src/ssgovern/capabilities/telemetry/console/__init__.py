@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 
-from ssgovern.api.http.console.extensions import ConsoleExtension
-from ssgovern.capabilities.telemetry.console import alarm_texts
-from ssgovern.capabilities.telemetry.console.addresses import of_service
+from ssgovern.api.http.console.extensions import ConsoleExtension, ServiceTab
+from ssgovern.capabilities.telemetry.console import alarm_texts, frame_texts
+from ssgovern.capabilities.telemetry.console.addresses import of_service, records_of
 from ssgovern.capabilities.telemetry.console.texts import TEXTS
 from ssgovern.capability import LazyModule
 
@@ -21,8 +22,12 @@ else:
 CONSOLE = ConsoleExtension(
     "telemetry",
     pages=lambda: here.pages.add,
-    texts=TEXTS | alarm_texts.TEXTS,
+    texts=TEXTS | frame_texts.TEXTS | alarm_texts.TEXTS,
     package=__name__,
     template_globals=lambda: here.formats.template_globals,
-    service_link=of_service,
+    service_tabs=(
+        ServiceTab("calls", of_service, 10),
+        ServiceTab("logs", partial(records_of, "logs"), 40, "telemetry-read"),
+        ServiceTab("traces", partial(records_of, "traces"), 50, "telemetry-read"),
+    ),
 )

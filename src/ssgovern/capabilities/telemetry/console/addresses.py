@@ -5,6 +5,7 @@ Invariant: no URL is rejected. Long values are cut, and invalid ones are replace
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
@@ -25,6 +26,9 @@ RANGES_S = {
 }
 LONG_RANGES = tuple(RANGES_S)[1:]
 _MS_MAX = 10**13 - 1
+_RANGE_S_MIN = 10
+_RANGE = re.compile("([0-9]{1,8})([smhd])")
+_UNITS_S = {"s": 1, "m": 60, "h": 3_600, "d": 86_400}
 
 
 class TimeWindow(NamedTuple):
@@ -40,6 +44,11 @@ def url(path: str, **parameters: object) -> str:
     return f"{path}?{query}" if query else path
 
 
+def during(since_ms: int, until_ms: int) -> dict[str, object]:
+    """Return the parameters that make a page show a range of time."""
+    return {"range": f"{max(-((since_ms - until_ms) // 1000), _RANGE_S_MIN)}s", "until": until_ms}
+
+
 def service_path(namespace: str, service: str) -> str:
     """Return the path of a service's charts."""
     return f"{HOME}/services/{quote(namespace, safe='')}/{quote(service, safe='')}"
@@ -51,11 +60,19 @@ def of_service(key: ServiceKey) -> str:
     return url(service_path(key.namespace, key.service), group=group)
 
 
+def records_of(page: str, key: ServiceKey) -> str:
+    """Return the URL of a service's `logs` or `traces`."""
+    namespace = "" if key.namespace == DEFAULT_NAMESPACE else key.namespace
+    group = "" if key.group == DEFAULT_GROUP else key.group
+    return url(f"{HOME}/{page}", ns=namespace, service=key.service, group=group)
+
+
 @dataclass(frozen=True, slots=True)
 class PageAddress:
     """A page's path and parameters.
 
-    `ranges` lists the time ranges that the page offers. The first one is the default.
+    `ranges` lists the time ranges that the page offers. The first one is the default. The parameter
+    `range` may also be any other length, such as `90s`, up to the longest of them.
     """
 
     path: str
@@ -92,8 +109,16 @@ class PageAddress:
 
     @property
     def range(self) -> str:
-        """The chosen range, as a key of `RANGES_S`."""
-        return self.choice("range", self.ranges)
+        """The chosen range: a key of `RANGES_S`, or a number of seconds such as `90s`."""
+        return next((k for k, s in RANGES_S.items() if s == self.range_s), f"{self.range_s}s")
+
+    @property
+    def range_s(self) -> int:
+        """The length of the chosen range."""
+        if (given := _RANGE.fullmatch(self.text("range").lower())) is None:
+            return RANGES_S[self.ranges[0]]
+        longest_s = max(RANGES_S[each] for each in self.ranges)
+        return min(max(int(given[1]) * _UNITS_S[given[2]], _RANGE_S_MIN), longest_s)
 
     def but(self, **changes: object) -> str:
         """Return this page's URL with some parameters changed, and with paging reset."""
@@ -103,11 +128,14 @@ class PageAddress:
     def to(self, page: str, **parameters: object) -> str:
         """Return the URL of another telemetry page, for the same namespace and time."""
         namespace = "" if self.namespace == DEFAULT_NAMESPACE else self.namespace
-        return url(f"{HOME}{page}", **{"ns": namespace, **self._time(), **parameters})
+        group = self.text("group") if parameters.get("service") else ""
+        return url(
+            f"{HOME}{page}", **{"ns": namespace, "group": group, **self._time(), **parameters}
+        )
 
     def service(self, name: str, **parameters: object) -> str:
         """Return the URL of a service's charts, for the same time."""
-        return url(service_path(self.namespace, name), **self._time(), **parameters)
+        return url(service_path(self.namespace, name), **{**self._time(), **parameters})
 
     def _time(self) -> dict[str, str]:
         return {"range": self.text("range"), "until": self.text("until")}

@@ -29,7 +29,8 @@ from ssgovern.capabilities.telemetry.queries import TelemetryQuery
 from ssgovern.capabilities.telemetry.sdk.collectors import COLLECTORS
 from ssgovern.capabilities.telemetry.service import NO_COLLECTOR
 from ssgovern.errors import SsGovernError
-from ssgovern.model import Reach
+from ssgovern.limits import NAME_CHARS_MAX
+from ssgovern.model import DEFAULT_GROUP, Reach, ServiceKey
 
 A = TypeVar("A", bound=TelemetryAnswer)
 
@@ -73,7 +74,7 @@ class PageVisit:
         incomplete interval would make rates seem to fall at the end of the range.
         """
         latest_ms = (self.now_ms // _INTERVAL_MS - 1) * _INTERVAL_MS if settled else self.now_ms + 1
-        length_ms = RANGES_S[range_ or self.address.range] * 1000
+        length_ms = 1000 * (RANGES_S[range_] if range_ else self.address.range_s)
         until_ms = min(self.address.number("until") or latest_ms, latest_ms)
         until_ms = max(until_ms, length_ms)
         self.shown, self.covered = TimeWindow(until_ms - length_ms, until_ms), None
@@ -136,6 +137,8 @@ class TelemetryPage(NamedTuple):
     action: str = "read"
     values: Callable[[ConsoleCall], dict[str, object]] = lambda _: {}
     """Returns further values for the page's template."""
+    service_tab: str = ""
+    """The tab of a service's page that this page is, whenever its address names a service."""
 
     def at(self, site: Site) -> Page:
         """Return the page for a console."""
@@ -155,6 +158,8 @@ class TelemetryPage(NamedTuple):
             values,
             menu="telemetry",
             wait_ms=limits.TELEMETRY_PAGE_WAIT_MS,
+            tab=self.service_tab,
+            service=service_in,
         )
 
     async def _view(self, site: Site, call: ConsoleCall) -> View:
@@ -167,7 +172,7 @@ class TelemetryPage(NamedTuple):
             notice = call.renderer.piece("telemetry_missing", visit.missing)
             return self._view_of({**visit.sections, "notice": notice, "window": visit.time_bar()})
 
-        is_long = RANGES_S[address.range] > RANGES_S["1h"]
+        is_long = address.range_s > RANGES_S["1h"]
         found = await call.queries.fetch(
             ("telemetry", address, call.renderer.language, rights),
             fill,
@@ -193,6 +198,16 @@ def frame_values(
     """Return the values that `telemetry_base.html` needs."""
     address = PageAddress.of(call.path, call.names, call.query, ranges)
     return {"at": address, "names": call.names, "tab": tab, "tabs": TABS, "namespaces": ()}
+
+
+def service_in(call: ConsoleCall) -> ServiceKey | None:
+    """Return the service that an address names, in its path or its parameters.
+
+    The key's group is used only to look up rules and instances, not telemetry.
+    """
+    at = PageAddress.of(call.path, call.names, call.query, LONG_RANGES)
+    service = call.names.get("service", "")[:NAME_CHARS_MAX] or at.text("service")
+    return ServiceKey(at.namespace, at.text("group") or DEFAULT_GROUP, service) if service else None
 
 
 def reach_of(site: Site, call: ConsoleCall, action: str) -> Reach | None:

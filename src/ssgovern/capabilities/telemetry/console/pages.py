@@ -39,9 +39,16 @@ def add(site: Site) -> None:
             service_calls.SECTIONS,
             service_calls.fill,
             values=service_calls.links,
+            service_tab="calls",
         ),
         "/traces": TelemetryPage(
-            "traces", "traces", ["found"], records.fill_traces, _HOUR_FIRST, "telemetry-read"
+            "traces",
+            "traces",
+            ["found"],
+            records.fill_traces,
+            _HOUR_FIRST,
+            "telemetry-read",
+            service_tab="traces",
         ),
         "/traces/{trace}": TelemetryPage(
             "trace",
@@ -51,7 +58,13 @@ def add(site: Site) -> None:
             action="telemetry-read",
         ),
         "/logs": TelemetryPage(
-            "logs", "logs", ["found"], records.fill_logs, _HOUR_FIRST, "telemetry-read"
+            "logs",
+            "logs",
+            ["found"],
+            records.fill_logs,
+            _HOUR_FIRST,
+            "telemetry-read",
+            service_tab="logs",
         ),
         "/machines": TelemetryPage(
             "machines",

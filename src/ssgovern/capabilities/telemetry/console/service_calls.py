@@ -18,7 +18,7 @@ from ssgovern.capabilities.telemetry.console.charts import (
     Points,
     TimeAxis,
 )
-from ssgovern.capabilities.telemetry.console.frame import PageVisit
+from ssgovern.capabilities.telemetry.console.frame import PageVisit, service_in
 from ssgovern.capabilities.telemetry.queries import (
     BreakdownQuery,
     CallSeriesQuery,
@@ -26,7 +26,7 @@ from ssgovern.capabilities.telemetry.queries import (
     TopologyQuery,
 )
 from ssgovern.errors import SsGovernError
-from ssgovern.model import DEFAULT_GROUP, ServiceKey
+from ssgovern.model import ServiceKey
 
 SECTIONS = ("advice", "cards", "charts", "routes", "neighbours")
 SPLITS = ("", "route", "version", "lane", "status")
@@ -37,13 +37,10 @@ _QUIET_MS = 60_000
 
 
 def key_of(call: ConsoleCall) -> ServiceKey:
-    """Return the key of the service that the URL names.
-
-    The key's group is used only to look up rules and instances, not telemetry.
-    """
-    group = call.query.get("group", "")[: limits.NAME_CHARS_MAX] or DEFAULT_GROUP
-    service = call.names["service"][: limits.NAME_CHARS_MAX]
-    return ServiceKey(call.names["namespace"], group, service)
+    """Return the key of the service that the URL's path names."""
+    key = service_in(call)
+    assert key is not None, "the route has a service"
+    return key
 
 
 def links(call: ConsoleCall) -> dict[str, object]:
