@@ -102,9 +102,10 @@ def test_a_stale_lock_is_reported(tmp_path: Path, old: str, new: str, said: str)
 
 
 def test_vendored_files_are_those_of_their_projects() -> None:
-    """Every vendored file matches its checksum, and every minified file has one."""
+    """Every vendored file matches its checksum, and every minified or packed file has one."""
     lines = (LOCK / "vendored.sha256").read_text("utf-8").splitlines()
     listed = dict(reversed(line.split()) for line in lines if not line.startswith("#"))
     for path, expected in listed.items():
         assert hashlib.sha256((ROOT / path).read_bytes()).hexdigest() == expected, path
-    assert set(listed) == {str(each.relative_to(ROOT)) for each in ROOT.glob("src/**/*.min.*")}
+    foreign = [*ROOT.glob("src/**/*.min.*"), *ROOT.glob("src/**/*.pb.gz")]
+    assert set(listed) == {str(each.relative_to(ROOT)) for each in foreign}

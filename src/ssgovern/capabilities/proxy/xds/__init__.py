@@ -1,0 +1,1 @@
+"""Speaks xDS, in its state-of-the-world form, to Envoy and to gRPC clients."""
