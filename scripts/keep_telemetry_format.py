@@ -47,6 +47,8 @@ def report(sequence: int, time_ms: int) -> bytes:
             cells=[cell],
             counts=[count],
         )
+    for part, instance in ((sent.retried, ""), (sent.attempts, "o1")):
+        part.add(time_ms=time_ms, peer="orders", instance=instance, cells=[0], counts=[1])
     trace_id, span_id, time_us = bytes([sequence]) * 16, bytes([sequence]) * 8, time_ms * 1000
     sent.spans.add(
         trace_id=trace_id,

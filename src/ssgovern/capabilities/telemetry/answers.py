@@ -44,6 +44,9 @@ class CallFigures(TelemetryBody):
     p95_ms: float
     p99_ms: float
     max_ms: float
+    from_spans: bool = Field(
+        default=False, description="counted from spans, so unsampled calls may be missing"
+    )
     cells: dict[int, int] | None = Field(
         default=None, description="calls by floor(16 * log2(seconds)), if asked for"
     )
@@ -75,7 +78,6 @@ class CallEdge(CallFigures):
     caller: str = Field(description="empty: unknown callers")
     callee: str
     side: Literal["caller", "callee"] = Field(description="the side that measured")
-    from_spans: bool = Field(description="counted from spans, so unsampled calls are missing")
     layers: list[EdgeLayer]
 
 
@@ -96,6 +98,8 @@ class CallsOverTime(TelemetryBody):
     """Calls over time. Steps without calls have no point."""
 
     name: str = Field(description="the value of `by`")
+    service: str = Field(default="", description="the instance's, with `by=instance`")
+    version: str = Field(default="", description="the instance's, with `by=instance`")
     total: CallFigures
     points: list[CallPoint]
 
@@ -111,6 +115,8 @@ class NamedCalls(CallFigures):
     """The calls with one value of `by`."""
 
     name: str
+    service: str = Field(default="", description="the instance's, with `by=instance`")
+    version: str = Field(default="", description="the instance's, with `by=instance`")
 
 
 class CallBreakdown(TelemetryAnswer):

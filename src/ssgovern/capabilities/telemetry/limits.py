@@ -52,6 +52,13 @@ TELEMETRY_NAMES_MAX = 200_000
 """How many different kinds of calls (combinations of service, peer, route and so on) a collector
 stores per day. It also stores at most this many different time series of samples.
 """
+TELEMETRY_INSTANCES_MAX = 200
+"""How many instances of one service have counts of their own at a time.
+
+Half as many again are admitted when they fail a call. The rest share the name `(other)`.
+"""
+TELEMETRY_INSTANCE_IDLE_S = 120
+"""How long an instance without calls keeps its place among those."""
 TELEMETRY_RECEIPTS_MAX = 200_000
 """How many reporters a collector remembers in order to detect duplicate requests.
 

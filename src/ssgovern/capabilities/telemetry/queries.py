@@ -9,6 +9,7 @@ from pydantic import BaseModel, ConfigDict, Field
 from ssgovern.api.http.parameters import Name, Query
 from ssgovern.capabilities.telemetry import answers, limits
 from ssgovern.capabilities.telemetry.time_ranges import TIME_FORMS, TIME_MS_MAX, range_ms
+from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import DEFAULT_NAMESPACE, check_name
 
 A = TypeVar("A", bound=answers.TelemetryAnswer)
@@ -52,6 +53,11 @@ class CallsQuery(TelemetryQuery[A]):
     )
     cells: bool = Field(default=False, description="also return the histograms")
 
+    @property
+    def counts_retried(self) -> bool:
+        """Whether attempts that were retried count as calls, because versions are told apart."""
+        return bool(self.version) or getattr(self, "by", "") == "version"
+
 
 class ServiceCallsQuery(CallsQuery[answers.ServiceCallsList]):
     """The calls that each service received."""
@@ -80,6 +86,21 @@ class EdgeQuery(CallsQuery[A]):
     service: Name = Field(default="", description="the callee; empty: all")
     caller: Name = Field(default="", description="empty: all")
     route: Name = Field(default="", description="empty: all")
+    instance: Name = Field(default="", description="the callee's; empty: all")
+
+    @property
+    def is_by_instance(self) -> bool:
+        """Whether it reads the counts of attempts by instance."""
+        return bool(self.instance) or getattr(self, "by", "") == "instance"
+
+    def question(self, now_ms: int, visible: list[str] | None) -> Question:
+        """Return the query with absolute times. Raises InvalidArgumentError."""
+        for name in ("caller", "route", "lane", "status") if self.is_by_instance else ():
+            if getattr(self, name, "") or getattr(self, "by", "") == name:
+                raise InvalidArgumentError(
+                    f"counts by instance have no {name}: ask for one of the two", field="instance"
+                )
+        return super().question(now_ms, visible)
 
 
 class CallSeriesQuery(EdgeQuery[answers.CallSeriesList]):
@@ -88,7 +109,7 @@ class CallSeriesQuery(EdgeQuery[answers.CallSeriesList]):
     kind = "series"
     answer = answers.CallSeriesList
 
-    by: Literal["", "service", "route", "lane", "version", "status"] = Field(
+    by: Literal["", "service", "route", "lane", "version", "instance", "status"] = Field(
         default="", description="return one series for each value of this"
     )
     points: int = Field(default=120, ge=1, le=1_000, description="roughly the most points")
@@ -96,12 +117,12 @@ class CallSeriesQuery(EdgeQuery[answers.CallSeriesList]):
 
 
 class BreakdownQuery(EdgeQuery[answers.CallBreakdown]):
-    """Rate, errors and percentiles for each route, lane, version or class of status."""
+    """Rate, errors and percentiles for each route, lane, version, instance or class of status."""
 
     kind = "breakdown"
     answer = answers.CallBreakdown
 
-    by: Literal["service", "route", "lane", "version", "status"] = "route"
+    by: Literal["service", "route", "lane", "version", "instance", "status"] = "route"
     top: int = Field(default=100, ge=1, le=2_000, description="return this many of the busiest")
 
 

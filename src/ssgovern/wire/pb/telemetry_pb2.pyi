@@ -8,7 +8,7 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class TelemetryReport(_message.Message):
-    __slots__ = ("reporter", "sequence", "sent_ms", "namespace", "service", "instance", "version", "machine", "calls", "spans", "logs", "samples", "losses")
+    __slots__ = ("reporter", "sequence", "sent_ms", "namespace", "service", "instance", "version", "machine", "calls", "spans", "logs", "samples", "losses", "retried", "attempts")
     REPORTER_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     SENT_MS_FIELD_NUMBER: _ClassVar[int]
@@ -22,6 +22,8 @@ class TelemetryReport(_message.Message):
     LOGS_FIELD_NUMBER: _ClassVar[int]
     SAMPLES_FIELD_NUMBER: _ClassVar[int]
     LOSSES_FIELD_NUMBER: _ClassVar[int]
+    RETRIED_FIELD_NUMBER: _ClassVar[int]
+    ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
     reporter: bytes
     sequence: int
     sent_ms: int
@@ -35,10 +37,12 @@ class TelemetryReport(_message.Message):
     logs: _containers.RepeatedCompositeFieldContainer[ReportedLog]
     samples: _containers.RepeatedCompositeFieldContainer[ReportedSample]
     losses: _containers.RepeatedCompositeFieldContainer[ReportedLoss]
-    def __init__(self, reporter: _Optional[bytes] = ..., sequence: _Optional[int] = ..., sent_ms: _Optional[int] = ..., namespace: _Optional[str] = ..., service: _Optional[str] = ..., instance: _Optional[str] = ..., version: _Optional[str] = ..., machine: _Optional[str] = ..., calls: _Optional[_Iterable[_Union[ReportedCalls, _Mapping]]] = ..., spans: _Optional[_Iterable[_Union[ReportedSpan, _Mapping]]] = ..., logs: _Optional[_Iterable[_Union[ReportedLog, _Mapping]]] = ..., samples: _Optional[_Iterable[_Union[ReportedSample, _Mapping]]] = ..., losses: _Optional[_Iterable[_Union[ReportedLoss, _Mapping]]] = ...) -> None: ...
+    retried: _containers.RepeatedCompositeFieldContainer[ReportedCalls]
+    attempts: _containers.RepeatedCompositeFieldContainer[ReportedCalls]
+    def __init__(self, reporter: _Optional[bytes] = ..., sequence: _Optional[int] = ..., sent_ms: _Optional[int] = ..., namespace: _Optional[str] = ..., service: _Optional[str] = ..., instance: _Optional[str] = ..., version: _Optional[str] = ..., machine: _Optional[str] = ..., calls: _Optional[_Iterable[_Union[ReportedCalls, _Mapping]]] = ..., spans: _Optional[_Iterable[_Union[ReportedSpan, _Mapping]]] = ..., logs: _Optional[_Iterable[_Union[ReportedLog, _Mapping]]] = ..., samples: _Optional[_Iterable[_Union[ReportedSample, _Mapping]]] = ..., losses: _Optional[_Iterable[_Union[ReportedLoss, _Mapping]]] = ..., retried: _Optional[_Iterable[_Union[ReportedCalls, _Mapping]]] = ..., attempts: _Optional[_Iterable[_Union[ReportedCalls, _Mapping]]] = ...) -> None: ...
 
 class ReportedCalls(_message.Message):
-    __slots__ = ("time_ms", "is_incoming", "peer", "route", "method", "status_class", "lane", "version", "cells", "counts")
+    __slots__ = ("time_ms", "is_incoming", "peer", "route", "method", "status_class", "lane", "version", "cells", "counts", "instance")
     TIME_MS_FIELD_NUMBER: _ClassVar[int]
     IS_INCOMING_FIELD_NUMBER: _ClassVar[int]
     PEER_FIELD_NUMBER: _ClassVar[int]
@@ -49,6 +53,7 @@ class ReportedCalls(_message.Message):
     VERSION_FIELD_NUMBER: _ClassVar[int]
     CELLS_FIELD_NUMBER: _ClassVar[int]
     COUNTS_FIELD_NUMBER: _ClassVar[int]
+    INSTANCE_FIELD_NUMBER: _ClassVar[int]
     time_ms: int
     is_incoming: bool
     peer: str
@@ -59,7 +64,8 @@ class ReportedCalls(_message.Message):
     version: str
     cells: _containers.RepeatedScalarFieldContainer[int]
     counts: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, time_ms: _Optional[int] = ..., is_incoming: _Optional[bool] = ..., peer: _Optional[str] = ..., route: _Optional[str] = ..., method: _Optional[str] = ..., status_class: _Optional[int] = ..., lane: _Optional[str] = ..., version: _Optional[str] = ..., cells: _Optional[_Iterable[int]] = ..., counts: _Optional[_Iterable[int]] = ...) -> None: ...
+    instance: str
+    def __init__(self, time_ms: _Optional[int] = ..., is_incoming: _Optional[bool] = ..., peer: _Optional[str] = ..., route: _Optional[str] = ..., method: _Optional[str] = ..., status_class: _Optional[int] = ..., lane: _Optional[str] = ..., version: _Optional[str] = ..., cells: _Optional[_Iterable[int]] = ..., counts: _Optional[_Iterable[int]] = ..., instance: _Optional[str] = ...) -> None: ...
 
 class ReportedSpan(_message.Message):
     __slots__ = ("trace_id", "span_id", "parent_id", "name", "kind", "start_us", "duration_us", "failed", "peer", "route", "lane", "attributes")

@@ -36,6 +36,9 @@ def test_a_collector_opens_what_an_older_version_wrote(archive: Path, tmp_path: 
             assert (edge.calls, edge.errors) == (10 * reports, reports)
             assert (edge.p50_ms, edge.p99_ms) == pytest.approx((16, 1022), rel=0.01)
         assert [each.name for each in stores.ask(q.BreakdownQuery()).groups] == ["GET /o"]
+        by_instance = stores.ask(q.BreakdownQuery(by="instance", since="24h")).groups
+        has_instances = '"format": 1' not in identity
+        assert [(e.name, e.errors) for e in by_instance] == [("o1", 2)] * has_instances
         for number in (2, 3, 4):
             trace = stores.ask(q.TraceQuery(trace_id=f"{number:02x}" * 16))
             [span], [line] = trace.spans, trace.logs

@@ -615,6 +615,8 @@ class GovernedCall(LimitedRequest):
                 return
             self._is_ended = True
             now_s = runtime.clock()
+            if self._is_loading:
+                self._count_attempt(now_s)
             if self._status and self._is_loading:
                 self._is_loading = False
                 self.upstream.in_flight -= 1
@@ -766,6 +768,7 @@ class GovernedCall(LimitedRequest):
 
         key = self._series(STATUS_CLASSES.get(self._status, NO_ANSWER), RETRIED_SIDE)
         self._runtime.counts.add(key, now_s - self._attempt_s)
+        self._count_attempt(now_s)
         self._tried += (self.upstream.id,)
         self._has_rare_headers = True
         self._is_loading = False
@@ -830,6 +833,11 @@ class GovernedCall(LimitedRequest):
             self._version,
             side,
         )
+
+    def _count_attempt(self, now_s: float) -> None:
+        outcome_class = STATUS_CLASSES.get(self._status, NO_ANSWER)
+        key = self._facts.caller, self._target.name, self.upstream.id, self._version, outcome_class
+        self._runtime.counts.add_attempt(key, now_s - self._attempt_s)
 
     def _maybe_send_span(self, key: SeriesKey, duration_s: float) -> None:
         runtime, context = self._runtime, self._context

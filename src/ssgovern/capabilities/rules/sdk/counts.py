@@ -41,6 +41,8 @@ SLOW_FACTOR = 5.0
 SLOW_CALLS_MIN = 100
 """A series needs this many calls to have a p99. With fewer, "slow" means `SLOW_DEFAULT_S`."""
 SLOW_DEFAULT_S = 1.0
+ATTEMPT_SERIES_MAX = 1_000
+"""The most histograms of attempts that name their instance; further ones name only its version."""
 
 _METHOD_CHARS_MAX = 16
 _TEMPLATES_MAX = 4096
@@ -51,6 +53,9 @@ _templates: dict[str, str] = {}
 
 SeriesKey = tuple[str, str, str, str, int, str, str, int]
 """Identifies a series of calls. It consists of all fields of `CallSeries` except `cells`."""
+
+AttemptKey = tuple[str, str, str, str, int]
+"""Caller, callee, the called instance's id and version, and the status class."""
 
 
 class CallSeries(NamedTuple):
@@ -112,7 +117,9 @@ class CallSpan(NamedTuple):
 class CallCounts:
     """The histograms of one governor."""
 
-    __slots__ = ("_per_callee", "_series", "_slow_s", "lock", "sample_share", "span_sink")
+    __slots__ = (
+        "_attempts", "_per_callee", "_series", "_slow_s", "lock", "sample_share", "span_sink"
+    )  # fmt: skip
 
     def __init__(self) -> None:
         self.lock = RLock()
@@ -121,6 +128,7 @@ class CallCounts:
         self.span_sink: Callable[[CallSpan], None] | None = None
         """Receives sampled, failed and slow calls, in the thread of the call. It must not block."""
         self._series: dict[SeriesKey, dict[int, int]] = {}
+        self._attempts: dict[AttemptKey, dict[int, int]] = {}
         self._per_callee: dict[str, int] = {}
         self._slow_s: dict[SeriesKey, float] = {}
 
@@ -137,6 +145,23 @@ class CallCounts:
         cells = self._series.get(key) or self._new_series(key)
         cell = floor(log2(duration_s if duration_s > SHORTEST_S else SHORTEST_S) * 16.0)
         cells[cell] = cells.get(cell, 0) + 1
+
+    def add_attempt(self, key: AttemptKey, duration_s: float) -> None:
+        """Count one attempt against the instance that received it. The caller holds `lock`."""
+        cells = self._attempts.get(key)
+        if cells is None:
+            if len(self._attempts) >= ATTEMPT_SERIES_MAX:
+                is_full = len(self._attempts) >= 2 * ATTEMPT_SERIES_MAX
+                key = (OTHER, OTHER, OTHER, "", key[4]) if is_full else (*key[:2], OTHER, *key[3:])
+            cells = self._attempts.setdefault(key, {})
+        cell = floor(log2(duration_s if duration_s > SHORTEST_S else SHORTEST_S) * 16.0)
+        cells[cell] = cells.get(cell, 0) + 1
+
+    def drain_attempts(self) -> dict[AttemptKey, dict[int, int]]:
+        """Return the attempts since they were last drained, and start again from zero."""
+        with self.lock:
+            attempts, self._attempts = self._attempts, {}
+        return attempts
 
     def why_kept(self, key: SeriesKey, duration_s: float, is_sampled: bool) -> str:
         """Return the reason for reporting a call's span, or "" if the span is not reported."""
@@ -160,7 +185,7 @@ class CallCounts:
     def restart_in_child(self) -> None:
         """Forget the parent's counts and lock after a fork."""
         self.lock = RLock()
-        self._series, self._per_callee = {}, {}
+        self._series, self._attempts, self._per_callee = {}, {}, {}
 
     def _new_series(self, key: SeriesKey) -> dict[int, int]:
         caller, callee, route, method = key[:4]

@@ -15,6 +15,7 @@ from ssgovern.capabilities.telemetry.collector.histograms import (
     grouped,
     one_view,
 )
+from ssgovern.capabilities.telemetry.collector.views import counted_once
 from ssgovern.capabilities.telemetry.ingest.batch import CallView
 from ssgovern.capabilities.telemetry.store.count_reads import CallTally
 
@@ -147,7 +148,6 @@ def _edge(
         caller=pair[0],
         callee=pair[1],
         side="caller" if view.is_callers else "callee",
-        from_spans=view >= CallView.CALLER_SPANS,
         layers=[
             answers.EdgeLayer(lane=lane, version=version, **calls.figures(split[lane, version]))
             for lane, version in sorted(split)
@@ -159,38 +159,19 @@ def _edge(
 # --- series and breakdowns -----------------------------------------------------------------
 
 
-def _groups(calls: MergedCalls, query: queries.EdgeQuery[Any]) -> list[tuple[str, list[CallTally]]]:
-    """Group the tallies, busiest group first. See `_chosen_by_step` for which tallies count."""
-    order = CALLERS_FIRST if query.caller else CALLEES_FIRST
-    steps = grouped(calls.tallies, lambda each: (each.callee, each.time_s // calls.step_s))
-    chosen = _chosen_by_step(steps, calls.tallies, order)
-    groups = grouped(chosen, lambda each: each.group)
-    return sorted(groups.items(), key=lambda item: (-calls_in(item[1]), item[0]))
-
-
-def _chosen_by_step(
-    steps: dict[tuple[str, int], list[CallTally]],
-    tallies: Sequence[CallTally],
-    order: Sequence[CallView],
-) -> list[CallTally]:
-    """Return the tallies to use for each callee, taken from one view for the whole time range.
-
-    The same call can be reported from several points of view (`CallView`), such as the caller's and
-    the callee's. Two views may place it in neighbouring steps of the range. If a view were chosen
-    for each step separately, that call could therefore be counted twice.
-
-    If the chosen view has no data for a step, the callee may have been down. For such a step, the
-    tallies with errors are taken from another view.
-    """
-    whole = {
-        callee: one_view(some, order)[0].view
-        for callee, some in grouped(tallies, lambda each: each.callee).items()
-    }
-    chosen: list[CallTally] = []
-    for (callee, _), some in steps.items():
-        own = [each for each in some if each.view == whole[callee]]
-        chosen += own or [each for each in one_view(some, order) if each.errors]
-    return chosen
+def _groups(
+    calls: MergedCalls, query: queries.CallSeriesQuery | queries.BreakdownQuery
+) -> list[tuple[dict[str, Any], list[CallTally]]]:
+    """Return the fields that name each group, with its tallies; the busiest group first."""
+    is_instance = query.by == "instance"
+    groups = grouped(
+        counted_once(calls.tallies, calls.step_s, query),
+        lambda each: (each.group, each.callee if is_instance else "", each.version),
+    )
+    return [
+        (dict(zip(("name", "service", "version"), key, strict=True)), groups[key])
+        for key in sorted(groups, key=lambda key: (-calls_in(groups[key]), key))
+    ]
 
 
 def series_fields(calls: MergedCalls, query: queries.CallSeriesQuery) -> dict[str, Any]:
@@ -207,12 +188,12 @@ def series_fields(calls: MergedCalls, query: queries.CallSeriesQuery) -> dict[st
             for time_s in sorted(steps)
         ]
         total = answers.CallFigures(**calls.figures(tallies))
-        series.append(answers.CallsOverTime(name=name, total=total, points=points))
+        series.append(answers.CallsOverTime(**name, total=total, points=points))
     return {"step_ms": step_s * 1000, "series": series, "more": len(groups) > query.top}
 
 
 def breakdown_fields(calls: MergedCalls, query: queries.BreakdownQuery) -> dict[str, Any]:
     """Return the fields of a `CallBreakdown`."""
     groups = _groups(calls, query)
-    shown = [answers.NamedCalls(name=n, **calls.figures(some)) for n, some in groups[: query.top]]
+    shown = [answers.NamedCalls(**n, **calls.figures(some)) for n, some in groups[: query.top]]
     return {"groups": shown, "more": len(groups) > query.top}

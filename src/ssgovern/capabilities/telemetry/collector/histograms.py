@@ -56,8 +56,9 @@ def one_view(tallies: Sequence[CallTally], order: Sequence[CallView]) -> list[Ca
 def figures_of(tallies: Iterable[CallTally], seconds: float, *, cells: bool) -> dict[str, Any]:
     """Add up some latency histograms, and return the result as the fields of `CallFigures`."""
     merged: dict[int, int] = {}
-    errors = 0
+    errors, from_spans = 0, False
     for tally in tallies:
+        from_spans = from_spans or tally.view >= CallView.CALLER_SPANS
         errors += tally.errors
         for cell, count in zip(tally.cells, tally.counts, strict=True):
             merged[cell] = merged.get(cell, 0) + count
@@ -76,6 +77,7 @@ def figures_of(tallies: Iterable[CallTally], seconds: float, *, cells: bool) -> 
         "mean_ms": _rounded(sum(_middle_ms(cell) * merged[cell] for cell in order) / (calls or 1)),
         **{f"p{percent}_ms": percentile_ms(percent) for percent in (50, 90, 95, 99)},
         "max_ms": percentile_ms(100),
+        "from_spans": from_spans,
         "cells": {cell: merged[cell] for cell in order} if cells else None,
     }
 

@@ -40,11 +40,13 @@ class CallView(IntEnum):
     CALLEE = 2
     CALLER_SPANS = 3
     CALLEE_SPANS = 4
+    RETRIED = 5
+    """Attempts that the caller retried. Queries read them as part of `CALLER`, or not at all."""
 
     @property
     def is_callers(self) -> bool:
         """Whether the caller took the measurement."""
-        return self in (CallView.CALLER, CallView.CALLER_SPANS)
+        return self in (CallView.CALLER, CallView.CALLER_SPANS, CallView.RETRIED)
 
 
 class Emitter(NamedTuple):
@@ -112,6 +114,8 @@ attributes as JSON.
 """
 CallKey = tuple[str, str, str, str, str, int, str, str, int]
 """The fields of a `CallName`."""
+AttemptName = tuple[str, str, str, str, bool, int]
+"""Namespace, callee, its instance and version, whether the attempts failed, and the view."""
 CallHistogram = dict[tuple[int, int], int]
 """The number of calls for each pair of interval start (in seconds) and latency bucket."""
 
@@ -136,6 +140,9 @@ class TelemetryBatch:
     spans: SpanTable = field(default_factory=SpanTable)
     logs: list[LogRow] = field(default_factory=list)
     calls: dict[CallKey, CallHistogram] = field(default_factory=dict)
+    retried: dict[CallKey, CallHistogram] = field(default_factory=dict)
+    attempts: dict[AttemptName, CallHistogram] = field(default_factory=dict)
+    """The calls and retried attempts again, by the instance that received them."""
     samples: list[tuple[SampleName, int, float, bool]] = field(default_factory=list)
     """The samples, as (name, time in milliseconds, value, whether the value is a running total)."""
     losses: Counter[LossName] = field(default_factory=Counter)
@@ -209,19 +216,24 @@ class TelemetryBatch:
         self.denied = f"{emitter.namespace}/{emitter.service}"
         return False
 
-    def histogram(self, name: CallKey) -> CallHistogram:
-        """Return the histogram of the calls under `name`. Update it in place to count calls."""
-        return self.calls.setdefault(name, {})
-
     def add_calls(self, name: CallKey, histogram: CallHistogram) -> None:
         """Add calls to the counts under `name`.
 
         The batch may keep the `histogram` object itself, and modify it later.
         """
-        earlier = self.calls.setdefault(name, histogram)
+        counts = self.retried if name[-1] == CallView.RETRIED else self.calls
+        earlier = counts.setdefault(name, histogram)
         if earlier is not histogram:
-            for slot, count in histogram.items():
-                earlier[slot] = earlier.get(slot, 0) + count
+            add_histogram(earlier, histogram)
+
+    def add_attempts(self, name: CallKey, instance: str, histogram: CallHistogram) -> None:
+        """Count calls against the instance of their callee. `histogram` is not kept."""
+        namespace, _, callee, _, _, status_class, _, version, view = name
+        key = namespace, callee, instance, version, status_class in (0, 5), view
+        if (earlier := self.attempts.get(key)) is None:
+            self.attempts[key] = histogram.copy()
+        else:
+            add_histogram(earlier, histogram)
 
     def note_emitter(self, emitter: Emitter) -> int:
         """Return the id by which rows refer to an emitter."""
@@ -260,6 +272,12 @@ class TelemetryBatch:
             return claimed_us
         self.lose(emitter, what, "clock", count)
         return self.now_ms * 1000
+
+
+def add_histogram(total: CallHistogram, more: CallHistogram) -> None:
+    """Add the calls of `more` to `total`."""
+    for slot, count in more.items():
+        total[slot] = total.get(slot, 0) + count
 
 
 def middle_s(cell: int) -> float:

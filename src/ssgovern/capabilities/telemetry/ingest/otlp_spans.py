@@ -164,6 +164,7 @@ class _EmitterSpans:
                 self._book.on_server_span(parent, own, self._batch.now_ms)
             if cluster:
                 self._proxied.append((column_of(numbers, SPAN), cluster, name, histogram.copy()))
+        self._batch.add_attempts(name, self._emitter.instance, histogram)
         self._batch.add_calls(name, histogram)
         self._store(traits, group, peer, route, lane)
 

@@ -6,9 +6,12 @@ calls, because the report itself contains the exact counts.
 
 from __future__ import annotations
 
+import re
+
 from opentelemetry.proto.resource.v1.resource_pb2 import Resource
 from opentelemetry.proto.trace.v1.trace_pb2 import Span, Status
 
+from ssgovern.capabilities.rules.sdk import counts
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.ingest.addresses import AddressBook
 from ssgovern.capabilities.telemetry.ingest.attributes import attributes_of, cut_span
@@ -17,8 +20,10 @@ from ssgovern.capabilities.telemetry.ingest.batch import (
     CELL_MIN,
     DURATION_US_MAX,
     INTERVAL_S,
+    OTHER,
     SPAN_ID,
     TRACE_ID,
+    CallHistogram,
     CallName,
     CallView,
     Emitter,
@@ -38,6 +43,7 @@ from ssgovern.wire.pb import telemetry_pb2 as pb
 _COUNT_MAX = 1 << 40
 """The highest count accepted: far above any real count, but low enough for sums to fit 64 bits."""
 _LOSSES = ("calls", "spans", "logs", "samples")
+_PID = re.compile(r"#[0-9]+\Z")
 
 
 def read_report(body: bytes, batch: TelemetryBatch, book: AddressBook) -> None:
@@ -49,7 +55,8 @@ def read_report(body: bytes, batch: TelemetryBatch, book: AddressBook) -> None:
     check_name("service", report.service)
     emitter = _emitter_of(report)
     items = len(report.spans) + len(report.logs) + len(report.samples) + len(report.losses)
-    items += sum(len(each.cells) or 1 for each in report.calls)
+    items += sum(len(each.cells) or 1 for each in (*report.calls, *report.retried))
+    items += sum(len(each.cells) or 1 for each in report.attempts)
     if not batch.admits(emitter, "requests", items):
         return
     batch.check_attributes(sum(len(each.attributes) for each in report.spans))
@@ -59,8 +66,7 @@ def read_report(body: bytes, batch: TelemetryBatch, book: AddressBook) -> None:
     skew_ms = batch.now_ms - report.sent_ms
     if not report.sent_ms or abs(skew_ms) <= limits.TELEMETRY_SKEW_MS:
         skew_ms = 0
-    for calls in report.calls:
-        _add_calls(calls, emitter, skew_ms, batch)
+    _add_counts(report, emitter, skew_ms, batch)
     emitter_id = batch.note_emitter(emitter)
     for span in report.spans:
         _add_span(span, emitter_id, skew_ms, batch, book)
@@ -91,30 +97,56 @@ def _emitter_of(report: pb.TelemetryReport) -> Emitter:
     return Emitter(report.namespace, report.service, *names, resource)
 
 
-def _add_calls(
-    calls: pb.ReportedCalls, emitter: Emitter, skew_ms: int, batch: TelemetryBatch
+def _add_counts(
+    report: pb.TelemetryReport, emitter: Emitter, skew_ms: int, batch: TelemetryBatch
 ) -> None:
-    if len(calls.cells) != len(calls.counts) or max(calls.counts, default=0) > _COUNT_MAX:
-        raise InvalidArgumentError("each cell of a histogram needs one plausible count")
+    # The workers of a server are one instance, which is also all that its callers can tell.
+    own_instance = _PID.sub("", emitter.instance)
+    for calls in report.calls:
+        view = CallView.CALLEE if calls.is_incoming else CallView.CALLER
+        name, histogram = _name_of(calls, emitter, view), _histogram(calls, emitter, skew_ms, batch)
+        if calls.is_incoming:
+            batch.add_attempts(name, own_instance, histogram)
+        batch.add_calls(name, histogram)
+    for calls in report.retried:
+        name = _name_of(calls, emitter, CallView.RETRIED)
+        batch.add_calls(name, _histogram(calls, emitter, skew_ms, batch))
+    for calls in report.attempts:
+        name = _name_of(calls, emitter, CallView.CALLER)
+        instance = OTHER if calls.instance == counts.OTHER else short(calls.instance)
+        batch.add_attempts(name, instance, _histogram(calls, emitter, skew_ms, batch))
+
+
+def _name_of(calls: pb.ReportedCalls, emitter: Emitter, view: CallView) -> CallName:
     peer = service_name(calls.peer)
-    name = CallName(
+    return CallName(
         emitter.namespace,
-        peer if calls.is_incoming else emitter.service,
-        emitter.service if calls.is_incoming else peer,
+        emitter.service if view.is_callers else peer,
+        peer if view.is_callers else emitter.service,
         short(calls.route),
         short(calls.method),
         min(calls.status_class, 5),
         short(calls.lane),
         short(calls.version),
-        int(CallView.CALLEE if calls.is_incoming else CallView.CALLER),
+        int(view),
     )
-    time_us = batch.time_us(emitter, "calls", (calls.time_ms + skew_ms) * 1000, sum(calls.counts))
+
+
+def _histogram(
+    calls: pb.ReportedCalls, emitter: Emitter, skew_ms: int, batch: TelemetryBatch
+) -> CallHistogram:
+    if len(calls.cells) != len(calls.counts) or max(calls.counts, default=0) > _COUNT_MAX:
+        raise InvalidArgumentError("each cell of a histogram needs one plausible count")
+    # Attempts at an instance repeat other counts, whose wrong times are already counted.
+    total = 0 if calls.instance else sum(calls.counts)
+    time_us = batch.time_us(emitter, "calls", (calls.time_ms + skew_ms) * 1000, total)
     interval_s = time_us // (INTERVAL_S * 1_000_000) * INTERVAL_S
-    histogram = batch.histogram(name)
+    histogram: CallHistogram = {}
     for cell, count in zip(calls.cells, calls.counts, strict=True):
         if count:
             slot = interval_s, min(max(cell, CELL_MIN), CELL_MAX)
             histogram[slot] = histogram.get(slot, 0) + count
+    return histogram
 
 
 def _add_span(

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 from ssgovern.capabilities.rules.sdk.counts import (
     CALLEE_SIDE,
     NO_ANSWER,
     REFUSED,
+    RETRIED_SIDE,
     SWITCHED,
+    AttemptKey,
     CallSeries,
     CallSpan,
 )
@@ -29,6 +31,9 @@ class CallKind(NamedTuple):
     status_class: int
     lane: str
     version: str
+    part: Literal["calls", "retried", "attempts"] = "calls"
+    """The field of the report that holds it."""
+    instance: str = ""
 
 
 class LoggedLine(NamedTuple):
@@ -70,16 +75,24 @@ def kind_of(series: CallSeries) -> CallKind:
         # switch on could never clear.
         status_class = _TURNED_AWAY
     peer = series.caller if is_incoming else series.callee
-    return CallKind(
+    kind = CallKind(
         is_incoming, peer, series.route, series.method, status_class, series.lane, series.version
     )
+    return kind._replace(part="retried") if series.side == RETRIED_SIDE else kind
+
+
+def kind_of_attempts(key: AttemptKey) -> CallKind:
+    """Return the kind under which the attempts at one instance are reported."""
+    _, callee, instance, version, status_class = key
+    is_incoming = False
+    return CallKind(is_incoming, callee, "", "", status_class, "", version, "attempts", instance)
 
 
 def add_calls(
     report: pb.TelemetryReport, time_ms: int, kind: CallKind, cells: Mapping[int, int]
 ) -> None:
     """Add a histogram."""
-    report.calls.add(
+    getattr(report, kind.part).add(
         time_ms=time_ms,
         is_incoming=kind.is_incoming,
         peer=encodable(kind.peer),
@@ -88,6 +101,7 @@ def add_calls(
         status_class=kind.status_class,
         lane=kind.lane,
         version=encodable(kind.version),
+        instance=encodable(kind.instance),
         cells=list(cells),
         counts=list(cells.values()),
     )

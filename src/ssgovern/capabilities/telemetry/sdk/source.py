@@ -18,7 +18,6 @@ from ssgovern.capabilities.rules.sdk.context import CallerIdentity
 from ssgovern.capabilities.rules.sdk.counts import (
     CALLEE_SIDE,
     OTHER,
-    RETRIED_SIDE,
     CallCounts,
     CallSeries,
     CallSpan,
@@ -30,7 +29,14 @@ from ssgovern.capabilities.telemetry.sdk.delivery import ReportSender
 from ssgovern.capabilities.telemetry.sdk.following import CollectorFinder, SettingsFeed
 from ssgovern.capabilities.telemetry.sdk.inbox import BoundedInbox
 from ssgovern.capabilities.telemetry.sdk.machine import MachineClaim, MachineSampler
-from ssgovern.capabilities.telemetry.sdk.messages import LoggedLine, Measurement, encodable, kind_of
+from ssgovern.capabilities.telemetry.sdk.messages import (
+    CallKind,
+    LoggedLine,
+    Measurement,
+    encodable,
+    kind_of,
+    kind_of_attempts,
+)
 from ssgovern.capabilities.telemetry.sdk.outbox import ReportOutbox
 from ssgovern.capabilities.telemetry.sdk.rule_samples import RuleSampler
 from ssgovern.capabilities.telemetry.sdk.settings import ReportSettings
@@ -185,7 +191,7 @@ class ReportSource:
         # Give the interval the timestamp of its midpoint. The collector groups data into fixed time
         # steps, and the interval's end already belongs to the next step.
         time_ms = round((wall_s - min(period_s, self.settings.interval) / 2.0) * 1000.0)
-        drained = self.governor.counts.drain()
+        drained, attempts = self.governor.counts.drain(), self.governor.counts.drain_attempts()
         self.has_had_calls |= bool(drained)
         if not self._has_traced:
             self._traces_due = max(1, self._traces_due)
@@ -200,10 +206,15 @@ class ReportSource:
         for series in drained:
             if service := self._owner_of(series):
                 by_service.setdefault(service, []).append(series)
+        tried: dict[str, list[tuple[CallKind, dict[int, int]]]] = {}
+        for key, cells in attempts.items():
+            if service := own if key[0] == OTHER else key[0]:
+                by_service.setdefault(service, [])
+                tried.setdefault(service, []).append((kind_of_attempts(key), cells))
         for service, calls in by_service.items():
             outbox = self._outbox(service)
-            if final := [(kind_of(e), e.cells) for e in calls if e.side != RETRIED_SIDE]:
-                outbox.add_calls(time_ms, final)
+            if histograms := [(kind_of(e), e.cells) for e in calls] + tried.get(service, []):
+                outbox.add_calls(time_ms, histograms)
             if process is not None and self.settings.samples:
                 sampler = self._rule_samplers.setdefault(service, RuleSampler())
                 state = self.governor.state() if service == own else None

@@ -22,6 +22,7 @@ _GROUPS = {
     "route": "trim(method || ' ' || route)",
     "lane": "lane",
     "version": "version",
+    "instance": "instance",
     "status": "if(status_class = 0, 'none', status_class || 'xx')",
 }
 _SAMPLE_NAME = "machine, service, instance, name, labels"
@@ -31,7 +32,8 @@ _LOSSES_MAX = 200
 class CallTally(NamedTuple):
     """A latency histogram for one kind of call.
 
-    Two tallies can be added together if their first six fields are equal.
+    Two tallies can be added together if their first six fields are equal. For series and
+    breakdowns, failed calls have tallies of their own, except from older collectors.
     """
 
     caller: str
@@ -74,7 +76,10 @@ class _RowSource(NamedTuple):
 
 def _source(reader: Connection, table: str, scope: QueryScope, points: int) -> _RowSource:
     marks = marks_of(reader)
-    kept = {each.name: marks.get(f"kept {each.name}", 0) for each in RESOLUTIONS}
+    kept = {
+        each.name: max(marks.get(f"kept {each.name}", 0), marks.get(f"kept {table} {each.name}", 0))
+        for each in RESOLUTIONS
+    }
     plan = plan_of(scope.since_ms, scope.until_ms, points, kept)
     level, during = plan.resolution.name, f"time_s >= {plan.since_s} and time_s < {plan.until_s}"
     rows = f"select * from {table}_{level} where {during}"
@@ -91,39 +96,54 @@ def read_calls(
 ) -> tuple[ReadPlan, list[CallTally]]:
     """Return the histograms that answer a query."""
     points = query.points if isinstance(query, queries.CallSeriesQuery) else 0
+    is_edge = isinstance(query, queries.EdgeQuery)
+    table = "attempt" if isinstance(query, queries.EdgeQuery) and query.is_by_instance else "call"
     with database.reading() as reader:
-        plan, rows, names = _source(reader, "calls", scope, points)
-        names.within(scope, "caller", "callee")
-        names.equal(lane=query.lane, version=query.version)
-        if query.side:
-            names.add("view in (1, 3)" if query.side == "caller" else "view in (2, 4)")
-        caller, group, version = "caller", "''", "''"
-        if isinstance(query, queries.CallSeriesQuery | queries.BreakdownQuery):
-            names.equal(callee=query.service, caller=query.caller)
-            if query.route:
-                names.add(f"? in (route, {_GROUPS['route']})", query.route)
-            caller, group = "''", _GROUPS[query.by]
-        elif isinstance(query, queries.TopologyQuery) and query.layers:
-            group, version = "lane", "version"
+        plan, rows, names = _source(reader, f"{table}s", scope, points)
+        columns = _select_names(query, scope, names)
         time_s = f"time_s // {plan.step_s} * {plan.step_s}" if points else "0"
         # Group by the numeric ids first and join the names afterwards, so that the large
         # aggregation handles no text.
         sql = f"""
-            with named as materialized (
-                select id, {caller} as caller, callee, {group} as label, {version} as version, view,
-                    status_class in (0, 5) as failed
-                from call_names where {names}),
+            with named as materialized (select id, {columns} from {table}_names where {names}),
             summed as (
                 select id, {time_s} as step, cell, sum(n)::bigint as n from ({rows})
                 where id in (select id from named) group by all),
             cells as (
-                select caller, callee, label, version, view, step, cell, sum(n)::bigint as n,
-                    sum(if(failed, n, 0))::bigint as errors
+                select caller, callee, label, version, source, step, cell, sum(n)::bigint as n,
+                    sum(if(failed, n, 0))::bigint as errors, {is_edge} and failed as apart
                 from summed join named using (id) group by all)
-            select caller, callee, label, version, view, step, sum(errors)::bigint, list(cell),
+            select caller, callee, label, version, source, step, sum(errors)::bigint, list(cell),
                 list(n)
-            from cells group by all"""
+            from cells group by caller, callee, label, version, source, step, apart"""
         return plan, [CallTally(*row) for row in fetch(reader, sql, names.values)]
+
+
+def _select_names(query: queries.CallsQuery[Any], scope: QueryScope, names: Conditions) -> str:
+    """Add a query's conditions to `names`, and return the columns by which it groups calls."""
+    names.equal(lane=query.lane, version=query.version)
+    if query.side:
+        names.add("view in (1, 3, 5)" if query.side == "caller" else "view in (2, 4)")
+    caller, group, version, failed = "caller", "''", "''", "status_class in (0, 5)"
+    ends: tuple[str, ...] = ("caller", "callee")
+    if isinstance(query, queries.CallSeriesQuery | queries.BreakdownQuery):
+        names.equal(callee=query.service, caller=query.caller, instance=query.instance)
+        if query.route:
+            names.add(f"? in (route, {_GROUPS['route']})", query.route)
+        caller, group = "''", _GROUPS[query.by]
+        if query.is_by_instance:
+            ends, failed = ("callee",), "failed"
+        if query.by == "instance":
+            version = "version"
+    elif isinstance(query, queries.TopologyQuery) and query.layers:
+        group, version = "lane", "version"
+    names.within(scope, *ends)
+    if not query.counts_retried:
+        names.add("view != 5")
+    return (
+        f"{caller} as caller, callee, {group} as label, {version} as version,"
+        f" if(view = 5, 1, view) as source, {failed} as failed"
+    )
 
 
 def read_first_call_s(database: Database) -> int | None:

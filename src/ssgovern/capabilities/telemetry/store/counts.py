@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import chain
 from pathlib import Path
 from typing import NamedTuple
@@ -26,11 +26,19 @@ from ssgovern.capabilities.telemetry.ingest.batch import (
     LossName,
     SampleName,
     TelemetryBatch,
+    add_histogram,
 )
 from ssgovern.capabilities.telemetry.store.columns import append_columns
 from ssgovern.capabilities.telemetry.store.database import Connection, Database, Row, append
-from ssgovern.capabilities.telemetry.store.levels import DAY_S, HOUR_S, RAW, RESOLUTIONS, ROLLED
-from ssgovern.capabilities.telemetry.store.naming import NameNumbers, own_service
+from ssgovern.capabilities.telemetry.store.levels import (
+    ATTEMPTS_KEPT_S,
+    DAY_S,
+    HOUR_S,
+    RAW,
+    RESOLUTIONS,
+    ROLLED,
+)
+from ssgovern.capabilities.telemetry.store.naming import InstancePlaces, NameNumbers, own_service
 
 FILE = "counts.duckdb"
 FIRST_CALL = "first call"
@@ -46,6 +54,9 @@ _SCHEMA = """
 create table if not exists call_names (
     id bigint, since_s bigint, namespace varchar, caller varchar, callee varchar, route varchar,
     method varchar, status_class integer, lane varchar, version varchar, view integer);
+create table if not exists attempt_names (
+    id bigint, since_s bigint, namespace varchar, callee varchar, instance varchar,
+    version varchar, failed boolean, view integer);
 create table if not exists sample_names (
     id bigint, since_s bigint, namespace varchar, machine varchar, service varchar,
     instance varchar, name varchar, labels varchar);
@@ -57,13 +68,17 @@ create table if not exists marks (name varchar primary key, value bigint);
 _LEVEL_SCHEMA = """
 create table if not exists calls_{level} (
     serial bigint, time_s bigint, id bigint, cell integer, n bigint);
+create table if not exists attempts_{level} (
+    serial bigint, time_s bigint, id bigint, cell integer, n bigint);
 create table if not exists samples_{level} (
     serial bigint, time_s bigint, id bigint, n bigint, total double, most double);
 """
 _ROLL = {
     "calls": "id, cell, sum(n)",
+    "attempts": "id, cell, sum(n)",
     "samples": "id, sum(n), sum(total), max(most)",
 }
+_NAMES = ("call_names", "attempt_names", "sample_names")
 _ROLL_DELAY_S = 30
 """How long to wait after a time step ends before summing it into a coarser resolution.
 
@@ -84,7 +99,7 @@ _Total = tuple[int, float]
 
 
 class CallColumns(NamedTuple):
-    """New rows of `calls_10s`."""
+    """New rows of `calls_10s` or `attempts_10s`."""
 
     serial: list[int]
     time_s: list[int]
@@ -98,7 +113,7 @@ def marks_of(connection: Connection) -> dict[str, int]:
 
     Each resolution LEVEL has two such values. `rolled LEVEL` is the serial number of the last
     commit whose rows have been summed into that resolution. `kept LEVEL` is the time before which
-    the resolution's rows have been deleted.
+    the resolution's rows have been deleted; `kept attempts LEVEL` is the same for its attempts.
     """
     return dict(connection.execute("select name, value from marks").fetchall())
 
@@ -115,6 +130,7 @@ class CountStore:
         self._serial = 0
         self._marks: dict[str, int] = {}
         self._names = NameNumbers(0, 0)
+        self._places = InstancePlaces()
         self._reporters: RecentTable[bytes, int]
         self._digests: RecentTable[bytes, int]
         self._totals: RecentTable[SampleName, _Total] = RecentTable(2 * limits.TELEMETRY_NAMES_MAX)
@@ -140,10 +156,9 @@ class CountStore:
 
         self._marks = marks_of(connection)
         rolled = (self._marks.get(f"rolled {each.name}", 0) for each in ROLLED)
-        self._serial = max(highest("serial", "calls_10s", "samples_10s"), *rolled, _FIRST_NUMBER)
-        self._names = NameNumbers(
-            max(highest("id", "call_names", "sample_names"), _FIRST_NUMBER), 0
-        )
+        written = highest("serial", *(f"{table}_10s" for table in _ROLL))
+        self._serial = max(written, *rolled, _FIRST_NUMBER)
+        self._names = NameNumbers(max(highest("id", *_NAMES), _FIRST_NUMBER), 0)
         self._reporters = RecentTable(2 * limits.TELEMETRY_RECEIPTS_MAX)
         self._digests = RecentTable(limits.TELEMETRY_RECEIPTS_MAX)
         for sender, sequence in connection.execute(
@@ -185,7 +200,8 @@ class CountStore:
             if abs(now_s - self._names.since_s) >= DAY_S:
                 self._names = NameNumbers(self._names.last, now_s)
             self._serial += 1
-            calls = self._call_columns(batches)
+            calls = self._columns(self._numbered_calls(batches))
+            attempts = self._columns(self._numbered_attempts(batches, now_s))
             samples = [row for batch in batches for row in self._sample_rows(batch, totals)]
             lost = Counter(losses)
             for batch in batches:
@@ -193,8 +209,10 @@ class CountStore:
             receipts = [batch.receipt for batch in batches if batch.receipt]
             connection.begin()
             append(connection, "call_names", self._names.new_calls)
+            append(connection, "attempt_names", self._names.new_attempts)
             append(connection, "sample_names", self._names.new_samples)
             append_columns(connection, "calls_10s", (int,) * len(calls), calls)
+            append_columns(connection, "attempts_10s", (int,) * len(attempts), attempts)
             append(connection, "samples_10s", samples)
             append(connection, "losses", [(now_s, *name, count) for name, count in lost.items()])
             append(connection, "receipts", [(now_s, *each) for each in receipts])
@@ -204,31 +222,47 @@ class CountStore:
                 self._set_mark(connection, FIRST_CALL, int(first_s))
             connection.commit()
         self._names.new_calls.clear()
+        self._names.new_attempts.clear()
         self._names.new_samples.clear()
         for name, total in totals.items():
             self._totals.put(name, total)
         for sender, sequence in sorted(receipts):
             self._receipts_like(sequence).put(sender, sequence)
 
-    def _call_columns(self, batches: Sequence[TelemetryBatch]) -> CallColumns:
-        merged: dict[int, CallHistogram] = {}
-        copied: set[int] = set()
+    def _numbered_calls(
+        self, batches: Sequence[TelemetryBatch]
+    ) -> Iterator[tuple[int, CallHistogram]]:
         for batch in batches:
-            for name, histogram in batch.calls.items():
-                id_ = self._names.of_call(name)
-                if not id_:
+            for name, histogram in chain(batch.calls.items(), batch.retried.items()):
+                if id_ := self._names.of_call(name):
+                    yield id_, histogram
+                else:
                     loss = LossName(name[0], own_service(CallName(*name)), "calls", "cardinality")
                     batch.losses[loss] += sum(histogram.values())
-                elif (earlier := merged.get(id_)) is None:
-                    merged[id_] = histogram
+
+    def _numbered_attempts(
+        self, batches: Sequence[TelemetryBatch], now_s: int
+    ) -> Iterator[tuple[int, CallHistogram]]:
+        for batch in batches:
+            # Failures come first, because they may earn their instance a place.
+            for name in sorted(batch.attempts, key=lambda each: not each[4]):
+                if id_ := self._names.of_attempts(name, has_place=self._places.admits(name, now_s)):
+                    yield id_, batch.attempts[name]
                 else:
-                    if id_ not in copied:
-                        # Copy before adding, because the batch's own histogram is still needed for
-                        # the running totals.
-                        earlier = merged[id_] = earlier.copy()
-                        copied.add(id_)
-                    for slot, count in histogram.items():
-                        earlier[slot] = earlier.get(slot, 0) + count
+                    loss = LossName(*name[:2], "calls", "cardinality")
+                    batch.losses[loss] += sum(batch.attempts[name].values())
+
+    def _columns(self, numbered: Iterable[tuple[int, CallHistogram]]) -> CallColumns:
+        merged: dict[int, CallHistogram] = {}
+        copied: set[int] = set()
+        for id_, histogram in numbered:
+            if (earlier := merged.setdefault(id_, histogram)) is not histogram:
+                if id_ not in copied:
+                    # Copy before adding, because the batch's own histogram is still needed for
+                    # the running totals.
+                    earlier = merged[id_] = earlier.copy()
+                    copied.add(id_)
+                add_histogram(earlier, histogram)
         ids: list[int] = []
         counts: list[int] = []
         for id_, histogram in merged.items():
@@ -284,6 +318,7 @@ class CountStore:
 
         Rows are deleted when they are older than `kept_s`, or to stay within `bytes_max`.
         """
+        self._places.expire(now_s)
         with self.database.writing() as connection:
             for level in ROLLED:
                 due_s = (now_s - _ROLL_DELAY_S) // level.step_s
@@ -318,9 +353,15 @@ class CountStore:
         for level in RESOLUTIONS:
             self._delete_before(connection, level.name, now_s - min(kept_s, level.kept_s))
         connection.begin()
+        for name, attempts_s in ATTEMPTS_KEPT_S.items():
+            before_s = (now_s - attempts_s) // HOUR_S * HOUR_S
+            connection.execute(f"delete from attempts_{name} where time_s < ?", [before_s])
+            self._set_mark(connection, f"kept attempts {name}", before_s)
+        unused_s = now_s - max(ATTEMPTS_KEPT_S.values()) - NAME_USED_S
+        connection.execute("delete from attempt_names where since_s < ?", [unused_s])
         oldest_s = self._marks[f"kept {RESOLUTIONS[-1].name}"]
         connection.execute("delete from losses where time_s < ?", [now_s - min(kept_s, 14 * DAY_S)])
-        for table in ("call_names", "sample_names"):
+        for table in _NAMES:
             connection.execute(f"delete from {table} where since_s < ?", [oldest_s - NAME_USED_S])
         connection.execute(
             "create or replace table receipts as"

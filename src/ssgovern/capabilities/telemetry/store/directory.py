@@ -10,7 +10,8 @@ from pathlib import Path
 
 from ssgovern.errors import ConfigError
 
-FORMAT = 1
+FORMAT = 2
+"""Format 1 lacks only tables, which the stores create. Its readers fail on retried attempts."""
 _FILE = "collector.json"
 
 
@@ -42,24 +43,29 @@ class CollectorDirectory:
     def _identity(self, random_bytes: Callable[[int], bytes]) -> str:
         file = self.path / _FILE
         if not file.exists():
-            draft = file.with_suffix(".tmp")
-            with draft.open("w") as out:
-                json.dump({"format": FORMAT, "id": random_bytes(6).hex()}, out)
-                out.flush()
-                os.fsync(out.fileno())
-            draft.rename(file)
-            os.fsync(self._lock)
+            self._write_identity(random_bytes(6).hex())
         try:
             found = json.loads(file.read_bytes())
             version, id_ = int(found["format"]), str(found["id"])
         except (ValueError, KeyError, TypeError):
             raise ConfigError(f"{file} is damaged: delete it to get a new identity") from None
-        if version != FORMAT:
+        if version == 1:
+            self._write_identity(id_)
+        elif version != FORMAT:
             raise ConfigError(
                 f"{self.path} has format {version}, and this release reads {FORMAT}: run the "
                 "release that wrote it, or move the directory away to start without history"
             )
         return id_
+
+    def _write_identity(self, id_: str) -> None:
+        draft = (self.path / _FILE).with_suffix(".tmp")
+        with draft.open("w") as out:
+            json.dump({"format": FORMAT, "id": id_}, out)
+            out.flush()
+            os.fsync(out.fileno())
+        draft.rename(self.path / _FILE)
+        os.fsync(self._lock)
 
     @property
     def free_bytes(self) -> int:

@@ -31,6 +31,8 @@ ROLLED = (
     Resolution("1h", HOUR_S, 3_650 * DAY_S, 1 << 62),
 )
 RESOLUTIONS = (RAW, *ROLLED)
+ATTEMPTS_KEPT_S = {"10s": 7 * HOUR_S, "5m": 3 * DAY_S, "1h": 14 * DAY_S}
+"""How long each resolution keeps counts by instance, which may be far more than the other rows."""
 
 _STEPS_S = (10, 30, 60, 300, 900, HOUR_S, 3 * HOUR_S, 6 * HOUR_S, DAY_S, 7 * DAY_S)
 """The possible steps of a series.

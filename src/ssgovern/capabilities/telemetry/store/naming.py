@@ -11,6 +11,7 @@ from collections import Counter
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.ingest.batch import (
     OTHER,
+    AttemptName,
     CallKey,
     CallName,
     CallView,
@@ -23,11 +24,42 @@ def own_service(name: CallName) -> str:
     return name.caller if CallView(name.view).is_callers else name.callee
 
 
+class InstancePlaces:
+    """Chooses the instances that have counts of their own; see `TELEMETRY_INSTANCES_MAX`."""
+
+    def __init__(self) -> None:
+        self._seen_s: dict[tuple[str, str], dict[str, int]] = {}
+        self._total = 0
+
+    def admits(self, name: AttemptName, now_s: int) -> bool:
+        """Whether the instance has a place, after giving it one if there is room."""
+        namespace, service, instance, _, failed, _ = name
+        seen_s = self._seen_s.get((namespace, service), {})
+        if instance not in seen_s:
+            most = limits.TELEMETRY_INSTANCES_MAX * (3 if failed else 2) // 2
+            if len(seen_s) >= most or self._total >= limits.TELEMETRY_NAMES_MAX:
+                return False
+            self._seen_s[namespace, service] = seen_s
+            self._total += 1
+        seen_s[instance] = now_s
+        return True
+
+    def expire(self, now_s: int) -> None:
+        """Free the places of idle instances, such as pods that were replaced."""
+        since_s = now_s - limits.TELEMETRY_INSTANCE_IDLE_S
+        self._seen_s = {
+            service: kept
+            for service, seen_s in self._seen_s.items()
+            if (kept := {each: at_s for each, at_s in seen_s.items() if at_s > since_s})
+        }
+        self._total = sum(map(len, self._seen_s.values()))
+
+
 class NameNumbers:
     """Assigns a number to each name of a call or a sample; covers the time since `since_s`.
 
-    New assignments collect in `new_calls` and `new_samples`. The caller must store the contents of
-    these lists and then clear them.
+    New assignments collect in the lists `new_…`. The caller must store their contents and then
+    clear them.
     """
 
     def __init__(self, last: int, since_s: int) -> None:
@@ -35,6 +67,8 @@ class NameNumbers:
         self.since_s = since_s
         self.new_calls: list[tuple[object, ...]] = []
         self.new_samples: list[tuple[object, ...]] = []
+        self.new_attempts: list[tuple[object, ...]] = []
+        self._attempts: dict[AttemptName, int] = {}
         self._calls: dict[CallKey, int] = {}
         self._samples: dict[SampleName, int] = {}
         self._by_service: Counter[tuple[str, str]] = Counter()
@@ -57,6 +91,16 @@ class NameNumbers:
             self._by_service[owner] += 1
             self.new_calls.append((self.last, self.since_s, *name))
         return self._calls.get(name, 0)
+
+    def of_attempts(self, name: AttemptName, *, has_place: bool) -> int:
+        """Return the number of an instance's attempts, or 0 if the table of names is full."""
+        known, most = self._attempts, limits.TELEMETRY_NAMES_MAX
+        if not has_place or (name not in known and len(known) >= most):
+            name = (*name[:2], OTHER, *name[3:])
+        if name not in known and len(known) < 2 * most:
+            known[name] = self.last = self.last + 1
+            self.new_attempts.append((self.last, self.since_s, *name))
+        return known.get(name, 0)
 
     def of_sample(self, name: SampleName) -> int:
         """Return the number assigned to this series, or 0 if the table of names is full."""

@@ -1,0 +1,112 @@
+"""Calls are counted by instance, retried attempts too, and each call only once."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+from telemetry import NOW_MS, Stores, calls, report, span, spans_of
+
+from ssgovern.capabilities.telemetry import limits
+from ssgovern.capabilities.telemetry import queries as q
+from ssgovern.errors import InvalidArgumentError
+
+AT_MS = NOW_MS - 20_000
+
+
+@pytest.fixture
+def stores(tmp_path: Path) -> Iterator[Stores]:
+    with closing(Stores(tmp_path)) as opened:
+        yield opened
+
+
+def _groups(stores: Stores, by: Any, **fields: Any) -> dict[str, tuple[int, int]]:
+    answer = stores.ask(q.BreakdownQuery(service="orders", by=by, top=2_000, **fields))
+    return {each.name: (each.calls, each.errors) for each in answer.groups}
+
+
+def _made(count: int, status_class: int = 2, at_ms: int = AT_MS, **fields: Any) -> Any:
+    return calls("orders", [0.04] * count, at_ms, status_class=status_class, **fields)
+
+
+def _served(count: int, status_class: int = 2, at_ms: int = AT_MS, **fields: Any) -> Any:
+    fields |= {"is_incoming": True, "status_class": status_class}
+    return calls("web", [0.002] * count, at_ms, **fields)
+
+
+def test_spans_and_workers_count_against_their_instance(stores: Stores) -> None:
+    """The workers of one server are one instance, and the counts outlive a roll-up."""
+    for pid, status_class in ((7, 2), (8, 5)):
+        served = [_served(3, status_class)]
+        stores.send("report", report("orders", instance=f"a:80#{pid}", calls=served))
+    assert _groups(stores, "instance") == {"a:80": (6, 3)}
+    resource = {"service.instance.id": "pod-1", "service.version": "v3"}
+    stores.send("traces", spans_of("pay", span(), span(status={"code": 2}), resource=resource))
+    stores.maintain(later_s=9 * 3600)
+    found = stores.ask(q.BreakdownQuery(by="instance", since="10h"), visible=["pay"]).groups
+    assert [(e.service, e.name, e.version, e.calls, e.errors) for e in found] == [
+        ("pay", "pod-1", "v3", 2, 1)
+    ]
+    assert _groups(stores, "instance", since="560m", until="530m") == {"a:80": (6, 3)}
+
+
+def test_retried_attempts_count_against_version_and_instance(stores: Stores) -> None:
+    """A version that fails every third attempt shows that, while its callers see no failure."""
+    v1, v2 = {"version": "v1"}, {"version": "v2"}
+    attempts = [_made(30, instance="a", **v1), _made(20, instance="b", **v2)]
+    body = report(
+        "web",
+        calls=[_made(30, **v1), _made(20, **v2)],
+        retried=[_made(10, 5, **v2)],
+        attempts=[*attempts, _made(10, 5, instance="b", **v2)],
+    )
+    stores.send("report", body)
+    assert _groups(stores, "version") == {"v1": (30, 0), "v2": (30, 10)}
+    assert _groups(stores, "instance") == {"a": (30, 0), "b": (30, 10)}
+    assert _groups(stores, "service", instance="b") == {"orders": (30, 10)}
+    assert [(e.calls, e.errors) for e in stores.ask(q.TopologyQuery()).edges] == [(50, 0)]
+    with pytest.raises(InvalidArgumentError, match="by instance have no route"):
+        _groups(stores, "route", instance="b")
+
+
+def test_a_crashed_canary_is_seen_through_its_callers(stores: Stores) -> None:
+    """It has few of the calls and reports nothing, and most callers do not report either."""
+    stores.send("report", report("orders", instance="a#1", calls=[_served(900, version="v1")]))
+    body = report(
+        "web",
+        calls=[_made(100, version="v1")],
+        retried=[_made(5, 0, version="v2")],
+        attempts=[_made(100, instance="a", version="v1"), _made(5, 0, instance="b", version="v2")],
+    )
+    stores.send("report", body)
+    assert _groups(stores, "version") == {"v1": (900, 0), "v2": (5, 5)}
+    assert _groups(stores, "instance") == {"a": (900, 0), "b": (5, 5)}
+
+
+def test_many_instances_share_a_name_until_places_are_free(stores: Stores) -> None:
+    """A failing instance is still named, no call is lost, and new pods replace idle ones."""
+    most = limits.TELEMETRY_INSTANCES_MAX
+    many = [_made(1, instance=f"pod-{n}") for n in range(900)]
+    stores.send("report", report("web", attempts=many))
+    stores.send("report", report("web", attempts=[_made(1, s, instance="bad") for s in (2, 5)]))
+    found = _groups(stores, "instance")
+    assert (len(found), found["(other)"], found["bad"]) == (most + 2, (900 - most, 0), (2, 1))
+    stores.maintain(later_s=limits.TELEMETRY_INSTANCE_IDLE_S)
+    stores.send("report", report("web", attempts=[_made(1, instance="new")]))
+    assert _groups(stores, "instance")["new"] == (1, 0)
+
+
+@pytest.mark.parametrize("outage_ms", [10_000, 300_000])
+def test_an_outage_leaves_past_latency_alone(stores: Stores, outage_ms: int) -> None:
+    """The callee's own latency stays, also next to the outage, whose failures are shown."""
+    past_ms = NOW_MS - 400_000
+    made = [_made(100, at_ms=past_ms), _made(30, 0, at_ms=past_ms + outage_ms)]
+    stores.send("report", report("web", calls=made))
+    stores.send("report", report("orders", calls=[_served(100, at_ms=past_ms)]))
+    for until in ("395s", ""):
+        [series] = stores.ask(q.CallSeriesQuery(service="orders", until=until)).series
+        assert series.points[0].p50_ms == pytest.approx(2, rel=0.03)
+    assert (series.total.calls, series.total.errors) == (130, 30)
