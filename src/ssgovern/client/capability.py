@@ -118,6 +118,10 @@ class CapabilityClient:
         """Wait for a connection to a node; return its local address. Raises UnavailableError."""
         return (await self._client._session.connected(self._client._deadline(timeout))).local_host
 
+    def is_own_address(self, address: str) -> bool:
+        """Whether this process connects from an IP address, or has registered a `host:port`."""
+        return self._client._session.is_own_address(address)
+
     @property
     def tls(self) -> TlsDialler | None:
         """The client's TLS settings, for connections to other servers of the cluster."""

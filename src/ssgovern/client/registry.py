@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from types import TracebackType
 from typing import Self
+from weakref import WeakValueDictionary
 
 from ssgovern import limits
 from ssgovern.capabilities.configuration.sdk.configuration import ConfigCalls
@@ -76,6 +77,9 @@ CACHE_CLOSE_TIMEOUT_S = 5.0
 
 OnConnection = Callable[[ConnectionState], None]
 
+_OF_PROCESS: WeakValueDictionary[str, Holdings] = WeakValueDictionary()
+"""The addresses that this process has registered. Simulated processes keep their own."""
+
 
 class Registry(ClusterCalls, ConfigCalls, DiscoveryCalls, ActivityCalls):
     """A client of the registry. Made by `connect`, used with `async with`.
@@ -108,7 +112,7 @@ class Registry(ClusterCalls, ConfigCalls, DiscoveryCalls, ActivityCalls):
         self._cache_dir = arguments.path("cache_dir", cache_dir) if cache_dir else None
         timeout_s = arguments.seconds("timeout", timeout)
         self._on_connection = on_connection
-        self._holdings = Holdings()
+        self._holdings = Holdings(_OF_PROCESS if isinstance(runtime, RealRuntime) else None)
         self._own_host = OwnHost(self._holdings, runtime, self._register_at, self._deregister_at)
         self._warned_of_loopback = False
         watches = Watches(runtime)

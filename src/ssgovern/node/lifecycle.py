@@ -28,6 +28,7 @@ from ssgovern.node.config.topology import Address
 from ssgovern.runtime import Runtime
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.service.access import Access
+from ssgovern.service.audit import Audit
 
 if TYPE_CHECKING:
     from ssgovern.api.foreign.context import ProtocolContext
@@ -55,6 +56,9 @@ class RunContext(Generic[Service, Settings]):
     tls: NodeTls | None
     may_start_processes: bool
     """False in the simulator."""
+    audit: Audit
+    services: Mapping[str, Any]
+    """The services of all capabilities, by name."""
     _lifecycle: Lifecycle
 
     def start(self, work: Coroutine[None, None, None], name: str) -> None:

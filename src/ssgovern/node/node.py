@@ -592,6 +592,8 @@ class Node:
                 self.cluster_client,
                 self.tls,
                 self._may_start_processes,
+                self.audit,
+                self.server.services,
                 lifecycle,
             )
             await lifecycle.begin(run, context)

@@ -204,6 +204,7 @@ def test_a_syntax_error_is_rejected_with_its_location(site: Site) -> None:
         "syntax": "yaml",
         "line": "2",
         "column": "11",
+        "as_text": "allowed",
     }
     assert refused.json()["detail"].endswith(": pool: size: 3")
     assert site.ask(ITEM).status_code == 404

@@ -59,7 +59,7 @@ def _propose(call: NativeRequest[pb.PublishConfigRequest], draft: VersionDraft) 
     name = draft.location.name
     target = "/".join(name)
     action = "delete" if request.version.deleted else "publish"
-    accepted_as = "propose" if service.is_protected(name) else action
+    accepted_as = "propose" if service.is_protected(name) and not request.approved else action
     answer = partial(_answer_publish, call, name, target, accepted_as)
     call.propose(partial(service.publish, request, draft), answer, target, action=action)
     # The log entry has its own copy of the content, so free the request now instead of holding it
@@ -103,6 +103,7 @@ def _validated(
         # Accept ciphertext only from nodes. Otherwise a client could submit ciphertext from an old
         # backup and have this node decrypt it.
         version.key_id = ""
+        request.approved = False
     author = version.author if call.is_node else call.name
     try:
         draft: VersionDraft = call.service.draft(request, author, call.now_ms)

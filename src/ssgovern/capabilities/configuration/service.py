@@ -270,7 +270,7 @@ class ConfigService:
         """
         self._finish(request, draft)
         location, shard, entry, _ = draft
-        if self.is_protected(location.name):
+        if self.is_protected(location.name) and not request.approved:
             entry.published.person = person_of(entry.published.version.author)
             entry = pb.ConfigEntry(proposed=entry.published)
         self._propose(shard, entry, waiter)

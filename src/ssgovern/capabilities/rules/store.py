@@ -55,6 +55,8 @@ from ssgovern.wire.pb import configuration_pb2 as pb
 
 Ts = TypeVarTuple("Ts")
 
+ROLLOUT_AUTHOR = "rollout "
+"""The start of the author of a rollout's versions. No user's name has a space."""
 _SWITCH_TRIES = 5
 _NO_RULES = "it follows the service, but no rules"
 
@@ -81,6 +83,11 @@ class StoredDocument(NamedTuple):
     def newest(self) -> int:
         """The newest version, including a trial. Pass it as `if_version` to change the document."""
         return self.trial or self.version.version
+
+    @property
+    def is_of_rollout(self) -> bool:
+        """Whether a rollout wrote the document, and will delete it."""
+        return self.version.author.startswith(ROLLOUT_AUTHOR)
 
     @property
     def text(self) -> str:

@@ -78,6 +78,7 @@ class ClientSession:
         assert addresses, "checked where addresses are parsed"
         self._addresses = tuple(addresses)
         self.runtime = runtime
+        self._addresses_held = holdings.addresses
         self._holdings = holdings
         secret = runtime.random_bytes(16)
         self._session_id = session_id_of(secret)
@@ -246,6 +247,11 @@ class ClientSession:
         if self.map.is_single and home is not None:
             return home.node_id
         return self.map.primary_of(shard)
+
+    def is_own_address(self, address: str) -> bool:
+        """Whether this process connects from an IP address, or has registered a `host:port`."""
+        home = self._nodes.home
+        return address in self._addresses_held or (home is not None and address == home.local_host)
 
     def tries(self, deadline: float) -> RetrySchedule:
         """Return the retry schedule for a new call."""

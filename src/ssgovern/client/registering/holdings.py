@@ -6,6 +6,7 @@ Pure. Holds only acknowledged instances that the caller has not asked to remove.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from weakref import WeakValueDictionary
 
 from ssgovern import limits
 from ssgovern.model import Instance, ServiceKey, ShardId, shard_of
@@ -21,9 +22,11 @@ _ITEM_OVERHEAD_BYTES = 8
 class Holdings:
     """The instances of one session, by shard."""
 
-    __slots__ = ("_held", "_shards")
+    __slots__ = ("__weakref__", "_held", "_shards", "addresses")
 
-    def __init__(self) -> None:
+    def __init__(self, addresses: WeakValueDictionary[str, Holdings] | None = None) -> None:
+        self.addresses = WeakValueDictionary() if addresses is None else addresses
+        """The `host:port` of the held instances. The clients of one process share this table."""
         self._held: dict[tuple[ServiceKey, str], Instance] = {}
         self._shards: dict[ShardId, dict[tuple[ServiceKey, str], None]] = {}
 
@@ -36,12 +39,15 @@ class Holdings:
     def hold(self, key: ServiceKey, instance: Instance) -> None:
         """Remember an instance as it was acknowledged."""
         self._held[key, instance.id] = instance
+        self.addresses[instance.address] = self
         self._shards.setdefault(shard_of(*key), {})[key, instance.id] = None
 
     def drop(self, key: ServiceKey, instance_id: str) -> None:
         """Forget an instance. Do nothing if it is not held."""
-        if self._held.pop((key, instance_id), None) is None:
+        if (instance := self._held.pop((key, instance_id), None)) is None:
             return
+        if self.addresses.get(instance.address) is self:
+            self.addresses.pop(instance.address, None)
         shard = shard_of(*key)
         left = self._shards[shard]
         del left[key, instance_id]

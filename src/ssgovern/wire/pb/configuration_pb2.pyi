@@ -299,18 +299,20 @@ class ConfigReleased(_message.Message):
     def __init__(self, members: _Optional[_Iterable[_Union[ConfigMember, _Mapping]]] = ..., published_at_ms: _Optional[int] = ..., author: _Optional[str] = ..., comment: _Optional[str] = ...) -> None: ...
 
 class PublishConfigRequest(_message.Message):
-    __slots__ = ("item", "version", "if_version", "secret", "force")
+    __slots__ = ("item", "version", "if_version", "secret", "force", "approved")
     ITEM_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     IF_VERSION_FIELD_NUMBER: _ClassVar[int]
     SECRET_FIELD_NUMBER: _ClassVar[int]
     FORCE_FIELD_NUMBER: _ClassVar[int]
+    APPROVED_FIELD_NUMBER: _ClassVar[int]
     item: _model_pb2.ServiceKey
     version: ConfigVersion
     if_version: int
     secret: bool
     force: bool
-    def __init__(self, item: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., version: _Optional[_Union[ConfigVersion, _Mapping]] = ..., if_version: _Optional[int] = ..., secret: _Optional[bool] = ..., force: _Optional[bool] = ...) -> None: ...
+    approved: bool
+    def __init__(self, item: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., version: _Optional[_Union[ConfigVersion, _Mapping]] = ..., if_version: _Optional[int] = ..., secret: _Optional[bool] = ..., force: _Optional[bool] = ..., approved: _Optional[bool] = ...) -> None: ...
 
 class PrepareConfigRequest(_message.Message):
     __slots__ = ("publish", "attempt")

@@ -634,7 +634,7 @@ def item_source(
     async def find(name: str) -> ItemState | None:
         return await _find_absent(client, client.key(name, group), timeout)
 
-    return ItemSource(client.watches, identity, fetch, find)
+    return ItemSource(client.watches, identity, fetch, find, client.is_own_address)
 
 
 async def _find_absent(

@@ -65,6 +65,7 @@ class ItemSource(NamedTuple):
     identity: AudienceIdentity
     fetch: Fetch
     find: Find
+    is_own_address: Callable[[str], bool]
 
 
 class ItemFollower:
@@ -86,7 +87,7 @@ class ItemFollower:
         """
         self.versions: dict[str, ConfigVersion] = {}
         """The versions in use, by item name."""
-        self._watches, self._identity, self._fetch, self._find = source
+        self._watches, self._identity, self._fetch, self._find, self._is_own_address = source
         self._targets = tuple(targets)
         self._on_versions = on_versions
         self._on_failed = on_failed
@@ -271,9 +272,11 @@ class ItemFollower:
         """
         present: _Pushed | None = None
         for each in map(_Pushed._make, versions_in(documents)):
-            if each.version.audience is None:
+            if (audience := each.version.audience) is None:
                 present = each
-            elif is_in(each.version.audience, self._identity, name):
+                continue
+            names = (*self._identity.names, *filter(self._is_own_address, audience.names))
+            if is_in(audience, self._identity._replace(names=names), name):
                 return each
         return present
 

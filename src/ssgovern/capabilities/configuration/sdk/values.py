@@ -14,9 +14,9 @@ from ssgovern.model import LogPosition
 class Audience:
     """Selects the programs that receive a trial version. All given criteria must match.
 
-    `names` must contain the program's host name, client name or key, and `zones` its zone. The
-    program must have all of `labels`. `percent` selects a stable share of the matching programs:
-    raising it keeps those already selected.
+    `names` must contain the program's host name, client name, key, IP address or a `host:port` that
+    it has registered, and `zones` its zone. The program must have all of `labels`. `percent`
+    selects a stable share of the matching programs: raising it keeps those already selected.
     """
 
     names: tuple[str, ...] = ()

@@ -84,7 +84,11 @@ async def _plan(
     ]
     # Prune only this group's own documents. Lanes and the rules for `*` are shared by all groups
     # and stored in the default group, so only applying to that group prunes them.
-    gone = [name for name in stored if prune and name not in local and store.is_own(name)]
+    gone = [
+        name
+        for name, each in stored.items()
+        if prune and name not in local and store.is_own(name) and not each.is_of_rollout
+    ]
     kept = [each.document for name, each in stored.items() if name not in (*local, *gone)]
     check_together(local.values(), list(filter(None, kept)))
     return [*changes, *(_RuleChange(name, "delete") for name in gone)], stored
