@@ -11,6 +11,7 @@ from contextlib import suppress
 import click
 
 from ssgovern.capabilities.configuration.commands.files import ConfigFile, ConfigFiles, config_files
+from ssgovern.capabilities.telemetry.programs.reporter import LogSources, ProgramReporter
 from ssgovern.cli.connection import ConnectionReport, connected
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import print_json, visible
@@ -29,9 +30,13 @@ Examples:
   ss-govern run payments -p 8000 --check /healthz --meta lane=gray -- java -jar payments.jar
   ss-govern run payments -p 8000 --config payments.yaml:/etc/payments.yaml -- ./payments
   ss-govern run payments -p 443 --check https://localhost:8443/healthz -- ./payments
+  ss-govern run web -p 80 --log-file '/var/log/nginx/*.log' -- nginx -g 'daemon off;'
 It is registered when the port answers and the check succeeds. SIGTERM, SIGQUIT and Ctrl-C first
 take it out of traffic; the program gets the signal once all subscribers have applied that.
 A second signal skips the wait. Other signals are forwarded immediately.
+\b
+Its output, its log files and the figures of its process and machine go to the telemetry
+collector, if there is one. The output also passes through unchanged.
 \b
 The exit code is the program's; 128 + N if signal N killed it; 127 if there is no
 such program, 126 if it cannot be run. With systemd set KillMode=mixed, or the program gets the
@@ -51,6 +56,16 @@ class _RunCommand(click.Command):
             )
             example = "ss-govern run payments --port 8000 -- gunicorn app:app --workers 4"
             raise click.UsageError(f"{hint} put `--` before the program: {example}", ctx) from error
+
+
+def _encoding(_context: click.Context, _option: click.Parameter, name: str) -> str:
+    with suppress(LookupError, UnicodeError):
+        if not name or b"a\n".decode(name) == "a\n":
+            return name
+    raise click.BadParameter(
+        f"use a name such as gbk, big5 or latin-1, not {name!r}. UTF-16 with a byte order mark"
+        " needs no option"
+    )
 
 
 @click.command(cls=_RunCommand, epilog=_RUN_HELP)
@@ -111,6 +126,25 @@ class _RunCommand(click.Command):
     type=click.Choice(["HUP", "USR1", "USR2"]),
     help="Signal to send to the program when a --config file changes.",
 )
+@click.option(
+    "--log-file",
+    "log_files",
+    multiple=True,
+    metavar="PATTERN",
+    help="Collect the lines that are added to these files; quote a `*`. Repeatable.",
+)
+@click.option(
+    "--log-encoding",
+    default="",
+    callback=_encoding,
+    metavar="NAME",
+    help="Encoding of the output and the log files.  [default: UTF-8 or GBK, line by line]",
+)
+@click.option(
+    "--output/--no-output",
+    default=None,
+    help="Collect the program's output.  [default: unless OpenTelemetry exports its logs]",
+)
 @client_command
 async def run(
     target: Target,
@@ -125,6 +159,9 @@ async def run(
     grace_s: float,
     files: list[ConfigFile],
     signal_name: str | None,
+    log_files: tuple[str, ...],
+    log_encoding: str,
+    output: bool | None,
 ) -> int:
     """Run PROGRAM as an instance of SERVICE; exit with its exit code."""
     if not command:
@@ -172,23 +209,27 @@ async def run(
             program.send_signal(signal.Signals[f"SIG{signal_name}"])
 
     items = ConfigFiles(registry, target.group_name, files, announce, on_written)
-    async with Program(command) as program, presence, items:
+    sources = LogSources(output, log_files, log_encoding)
+    reporter = ProgramReporter(registry, service, port, place, command, sources, announce)
+    # The reporter is left last, so that its last report does not delay the deregistration.
+    async with reporter, Program(command) as program, presence, items:
         try:
-            program.start()
+            pid = program.start(reporter.descriptors, reporter.variables)
         except OSError as error:
             announce(f"cannot run {command[0]}: {error.strerror}")
             missing = isinstance(error, FileNotFoundError)
             return _EXIT_NOT_FOUND if missing else _EXIT_NOT_EXECUTABLE
-        with report.while_needed():
-            following = follow(
-                readiness, CheckSchedule(interval_s, failures), on_change, on_silence
-            )
-            await _first(following, program.ended.wait(), program.stop_requested.wait())
-            if not program.ended.is_set():
-                draining = presence.drain(timeout=wait_s, grace=grace_s)
-                await _first(draining, program.ended.wait(), program.stop_forced.wait())
-                program.end()
-                await program.ended.wait()
+        async with reporter.watching(pid):
+            with report.while_needed():
+                following = follow(
+                    readiness, CheckSchedule(interval_s, failures), on_change, on_silence
+                )
+                await _first(following, program.ended.wait(), program.stop_requested.wait())
+                if not program.ended.is_set():
+                    draining = presence.drain(timeout=wait_s, grace=grace_s)
+                    await _first(draining, program.ended.wait(), program.stop_forced.wait())
+                    program.end()
+                    await program.ended.wait()
     return program.code
 
 

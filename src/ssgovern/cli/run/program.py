@@ -3,8 +3,8 @@
 This module knows nothing about the registry. A termination signal is held back until `Program.end`
 is called. Other signals are forwarded immediately.
 
-Invariants: the program inherits the standard streams; every child process is reaped, including the
-orphans that this process inherits when it is PID 1 of a container.
+Invariants: the program inherits the standard streams that are not replaced; every child process is
+reaped, including the orphans that this process inherits when it is PID 1 of a container.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import asyncio
 import os
 import signal
 import subprocess
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from types import TracebackType
 from typing import Self
 
@@ -57,11 +57,21 @@ class Program:
             loop.add_signal_handler(number, self._send, number)
         return self
 
-    def start(self) -> None:
-        """Start the program. Raises OSError."""
+    def start(self, descriptors: Mapping[int, int], variables: Mapping[str, str]) -> int:
+        """Start the program and return its pid. Raises OSError.
+
+        `descriptors` replace its standard output (1) and error (2).
+        """
         # Start a new session, so that the terminal's Ctrl-C does not reach the program directly.
         # The program can still read from the terminal.
-        self._process = subprocess.Popen(self._command, start_new_session=True)
+        self._process = subprocess.Popen(
+            self._command,
+            stdout=descriptors.get(1),
+            stderr=descriptors.get(2),
+            env={**os.environ, **variables},
+            start_new_session=True,
+        )
+        return self._process.pid
 
     def send_signal(self, number: signal.Signals) -> None:
         """Send the program a signal, if it runs."""

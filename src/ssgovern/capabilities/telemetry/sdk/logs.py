@@ -7,8 +7,11 @@ warnings would no longer reach stderr, and Flask would omit its own handler. So 
 
 from __future__ import annotations
 
+import contextlib
 import functools
+import json
 import logging
+import os
 import threading
 import traceback
 from collections.abc import Callable
@@ -20,14 +23,22 @@ from ssgovern.capabilities.rules.sdk.context import (
     request_that_raised,
 )
 from ssgovern.capabilities.telemetry import limits
+from ssgovern.capabilities.telemetry.log_text import cut
 from ssgovern.capabilities.telemetry.sdk.inbox import BoundedInbox
-from ssgovern.capabilities.telemetry.sdk.messages import LoggedLine
+from ssgovern.capabilities.telemetry.sdk.messages import LoggedLine, encodable
 from ssgovern.capabilities.telemetry.sdk.settings import LOGS_OFF
 
 LogFilter = Callable[[logging.LogRecord], object]
 
 _OWN_LOGGER = "ssgovern.reporter"
 _TRACE_DIGITS = 8
+_EXTRAS_MAX = 32
+_NOT_EXTRA = {*vars(logging.makeLogRecord({})), "message", "asctime", "color_message"}
+_NOTICE_CHARS = 40
+"""Even when escaped, a notice fits the 512 bytes that a pipe is sure to keep in one piece."""
+
+SENT_PIPE = "SS_GOVERN_RUN_PIPE"
+"""The variable in which `ss-govern run` names a pipe for notices of the lines that are sent."""
 
 
 class LogTap:
@@ -94,7 +105,9 @@ class LogTap:
             return
         self._inside.is_set = True
         try:
-            if not _reaches_opentelemetry(logger, record):
+            if _reaches_opentelemetry(logger, record):
+                _notify_run(record, record.getMessage())
+            else:
                 self._copy(record)
         except Exception:  # noqa: BLE001 - the application's filter and arguments may raise anything
             self.inbox.count_dropped()
@@ -112,7 +125,6 @@ class LogTap:
                 return
         if self.accepts is not None and not self.accepts(record):
             return
-        chars = limits.TELEMETRY_VALUE_CHARS_MAX
         attributes = {
             "logger": str(record.name),
             "code.file.path": str(record.pathname),
@@ -120,15 +132,44 @@ class LogTap:
         }
         if error is not None:
             attributes["exception.type"] = type(error).__qualname__
+            attributes["exception.message"] = cut(_message_of(error))
             text = record.exc_text or "".join(traceback.format_exception(error))
-            # Keep the end of the traceback, which names the error.
-            attributes["exception.stacktrace"] = text[-chars:]
-        body = record.getMessage()[:chars]
+            attributes["exception.stacktrace"] = cut(text)
+        # Send only the plain values of `extra`: the text of an object may be slow or reveal much.
+        extras = [
+            (encodable(str(name)), cut(str(value)))
+            for name, value in vars(record).items()
+            if name not in _NOT_EXTRA and isinstance(value, str | int | float)
+        ]
+        attributes = dict(extras[:_EXTRAS_MAX]) | attributes
+        body = cut(record.getMessage())
+        _notify_run(record, body)
         self.inbox.put(
             LoggedLine(
                 service, record.created, record.levelno, body, trace_id, span_id, lane, attributes
             )
         )
+
+
+def _message_of(error: BaseException) -> str:
+    try:
+        return str(error)
+    except Exception:  # noqa: BLE001 - the line matters more than a broken `__str__`
+        return ""
+
+
+def _notify_run(record: logging.LogRecord, message: str) -> None:
+    """Let `ss-govern run` know that a line is sent, so that it skips the copy in the output."""
+    start = message.lstrip().partition("\n")[0][:_NOTICE_CHARS].rstrip()
+    if start and (path := os.environ.get(SENT_PIPE)):
+        # If the pipe is full or gone, the line merely appears twice.
+        with contextlib.suppress(OSError):
+            pipe = os.open(path, os.O_WRONLY | os.O_NONBLOCK)
+            try:
+                notice = json.dumps([record.levelno, start, bool(record.exc_info)])
+                os.write(pipe, f"{notice}\n".encode())
+            finally:
+                os.close(pipe)
 
 
 def _origin(error: BaseException | None) -> tuple[str, str, str, str, bool]:
