@@ -6,6 +6,7 @@ import functools
 import logging
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from pathlib import Path
 
 import click
 
@@ -16,13 +17,22 @@ from ssgovern.client.values import ConnectionState
 from ssgovern.version import __version__
 
 
-def connected(target: Target, on_connection: OnConnection | None = None) -> Registry:
-    """Return a client for the target, without a disk cache."""
+def connected(
+    target: Target,
+    on_connection: OnConnection | None = None,
+    *,
+    name: str = "ss-govern",
+    cache_dir: Path | None = None,
+    zone: str = "",
+) -> Registry:
+    """Return a client for the target, by default without a disk cache."""
     log_for(debug=target.debug)
     return connect(
         target.server,
         namespace=target.namespace,
-        client_name=f"ss-govern/{__version__}",
+        client_name=f"{name}/{__version__}",
+        cache_dir=cache_dir,
+        zone=zone,
         timeout=target.timeout_s,
         on_connection=on_connection,
         tls=target.tls,

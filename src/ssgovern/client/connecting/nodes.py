@@ -331,6 +331,16 @@ class Nodes:
         """Return the nodes from which the client wants updates for its subscriptions."""
         return [node for node, link in self.links.by_node.items() if link.feeder.is_wanted]
 
+    def send_reports(self) -> None:
+        """Send all nodes the applied positions that they have not been sent."""
+        for link in self.links.by_node.values():
+            self._send_reports(link)
+
+    def _send_reports(self, link: NodeLink) -> None:
+        now_s = asyncio.get_running_loop().time()
+        if link.open is not None and (frames := link.feeder.applied.all_frames(now_s)):
+            link.open.send(frames)
+
     def on_hello(self, link: NodeLink, address: Address, hello: native_pb2.HelloResponse) -> None:
         """Check that the node belongs to our cluster. Raises UnavailableError otherwise."""
         self._refusals.clear()
@@ -438,9 +448,7 @@ class Nodes:
         elif type_ == MessageType.APPLIED:
             # The node wants our applied positions now, because a request on that node is waiting
             # for them.
-            now_s = asyncio.get_running_loop().time()
-            if link.open is not None and (frames := link.feeder.applied.all_frames(now_s)):
-                link.open.send(frames)
+            self._send_reports(link)
         elif type_ == MessageType.DEREGISTER:
             # Another client removed the instance. Forget it, so that a later claim does not
             # register it again.

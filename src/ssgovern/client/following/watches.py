@@ -89,6 +89,9 @@ class FeederHost(Protocol):
     def want_map(self) -> None:
         """Schedule a refresh of the shard map."""
 
+    def send_reports(self) -> None:
+        """Send all nodes the applied positions that they have not been sent."""
+
 
 class _Entry:
     """The client's state for one service: its view, the watches that cover it, and the id of the
@@ -216,6 +219,13 @@ class Watches:
             for feed in watch.feeds_of(entry.shard):
                 if feed.feeder.applied.is_wanted:
                     feed.feeder.applied.note(entry.view, asyncio.get_running_loop().time())
+
+    def send_reports(self) -> None:
+        """Report without waiting for a heartbeat. A node asks only once, so a reader that applies
+        changes late calls this.
+        """
+        if self._host is not None:
+            self._host.send_reports()
 
     def close(self, error: SsGovernError) -> None:
         """End all watches. Their lists stay readable."""

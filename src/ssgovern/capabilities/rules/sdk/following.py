@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 
 from ssgovern.capabilities.configuration.sdk.configuration import ConfigCalls, item_source
@@ -55,8 +55,12 @@ class RuleFeed:
         on_rules: Callable[[RuleSet], object],
         *,
         labels: Mapping[str, str] | None = None,
+        features: Sequence[str] | None = None,
     ) -> None:
-        """Create the feed. `labels` describe this program, and decide which trials include it."""
+        """Create the feed. `labels` describe this program, and decide which trials include it.
+
+        `features` are those of the rule language that this program obeys, by default the SDK's.
+        """
         self.service = service
         self.rules = NO_RULES
         self.versions: Mapping[str, ConfigVersion] = {}
@@ -67,6 +71,13 @@ class RuleFeed:
         A replacement for this callback must make sure that `apply` is called eventually.
         """
         self.has_unapplied = False
+        self.has_arrived = asyncio.Event()
+        """Set once `rules` holds what a node or the disk supplied, not a stand-in for it."""
+        self._features = " ".join(KNOWN_FEATURES if features is None else features)
+        self._verdict: str | None = ""
+        """None between `defer` and `confirm`, and then the rejection."""
+        self._accepted: Mapping[str, ConfigVersion] = {}
+        """The versions in force when `confirm` was last called without a rejection."""
         self._client = CapabilityClient("config", registry)
         self._on_rules = on_rules
         self._labels = labels
@@ -106,13 +117,25 @@ class RuleFeed:
         if self._task is not None and not self._task.done():
             await cancelled(self._task)
 
+    def defer(self) -> None:
+        """Acknowledge nothing until `confirm`. For an `on_rules` that applies the rules later."""
+        self._verdict = None
+
+    def confirm(self, rejection: str = "") -> None:
+        """Acknowledge the versions in `rules`, or reject those that are new."""
+        self._verdict = rejection
+        if not rejection:
+            self._accepted = self.versions
+        for follower in self._followers.values():
+            follower.report(view.key.service for view in follower.views)
+
     # --- subscriptions ---------------------------------------------------------------------
 
     def pattern_of(self, service: str) -> ShardPattern:
         """Return the topics that hold the rules of this feed's service, or of `*`."""
         group = item_group(service, self.service.group)
         topic = self._client.topic(self.service._replace(group=group, service=item_prefix(service)))
-        return ShardPattern(*topic, features=" ".join(KNOWN_FEATURES))
+        return ShardPattern(*topic, features=self._features)
 
     async def _follow_all(self) -> None:
         async with TaskGroup() as tasks:
@@ -164,8 +187,11 @@ class RuleFeed:
             follower.close()
 
     def _usage_of(self, name: str) -> Usage | None:
-        if self.has_unapplied or not self.is_started:
+        if self.has_unapplied or not self.is_started or self._verdict is None:
             return None
+        if self._verdict:
+            accepted = self._accepted.get(name)
+            return Usage(0 if accepted is None else accepted.version, self._verdict)
         version, read = self.versions.get(name), self._read.get(name)
         if read is not None and read.skipped:
             return Usage(0, f"skipped {read.skipped[0]}")
@@ -235,6 +261,8 @@ class RuleFeed:
             if not name.endswith(SCHEMA)
         }
         self._rebuild()
+        if len(self._followers) == len(self._tried):
+            self.has_arrived.set()
         for follower in self._followers.values():
             follower.report([*before, *self.versions])
 
