@@ -27,7 +27,10 @@ from ssgovern.errors import InvalidArgumentError, LimitExceededError
 from ssgovern.model import ServiceKey
 from ssgovern.text import looks_like
 
-_FREE_TEXT = ("answer", "name", "note", "hint", "fallback", "tell", "auto", "service")
+_FREE_TEXT = (
+    *("answer", "name", "note", "hint", "fallback", "tell", "auto", "service"),
+    *("forward", "auth", "headers", "cors"),
+)
 """Fields of a document or rule whose values are never patterns."""
 
 

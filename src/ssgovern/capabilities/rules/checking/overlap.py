@@ -23,6 +23,7 @@ from ssgovern.capabilities.rules.language.matching import (
 from ssgovern.capabilities.rules.language.model import (
     BreakerRule,
     CallRule,
+    EntryRule,
     Match,
     Patterns,
     RouteRule,
@@ -45,11 +46,12 @@ def hidden_rules(documents: Iterable[RuleDocument]) -> Iterator[tuple[Rule, Rule
     an end time. Switches are not checked, because turning one on in an emergency must never be
     refused.
     """
-    earlier: dict[tuple[type, str], list[Rule]] = {}
+    earlier: dict[tuple[type, str, tuple[str, ...]], list[Rule]] = {}
     for rule in in_order(documents):
-        if rule.on and isinstance(rule, RouteRule | CallRule | BreakerRule):
+        if rule.on and isinstance(rule, RouteRule | CallRule | BreakerRule | EntryRule):
             level = rule.level if isinstance(rule, BreakerRule) else ""
-            rivals = earlier.setdefault((type(rule), level), [])
+            hosts = rule.hosts if isinstance(rule, EntryRule) else ()
+            rivals = earlier.setdefault((type(rule), level, hosts), [])
             before = next((each for each in rivals if covers(each.match, rule.match)), None)
             if before is not None:
                 yield rule, before

@@ -89,6 +89,8 @@ async def _plan(
         for name, each in stored.items()
         if prune and name not in local and store.is_own(name) and not each.is_of_rollout
     ]
+    # `ss-govern consumers` writes documents that are in nobody's files.
+    gone = [name for name in gone if name.kind != "consumer"]
     kept = [each.document for name, each in stored.items() if name not in (*local, *gone)]
     check_together(local.values(), list(filter(None, kept)))
     return [*changes, *(_RuleChange(name, "delete") for name in gone)], stored

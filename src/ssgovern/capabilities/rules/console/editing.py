@@ -50,6 +50,8 @@ _EXAMPLES = {
     "breaker": "# - {level: service, open-when: {ratio: 80%, of-at-least: 50}}",
     "route": "# - {name: testers, match: {headers: {x-user: qa-*}}, to: {version: v2}}",
     "call": "# - {timeout: 800ms, retry: {attempts: 3}}",
+    "entry": "# - {match: {path: /api/orders/*}, forward: orders, strip: /api, auth: keys}",
+    "consumer": "# `ss-govern consumers add NAME` makes a key, and writes its digest here.",
     "alarm": "# - {name: errors, when: {metric: error-ratio, above: 5%}, for: 1m}",
 }
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from ssgovern.capabilities.rules.language.matching import is_template
 from ssgovern.capabilities.rules.language.model import (
+    GATEWAY_KINDS,
     BreakerRule,
     LimitRule,
     RouteRule,
@@ -27,11 +28,12 @@ _EXTRAS = {
 }
 
 KNOWN_FEATURES = ("lane", "switch", "limit", "breaker", "route", "call", *_EXTRAS)
-"""The rule features that this SDK supports. Alarms are not listed: clients do not evaluate them."""
+"""The rule features that this SDK supports. It does not evaluate alarms or a gateway's kinds."""
 
 
 def features_of(document: RuleDocument) -> set[str]:
     """Return the features that a client must support to obey a document's enabled rules."""
-    rules = [] if document.kind == "alarm" else [rule for rule in document.rules if rule.on]
+    is_for_clients = document.kind not in ("alarm", *GATEWAY_KINDS)
+    rules = [rule for rule in document.rules if rule.on and is_for_clients]
     extras = {name for name, is_used in _EXTRAS.items() if any(map(is_used, rules))}
     return {document.kind, *extras} if rules else set()

@@ -13,8 +13,13 @@ from typing import Literal, NamedTuple, TypeVar
 EVERY_SERVICE = "*"
 """The `service` of every lane, and of any other document that applies to the whole namespace."""
 
-Kind = Literal["lane", "route", "call", "limit", "breaker", "switch", "alarm"]
-KINDS: tuple[Kind, ...] = ("lane", "switch", "limit", "breaker", "route", "call", "alarm")
+Kind = Literal["lane", "route", "call", "limit", "breaker", "switch", "alarm", "entry", "consumer"]
+GATEWAY_KINDS: tuple[Kind, ...] = ("entry", "consumer")
+"""The kinds that only a gateway obeys. Their `service` is the gateway's own name."""
+KINDS: tuple[Kind, ...] = (
+    *("lane", "switch", "limit", "breaker", "route", "call", "alarm"),
+    *GATEWAY_KINDS,
+)
 
 Patterns = tuple[str, ...]
 """Alternatives for one value: `text`, `text*`, `*text`, `*`, `10..20`, `~regex`.
@@ -342,6 +347,118 @@ class LaneRule(Rule):
     otherwise: Literal["baseline", "fail"] = "baseline"
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class KeyCheck:
+    """Demands the API key of a consumer."""
+
+    consumers: tuple[str, ...] = ()
+    """Empty for every consumer of the gateway."""
+    places: tuple[Key, ...] = ("header:x-api-key",)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class JwtCheck:
+    """Demands a signed JSON Web Token."""
+
+    issuer: str = ""
+    audiences: tuple[str, ...] = ()
+    jwks: str = ""
+    """A URL, `file:NAME.jwks` or a key set as JSON. If empty, the issuer names its key set."""
+    places: tuple[Key, ...] = ("header:authorization",)
+    consumer: str = "sub"
+    """The claim that names the consumer."""
+    claims: tuple[tuple[str, str], ...] = ()
+    """Headers to set, each with the claim that it receives."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AskCheck:
+    """Lets a service decide whether a request may pass."""
+
+    service: str
+    path: str = "/"
+    copy: tuple[str, ...] = ()
+    """The headers of the service's response that are set on the request."""
+    timeout_s: float = 2.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Authentication:
+    """The checks of an entry, all of which must pass. `keys` and `jwt` exclude each other."""
+
+    keys: KeyCheck | None = None
+    jwt: JwtCheck | None = None
+    ask: AskCheck | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HeaderEdits:
+    """Changes to the headers of a request or a response. Names are in lower case."""
+
+    set: tuple[tuple[str, str], ...] = ()
+    remove: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CorsPolicy:
+    """The pages of other sites that a browser lets call an entry."""
+
+    origins: tuple[str, ...]
+    methods: tuple[str, ...] = ("*",)
+    headers: tuple[str, ...] = ("*",)
+    expose: tuple[str, ...] = ()
+    credentials: bool = False
+    max_age_s: float = 600.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Redirection:
+    """Sends the client elsewhere. `to` may use the wildcards of the entry's path."""
+
+    to: str
+    status: int = 302
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class EntryRule(Rule):
+    """Exposes something at a gateway.
+
+    Exactly one of `forward`, `answer`, `redirect` and `fault` is set.
+    """
+
+    hosts: tuple[str, ...] = ()
+    """Those of its document, in lower case, such as `*.example.com`. Empty for every host."""
+    forward: str = ""
+    answer: CannedAnswer | None = None
+    redirect: Redirection | None = None
+    fault: str = ""
+    """Why this release cannot read the entry. Its requests are then rejected."""
+    strip: str = ""
+    rewrite: str = ""
+    auth: Authentication = Authentication()
+    allow: tuple[str, ...] = ()
+    deny: tuple[str, ...] = ()
+    https_only: bool = False
+    request_headers: HeaderEdits = HeaderEdits()
+    response_headers: HeaderEdits = HeaderEdits()
+    cors: CorsPolicy | None = None
+    compress: bool = False
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ConsumerRule(Rule):
+    """A client of a gateway that has API keys."""
+
+    keys: tuple[str, ...]
+    """Digests, each as `sha256:` and 64 hexadecimal digits."""
+
+
+def captured_path(match: Match) -> str:
+    """Return the pattern whose wildcards a rewrite can use, or "" if there is not exactly one."""
+    wanted = [each for each in match.path if each[:1] != "!"]
+    return wanted[0] if len(wanted) == 1 and wanted[0][:1] != "~" else ""
+
+
 def matches_of(rule: Rule) -> Iterator[Match]:
     """Yield the matches of a rule, at any depth."""
     left = [each.match for each in rule.enter] if isinstance(rule, LaneRule) else [rule.match]
@@ -409,6 +526,8 @@ class RuleSet:
     breakers: tuple[BreakerRule, ...] = ()
     routes: tuple[RouteRule, ...] = ()
     calls: tuple[CallRule, ...] = ()
+    entries: tuple[EntryRule, ...] = ()
+    consumers: tuple[ConsumerRule, ...] = ()
     ends_s: float | None = None
     """The Unix time at which the next rule ends. The set must then be rebuilt."""
 
@@ -427,6 +546,8 @@ class RuleSet:
             breakers=only(BreakerRule),
             routes=only(RouteRule),
             calls=only(CallRule),
+            entries=only(EntryRule),
+            consumers=only(ConsumerRule),
             ends_s=min((r.until_s for r in rules if r.until_s is not None), default=None),
         )
 

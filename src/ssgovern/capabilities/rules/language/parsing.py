@@ -10,13 +10,14 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, date, datetime, time
 from functools import lru_cache
 from ipaddress import ip_network
 from typing import Any, NamedTuple, cast
 
-from ssgovern.capabilities.rules.language import model
+from ssgovern.capabilities.rules.language import entry_parsing, model
 from ssgovern.capabilities.rules.language.items import PART, check_service
 from ssgovern.capabilities.rules.language.matching import (
     RANGE,
@@ -82,13 +83,27 @@ def read_canonical(encoded: bytes) -> ReadDocument:
     """Decode a document that `canonical_form` has encoded. Never raises.
 
     A rule with an unknown field is skipped entirely: without the field, it could match more
-    requests than its author meant, or behave differently.
+    requests than its author meant, or behave differently. An entry is closed instead.
     """
+    data = None
     try:
-        document, faults = _document(_with_matches(json.loads(encoded), _unmark_templates))
+        data = json.loads(encoded)
+        document, faults = _document(_with_matches(data, _unmark_templates))
     except (ValueError, RecursionError) as error:
-        return ReadDocument(None, (str(error),))
+        return ReadDocument(_closed_document(data, str(error)), (str(error),))
     return ReadDocument(document, tuple(map(str, faults)))
+
+
+def _closed_document(data: Any, reason: str) -> RuleDocument | None:
+    """If an unreadable document holds entries, return one that closes all of its hosts."""
+    if not (isinstance(data, dict) and str(data.get("kind")).strip().lower() == "entry"):
+        return None
+    service, part = str(data.get("service")), str(data.get("part", ""))
+    title = model.document_title(service, "entry", part)
+    rule = model.EntryRule(fault=reason, order=entry_parsing.FIRST, document=title, position=1)
+    with suppress(RuleSyntaxError):
+        rule = replace(rule, hosts=entry_parsing.hosts(data.get("hosts")))
+    return RuleDocument(kind="entry", service=service, part=part, rules=(rule,))
 
 
 def _with_matches(data: Any, change: Callable[[dict[str, Any]], None], name: str = "") -> Any:
@@ -506,6 +521,8 @@ _RULES: dict[str, Read[model.Rule]] = {
     "breaker": record(_breaker, _BREAKER),
     "switch": record(model.SwitchRule, _SWITCH, "name"),
     "alarm": record(model.AlarmRule, _ALARM, "name", "when"),
+    "entry": entry_parsing.entry_reader(_RULE, _answer(200), _service, _network),
+    "consumer": entry_parsing.consumer_reader(_COMMON),
 }
 
 
@@ -523,6 +540,7 @@ _DOCUMENT: Fields = {
     "service": ("service", _service),
     "part": ("part", _part),
     "rules": ("rules", _list),
+    "hosts": ("hosts", entry_parsing.hosts),
 }
 
 
@@ -541,16 +559,25 @@ def _document(data: object) -> tuple[RuleDocument, list[RuleSyntaxError]]:
     empty = RuleDocument(
         kind=cast("Kind", given["kind"]), service=given["service"], part=given.get("part", "")
     )
+    if "hosts" in given and empty.kind != "entry":
+        raise RuleSyntaxError("only a document of kind entry has hosts", "hosts", is_name=True)
+    if empty.kind in model.GATEWAY_KINDS and empty.service == EVERY_SERVICE:
+        raise RuleSyntaxError("write the gateway's name, by default gateway", "service")
+    hosts = {"hosts": tuple(sorted({*given["hosts"]}))} if "hosts" in given else {}
     rules: dict[str, model.Rule] = {}
     faults: list[RuleSyntaxError] = []
     for index, each in enumerate(given["rules"]):
+        place: dict[str, Any] = {"document": empty.title, "position": index + 1, **hosts}
         try:
             with inside("rules", index):
-                rule = replace(_RULES[empty.kind](each), document=empty.title, position=index + 1)
+                rule = replace(_RULES[empty.kind](each), **place)
                 if rules.setdefault(rule.id, rule) is not rule:
                     raise RuleSyntaxError(f"there is another rule {rule.id}: rename one", "name")
         except RuleSyntaxError as fault:
             faults.append(fault)
+            if empty.kind == "entry":
+                closed = entry_parsing.closed_entry(each, str(fault), _RULE)
+                rules[f"closed {index}"] = replace(closed, **place)
     return replace(empty, rules=tuple(rules.values())), faults
 
 

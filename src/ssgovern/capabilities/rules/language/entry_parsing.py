@@ -1,0 +1,299 @@
+"""The grammar of a gateway's rules: entries and consumers.
+
+`parsing.py` passes in the readers that all kinds share.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from contextlib import suppress
+from dataclasses import replace
+from typing import Any
+
+from ssgovern.capabilities.rules.language import model
+from ssgovern.capabilities.rules.language.matching import WILDCARD
+from ssgovern.capabilities.rules.language.values import (
+    Fields,
+    Read,
+    RuleSyntaxError,
+    by_name,
+    duration,
+    expected,
+    flag,
+    pause,
+    read_fields,
+    record,
+    several,
+    shaped,
+    text,
+    whole,
+)
+
+FIRST = -1_000_001
+"""An `order` that comes before that of every valid rule."""
+_OWN_HEADERS = ("ssg-", "x-envoy-", "service-lane")
+_FRAMING = ("content-length", "transfer-encoding", "connection", "upgrade", "te")
+_LABEL = "[a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9_])?"
+_SEGMENTS = r"(/[A-Za-z0-9._~!$&'()+,=:@%-]+)+"
+_TEMPLATE = r"/([A-Za-z0-9._~!$&'()+,=:@%/*-]|\{\w+(:path)?\})*"
+_ORIGIN = r"[a-z][a-z0-9+.-]*://(\*\.)?([a-z0-9._-]+|\[[0-9a-f:]+\])(:[0-9]{1,5})?"
+_SECRET_PARTS = {"k", "d", "p", "q", "dp", "dq", "qi"}
+
+consumer_name = shaped("[A-Za-z0-9][A-Za-z0-9_.@-]{0,63}", "up to 64 letters, digits and _.@-")
+hosts = several(
+    shaped(
+        rf"(\*\.)?{_LABEL}(\.{_LABEL})*",
+        "a host without a port, such as shop.example.com or *.example.com",
+        lambda host: host.lower().removesuffix("."),
+    )
+)
+_header = shaped(r"[!#$%&'+.^_`|~0-9a-z-]+", "the name of a header", str.lower)
+_key_set_url = shaped(
+    r"https://[!-~]+|http://[!-~]+|file:[A-Za-z0-9][\w.-]*\.jwks",
+    "a URL, file:NAME.jwks, or a key set such as {keys: [...]}",
+)
+
+
+def _free_header(value: object) -> str:
+    name = _header(value)
+    if name.startswith(_OWN_HEADERS) or name in _FRAMING:
+        raise RuleSyntaxError(f"the gateway alone decides on {name}: remove it")
+    return name
+
+
+def _place(*sources: str) -> Read[str]:
+    def read(value: object) -> str:
+        source, _, name = (each.strip() for each in text(value).partition(":"))
+        if source.lower() not in sources or not re.fullmatch("[A-Za-z0-9_.-]+", name):
+            raise expected(" or ".join(f"{each}:NAME" for each in sources), value)
+        source = source.lower()
+        return f"{source}:{_free_header(name) if source == 'header' else name}"
+
+    return read
+
+
+def _key_set(value: object) -> str:
+    if not isinstance(value, dict):
+        return _key_set_url(value)
+    keys = value.get("keys")
+    if not (isinstance(keys, list) and keys and all(isinstance(each, dict) for each in keys)):
+        raise RuleSyntaxError("a key set has a list 'keys' of JSON Web Keys")
+    if any(_SECRET_PARTS & each.keys() for each in keys):
+        raise RuleSyntaxError(
+            "rules are no place for a secret key: put the key set into the gateway's "
+            "--certificates folder, and write file:NAME.jwks"
+        )
+    return json.dumps(value, sort_keys=True)
+
+
+def _jwt(**given: Any) -> model.JwtCheck:
+    check = model.JwtCheck(**given)
+    if not (check.jwks or re.fullmatch("https?://[!-~]+", check.issuer)):
+        raise RuleSyntaxError("write 'jwks', or an 'issuer' that is the URL of an OpenID provider")
+    return check
+
+
+_claim = shaped(r"[^\x00-\x20]+", "the name of a claim")
+_JWT: Fields = {
+    "issuer": ("issuer", text),
+    "audience": ("audiences", several(text)),
+    "jwks": ("jwks", _key_set),
+    "from": ("places", several(_place("header", "query", "cookie"))),
+    "consumer": ("consumer", _claim),
+    "claims": ("claims", by_name(_free_header, _claim)),
+}
+_KEYS: Fields = {
+    "consumers": ("consumers", several(consumer_name)),
+    "from": ("places", several(_place("header", "query"))),
+}
+
+
+def _edits(*forbidden: str) -> Read[model.HeaderEdits]:
+    def removable(value: object) -> str:
+        if (name := _free_header(value)) in forbidden:
+            raise RuleSyntaxError(f"a request needs its {name}")
+        return name
+
+    fields: Fields = {
+        "set": ("set", by_name(_free_header, shaped("[ -~]+", "printable ASCII"))),
+        "remove": ("remove", several(removable)),
+    }
+    return record(model.HeaderEdits, fields)
+
+
+def _cors(**given: Any) -> model.CorsPolicy:
+    policy = model.CorsPolicy(**given)
+    if policy.credentials and "*" in policy.origins:
+        raise RuleSyntaxError(
+            "with 'credentials', any site could act as your users: list the origins", "origins"
+        )
+    return policy
+
+
+_header_or_any = shaped(r"\*|[!#$%&'+.^_`|~0-9a-z-]+", "the name of a header, or *", str.lower)
+_origin = shaped(rf"\*|{_ORIGIN}", "an origin such as https://app.example.com, or *", str.lower)
+_CORS: Fields = {
+    "origins": ("origins", several(_origin)),
+    "methods": ("methods", several(shaped(r"\*|[A-Z][A-Z-]*", "an HTTP method", str.upper))),
+    "headers": ("headers", several(_header_or_any)),
+    "expose": ("expose", several(_header_or_any)),
+    "credentials": ("credentials", flag),
+    "max-age": ("max_age_s", pause),
+}
+
+
+def _redirect_status(value: object) -> int:
+    if (status := whole(200, 599)(value)) not in (301, 302, 303, 307, 308):
+        raise expected("301, 302, 303, 307 or 308", value)
+    return status
+
+
+_REDIRECT: Fields = {
+    "to": (
+        "to",
+        shaped(
+            rf"(https?://[A-Za-z0-9._-]+(:[0-9]+)?|(?=/(?!/)))({_TEMPLATE})?",
+            "a path or a URL without a query, such as https://example.com/new/*",
+        ),
+    ),
+    "status": ("status", _redirect_status),
+}
+
+
+def _short(read: Read[Any], field: str) -> Read[Any]:
+    """Return a reader that accepts, in place of a mapping, the value of its main field."""
+    return lambda value: read(value if isinstance(value, dict) else {field: value})
+
+
+def _entry(**given: Any) -> model.EntryRule:
+    if len(actions := [each for each in ("forward", "answer", "redirect") if each in given]) != 1:
+        raise RuleSyntaxError("an entry needs exactly one of 'forward', 'answer' and 'redirect'")
+    rule = model.EntryRule(**given.pop("headers", {}), **given)
+    if rule.strip and rule.rewrite:
+        raise RuleSyntaxError("'strip' and 'rewrite' exclude each other: remove one")
+    for name in ("strip", "rewrite"):
+        if name in given and actions != ["forward"]:
+            raise RuleSyntaxError("only an entry with 'forward' can have it", name, is_name=True)
+    for match in model.matches_of(rule):
+        if match.caller or match.caller_labels or match.lane:
+            raise RuleSyntaxError("a request from outside has no caller and no lane", "match")
+        if match.ip:
+            raise RuleSyntaxError("for addresses, an entry has 'allow' and 'deny'", "match")
+        negated = [p for _, each in (*match.query, *match.cookies) for p in each if p[:1] == "!"]
+        inner = model.matches_of(model.Rule(match=match.not_ or model.ALWAYS))
+        if negated or any(each.query or each.cookies for each in inner):
+            raise RuleSyntaxError(
+                "an entry cannot negate 'query' or 'cookies': let an earlier entry match them",
+                "match",
+            )
+        if own := [name for name, _ in match.headers if name.startswith(_OWN_HEADERS)]:
+            raise RuleSyntaxError(f"the gateway removes {own[0]} from outside requests", "match")
+    _check_template(rule.rewrite, rule.match, "rewrite")
+    _check_template(rule.redirect.to if rule.redirect else "", rule.match, "redirect")
+    return rule
+
+
+def _check_template(template: str, match: model.Match, field: str) -> None:
+    if {".", ".."} & {*template.split("/")}:
+        raise RuleSyntaxError("a path has no segment '.' or '..'", field)
+    if not (used := WILDCARD.findall(template)):
+        return
+    source = model.captured_path(match)
+    known = WILDCARD.findall(source)
+    if missing := [each for each in used if known.count(each) != 1]:
+        raise RuleSyntaxError(
+            f"{missing[0]} must stand once in 'match.path', which must then be one pattern such "
+            'as "/users/{id}/*"',
+            field,
+        )
+
+
+def entry_reader(
+    common: Fields, answer: Read[model.CannedAnswer], service: Read[str], network: Read[str]
+) -> Read[model.EntryRule]:
+    """Return the reader of an entry."""
+
+    def one_service(value: object) -> str:
+        if (name := service(value)) == model.EVERY_SERVICE or "://" in name:
+            raise expected("the name of a registered service", value)
+        return name
+
+    ask: Fields = {
+        "service": ("service", one_service),
+        "path": ("path", shaped("/[!-~]*", "a path, such as /check")),
+        "copy": ("copy", several(_free_header)),
+        "timeout": ("timeout_s", duration),
+    }
+    ways: Fields = {
+        "keys": ("keys", _short(record(model.KeyCheck, _KEYS), "consumers")),
+        "jwt": ("jwt", record(_jwt, _JWT)),
+        "ask": ("ask", _short(record(model.AskCheck, ask, "service"), "service")),
+    }
+
+    def auth(value: object) -> model.Authentication:
+        if value == "keys":
+            return model.Authentication(keys=model.KeyCheck())
+        if not (isinstance(value, dict) and value):
+            raise expected("the word keys, or a mapping with 'keys', 'jwt' or 'ask'", value)
+        found = model.Authentication(**read_fields(value, ways))
+        if found.keys and found.jwt:
+            raise RuleSyntaxError(
+                "'keys' and 'jwt' exclude each other: to accept either, write two entries, of "
+                "which the first matches the key's header"
+            )
+        return found
+
+    headers: Fields = {
+        "request": ("request_headers", _edits("host")),
+        "response": ("response_headers", _edits()),
+    }
+    strip = shaped(_SEGMENTS, "the start of a path, such as /api", lambda p: p.removesuffix("/"))
+    fields: Fields = {
+        **common,
+        "forward": ("forward", one_service),
+        "answer": ("answer", answer),
+        "redirect": ("redirect", _short(record(model.Redirection, _REDIRECT, "to"), "to")),
+        "strip": ("strip", strip),
+        "rewrite": ("rewrite", shaped(_TEMPLATE, 'a path without a query, such as "/v2/{id}/*"')),
+        "auth": ("auth", auth),
+        "allow": ("allow", several(network)),
+        "deny": ("deny", several(network)),
+        "https-only": ("https_only", flag),
+        "headers": ("headers", lambda value: read_fields(value, headers)),
+        "cors": ("cors", record(_cors, _CORS, "origins")),
+        "compress": ("compress", flag),
+    }
+    return record(_entry, fields)
+
+
+def consumer_reader(common: Fields) -> Read[model.ConsumerRule]:
+    """Return the reader of a consumer."""
+
+    def digest(value: object) -> str:
+        # The error does not quote the value, which may be a key in clear.
+        if not (isinstance(value, str) and re.fullmatch("sha256:[0-9a-f]{64}", value)):
+            raise RuleSyntaxError("expected a key's digest: sha256: and 64 hexadecimal digits")
+        return value
+
+    fields: Fields = {
+        **common,
+        "name": ("name", consumer_name),
+        "keys": ("keys", several(digest, may_be_empty=True)),
+    }
+    return record(model.ConsumerRule, fields, "name", "keys")
+
+
+def closed_entry(data: object, reason: str, common: Fields) -> model.EntryRule:
+    """Return a stand-in that rejects the requests of an entry that cannot be read.
+
+    Skipping the entry would pass its requests to a later one, which may be open. A field that
+    cannot be read keeps its widest meaning.
+    """
+    rule = model.EntryRule(fault=reason)
+    for name, value in data.items() if isinstance(data, dict) else ():
+        with suppress(RuleSyntaxError):
+            rule = replace(rule, **read_fields({name: value}, common))
+    if any(m.caller or m.caller_labels or m.lane or m.ip for m in model.matches_of(rule)):
+        rule = replace(rule, match=model.ALWAYS)
+    return rule

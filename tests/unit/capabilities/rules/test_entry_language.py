@@ -1,0 +1,105 @@
+"""The grammar of entries and consumers."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from ssgovern.capabilities.rules.checking.documents import check_beside, check_text
+from ssgovern.capabilities.rules.language.features import features_of
+from ssgovern.capabilities.rules.language.model import ALWAYS, Match, RuleSet
+from ssgovern.capabilities.rules.language.parsing import read_canonical
+from ssgovern.errors import InvalidArgumentError
+
+HEAD = "kind: entry\nservice: gateway\n"
+SHOP = f"""{HEAD}part: shop
+hosts: [Shop.Example.com.]
+rules:
+- match: {{path: /api/orders/*}}
+  forward: orders
+  strip: /api/
+  auth: {{jwt: {{issuer: "https://id.example.com", audience: shop}}}}
+  cors: {{origins: ["https://app.example.com"]}}
+- {{match: {{path: /admin/*}}, forward: admin, allow: [10.0.0.0/8]}}
+- {{forward: web}}
+"""
+
+
+def test_entries_reach_a_gateway_as_they_were_written() -> None:
+    """The compiled form gives the same entries, and asks nothing of an SDK."""
+    checked = check_text(SHOP)
+    assert read_canonical(checked.canonical) == (checked.document, ())
+    orders, admin, web = RuleSet.of([checked.document], 0).entries
+    assert (orders.hosts, orders.strip) == (("shop.example.com",), "/api")
+    assert (admin.allow, web.forward) == (("10.0.0.0/8",), "web")
+    assert features_of(checked.document) == set()
+
+
+@pytest.mark.parametrize(
+    ("rule", "problem"),
+    [
+        ("{match: {path: /a}}", "exactly one of"),
+        ("{forward: a, answer: {body: x}}", "exactly one of"),
+        ("{forward: 'http://a:80'}", "a registered service"),
+        ("{forward: a, auth: {}}", "the word keys"),
+        ("{forward: a, auth: }", "the word keys"),
+        ("{forward: a, auth: {oidc: {}}}", "unknown field"),
+        ("{forward: a, auth: {keys: []}}", "the list is empty"),
+        ("{forward: a, allow: []}", "the list is empty"),
+        ("{forward: a, auth: {jwt: {issuer: me}}}", "write 'jwks'"),
+        ("{forward: a, auth: {jwt: {jwks: 'file:../x.jwks'}}}", "file:NAME.jwks"),
+        ("{forward: a, auth: {jwt: {jwks: {keys: [{kty: oct, k: abc}]}}}}", "no place for a"),
+        ("{forward: a, match: {caller: web}}", "no caller"),
+        ("{forward: a, match: {ip: 10.0.0.0/8}}", "'allow' and 'deny'"),
+        ("{forward: a, match: {not: {query: {a: b}}}}", "cannot negate"),
+        ("{forward: a, match: {headers: {ssg-consumer: ann}}}", "removes ssg-consumer"),
+        ("{forward: a, headers: {request: {set: {ssg-caller: web}}}}", "the gateway alone"),
+        ("{forward: a, match: {path: /a/*}, rewrite: '/b/{id}'}", "must stand once"),
+        ("{forward: a, match: {path: [/a/*, /b/*]}, rewrite: /c/*}", "must stand once"),
+        ("{forward: a, rewrite: /a/../b}", "no segment"),
+        ("{match: {path: /*}, redirect: 'https://example.com*'}", "a path or a URL"),
+        ("{forward: a, cors: {origins: '*', credentials: true}}", "list the origins"),
+        ("{forward: a}\n- {forward: a, match: {path: /admin/*}, auth: keys}", "can never match"),
+    ],
+)
+def test_a_faulty_entry_is_rejected(rule: str, problem: str) -> None:
+    """The error says what to write instead."""
+    with pytest.raises(InvalidArgumentError, match=problem):
+        check_text(f"{HEAD}rules:\n- {rule}")
+
+
+def test_entries_for_other_hosts_do_not_hide_each_other() -> None:
+    """Only entries with the same hosts compete."""
+    everywhere = check_text(f"{HEAD}rules: [{{forward: web}}]")
+    check_beside(check_text(SHOP), [everywhere.document])
+    same = check_text(f"{HEAD}hosts: shop.example.com\nrules: [{{forward: web}}]")
+    with pytest.raises(InvalidArgumentError, match="can never match"):
+        check_beside(check_text(SHOP), [same.document])
+
+
+def test_a_key_in_clear_is_neither_accepted_nor_quoted() -> None:
+    """A consumer holds only digests."""
+    with pytest.raises(InvalidArgumentError, match="digest") as raised:
+        check_text("kind: consumer\nservice: gateway\nrules: [{name: ann, keys: [hunter2]}]")
+    assert "hunter2" not in raised.value.message
+
+
+def test_an_entry_of_a_newer_release_is_closed_rather_than_skipped() -> None:
+    """Its requests must not reach a later entry, which may be open."""
+    data = json.loads(check_text(SHOP).canonical)
+    data["rules"][0]["auth"] = {"passkey": {}}
+    data["rules"][1]["match"]["country"] = "fr"
+    read = read_canonical(json.dumps(data).encode())
+    assert read.document is not None
+    assert len(read.skipped) == 2
+    assert [(e.match, bool(e.fault)) for e in RuleSet.of([read.document], 0).entries] == [
+        (Match(path=("/api/orders/*",)), True),
+        (ALWAYS, True),
+        (ALWAYS, False),
+    ]
+
+    whole = read_canonical(json.dumps(data | {"auth": "keys"}).encode()).document
+    assert whole is not None
+    [closed] = RuleSet.of([whole], 0).entries
+    assert (closed.hosts, closed.match, bool(closed.fault)) == (("shop.example.com",), ALWAYS, True)
