@@ -70,6 +70,7 @@ class CompiledGuard:
     routes: tuple[Resource, ...]
     """Routes that an inbound listener tries before the one to its program."""
     shared: tuple[SharedLimit, ...]
+    faults: tuple[str, ...]
 
 
 def digest(*parts: object) -> str:

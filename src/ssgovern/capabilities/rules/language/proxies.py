@@ -1,8 +1,197 @@
-"""The kinds of proxy that obey rules."""
+"""Names for what a proxy cannot obey. docs/rules-envoy.md has the same table.
+
+A proxy reports the features of `features.py`, and `no-NAME` for each of its gaps. The names are
+negative because older SDKs, which obey all of this, would not report new positive ones.
+"""
 
 from __future__ import annotations
 
-from typing import Literal
+import re
+from collections.abc import Callable, Collection, Iterable, Iterator
+from typing import Any, Literal, NamedTuple
+
+from ssgovern.capabilities.rules.language import model
+from ssgovern.capabilities.rules.language.features import KNOWN_FEATURES
+from ssgovern.capabilities.rules.language.matching import is_literal, is_template
+from ssgovern.capabilities.rules.language.model import (
+    BreakerRule,
+    CallRule,
+    LaneRule,
+    LimitRule,
+    RouteRule,
+    Rule,
+    SwitchRule,
+)
 
 ProxyKind = Literal["gateway", "sidecar", "grpc"]
 """Envoy as the gateway, Envoy beside a program, or a gRPC library that reads xDS itself."""
+
+ENVOY_STATUSES = frozenset(
+    {*range(400, 418), *range(421, 425), 426, 428, 429, 431, *range(500, 509), 510, 511}
+)
+"""The statuses with which Envoy's filters can reject a call by themselves."""
+_DECIDING = (SwitchRule, RouteRule, CallRule, BreakerRule)
+
+
+class ProxyGap(NamedTuple):
+    """Something in a rule that a proxy cannot obey."""
+
+    name: str
+    kinds: type[Rule] | tuple[type[Rule], ...]
+    is_used: Callable[[Any], object]
+    instead: str = ""
+    """What the proxy does instead. Empty if it skips the whole rule."""
+
+    @property
+    def skips_rule(self) -> bool:
+        """Whether the proxy behaves as if the rule were off."""
+        return not self.instead
+
+    def __str__(self) -> str:
+        return f"{self.name} ({self.instead or 'the rule is skipped'})"
+
+
+def _balance(rule: CallRule) -> model.BalancePolicy:
+    return rule.balance or model.BalancePolicy()
+
+
+def _is_more_than_refusal(answer: model.CannedAnswer | None) -> bool:
+    return answer is not None and bool(answer.headers or answer.status not in ENVOY_STATUSES)
+
+
+def _splits_resets(rule: CallRule) -> bool:
+    on = (rule.retry or model.RetryPolicy()).on
+    return bool(rule.attempt_timeout_s) and ("reset" in on) != ("timeout" in on)
+
+
+def _has_patterns(rule: Rule) -> bool:
+    """Whether a rule has a pattern for lanes, or one other than `text*` for methods."""
+    for match in model.matches_of(rule):
+        methods = [each.removeprefix("!") for each in (*match.rpc, *match.path)]
+        texts = [re.sub(r"\*$", "", each) for each in methods]
+        texts += [each.removeprefix("!") for each in match.lane]
+        if not all(map(is_literal, texts)) or any(map(is_template, match.path)):
+            return True
+    return False
+
+
+_BOTH = (
+    ProxyGap("breaker-level", BreakerRule, lambda r: r.level != "instance"),
+    ProxyGap(
+        "failure",
+        BreakerRule,
+        lambda r: r.level == "instance" and r.failure != model.FailureTest(),
+        "every 5xx or lost attempt is a failure, and no slow one",
+    ),
+    ProxyGap(
+        "probe",
+        BreakerRule,
+        lambda r: r.level == "instance" and r.probe != model.ProbePolicy(),
+        "an ejected instance returns after its pause",
+    ),
+    ProxyGap(
+        "fallback",
+        (SwitchRule, BreakerRule),
+        lambda r: r.fallback or (isinstance(r, BreakerRule) and r.answer),
+        "a switch gives its answer or 503, and a breaker only ejects",
+    ),
+    ProxyGap(
+        "spill-at",
+        CallRule,
+        lambda r: _balance(r).spill_at != model.BalancePolicy().spill_at,
+        "calls leave the zone when its instances are ejected",
+    ),
+)
+_ENVOY = (
+    *_BOTH,
+    ProxyGap("wait", LimitRule, lambda r: r.wait_s, "a call over the limit is rejected at once"),
+    ProxyGap("adaptive", LimitRule, lambda r: r.adaptive),
+    ProxyGap("concurrency-by", LimitRule, lambda r: r.concurrency and r.by),
+    ProxyGap(
+        "concurrency-answer",
+        LimitRule,
+        lambda r: r.concurrency and _is_more_than_refusal(r.answer),
+        "the answer has only a standard error status",
+    ),
+    ProxyGap(
+        "hash-warmup",
+        CallRule,
+        lambda r: _balance(r).key and _balance(r).warmup_s,
+        "a new instance gets its keys at once",
+    ),
+    ProxyGap(
+        "retry-timeout",
+        CallRule,
+        _splits_resets,
+        "an attempt that times out is retried if a reset is",
+    ),
+)
+_GRPC = (
+    *_BOTH,
+    ProxyGap("limit", LimitRule, lambda _: True),
+    ProxyGap("cookies", _DECIDING, lambda r: any(m.cookies for m in model.matches_of(r))),
+    ProxyGap("patterns", _DECIDING, _has_patterns),
+    ProxyGap("enter", LaneRule, lambda r: r.enter, "it puts no call into the lane"),
+    ProxyGap("sticky", RouteRule, lambda r: r.sticky, "the side is random"),
+    ProxyGap("mirror", RouteRule, lambda r: r.mirror, "no copy is sent"),
+    ProxyGap(
+        "answer",
+        (SwitchRule, RouteRule),
+        lambda r: _is_more_than_refusal(
+            r.answer if isinstance(r, SwitchRule) else r.fault and r.fault.answer
+        ),
+        "the call fails with a code",
+    ),
+    ProxyGap("attempt-timeout", CallRule, lambda r: r.attempt_timeout_s, "only `timeout` holds"),
+    ProxyGap(
+        "retry",
+        CallRule,
+        lambda r: r.retry and r.retry.attempts > 1 and not r.match.rpc,
+        "calls are retried only if the rule's match names an `rpc`",
+    ),
+    ProxyGap(
+        "budget",
+        CallRule,
+        lambda r: r.retry and r.retry.budget not in (0.0, model.RetryPolicy().budget),
+        "retries have no budget",
+    ),
+    ProxyGap(
+        "balance",
+        CallRule,
+        lambda r: r.balance and r.balance.by in ("least-loaded", "hash") and not _by_header(r),
+        "it balances by round robin",
+    ),
+    ProxyGap("warmup", CallRule, lambda r: _balance(r).warmup_s, "new instances get a full share"),
+    ProxyGap("connections", CallRule, lambda r: r.connections, "it has one for each instance"),
+    ProxyGap(
+        "in-a-row",
+        BreakerRule,
+        lambda r: r.level == "instance" and r.open_when.in_a_row,
+        "only `ratio` ejects",
+    ),
+)
+GAPS: dict[ProxyKind, tuple[ProxyGap, ...]] = {"gateway": _ENVOY, "sidecar": _ENVOY, "grpc": _GRPC}
+
+
+def _by_header(rule: CallRule) -> bool:
+    return _balance(rule).key.startswith("header:")
+
+
+def gaps_of(rule: Rule, kind: ProxyKind) -> list[ProxyGap]:
+    """Return what a kind of proxy cannot obey in a rule."""
+    return [gap for gap in GAPS[kind] if isinstance(rule, gap.kinds) and gap.is_used(rule)]
+
+
+def reported_by(kind: ProxyKind, *, has_inbound: bool = False) -> tuple[str, ...]:
+    """Return the features that a proxy reports. `at-SIDE` says which limits are its to apply."""
+    sides = ["caller", *["gateway"] * (kind == "gateway"), *["callee"] * has_inbound]
+    gaps = (f"no-{gap.name}" for gap in GAPS[kind])
+    return (*KNOWN_FEATURES, *(f"at-{side}" for side in sides), *gaps)
+
+
+def unobeyed(rules: Iterable[Rule], reported: Collection[str]) -> Iterator[tuple[Rule, ProxyGap]]:
+    """Yield what a client that reports these features cannot obey."""
+    for rule in rules:
+        if not isinstance(rule, LimitRule) or f"at-{rule.at}" in reported:
+            gaps = dict.fromkeys((*gaps_of(rule, "gateway"), *gaps_of(rule, "grpc")))
+            yield from ((rule, gap) for gap in gaps if f"no-{gap.name}" in reported)

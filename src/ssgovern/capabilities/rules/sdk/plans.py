@@ -276,11 +276,16 @@ def _key_reader(keys: Sequence[model.Key]) -> Callable[[RequestFacts], str]:
         key = first(facts) or ""
         for other in others:
             key = f"{key}\0{other(facts) or ''}"
-        if len(key) > limits.LIMIT_KEY_CHARS_MAX:
-            return blake2b(key.encode(errors="replace"), digest_size=16).hexdigest()
-        return key
+        return counter_of(key)
 
     return read
+
+
+def counter_of(key: str) -> str:
+    """Return the counter for the values that a limit counts by, joined by NUL characters."""
+    if len(key) > limits.LIMIT_KEY_CHARS_MAX:
+        return blake2b(key.encode(errors="replace"), digest_size=16).hexdigest()
+    return key
 
 
 def labels_read_by_callee(rules: Sequence[model.LimitRule]) -> tuple[str, ...]:
