@@ -42,6 +42,8 @@ _LEVEL = re.compile(
     r"|^([IWEF])\d{4} \d\d:"  # glog
 )
 _LEVEL_CHARS = 160
+_CLUES = {each.encode() for each in (*_SEVERITIES, *LEVEL_FIELDS) if len(each) > 1}
+_LETTERS = bytes(n if n > 127 or chr(n).isalpha() else 32 for n in range(256)).lower()
 _ESCAPES = re.compile(r"\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b\n]*(?:\x07|\x1b\\)|\([0-B])")
 _CAUSE = re.compile(r"^(?:Caused by: |[\w.]+(?:Error|Exception): ).{0,300}", re.MULTILINE)
 _CAUSES_MAX = 4
@@ -100,7 +102,10 @@ def severity_of(level: str) -> int:
 
 def severity_in(line: str) -> int:
     """Return the severity of the first level that the start of a line names; 0 if there is none."""
-    found = _LEVEL.search(line[:_LEVEL_CHARS].partition("\n")[0])
+    start = line[:_LEVEL_CHARS].partition("\n")[0]
+    # Splitting into words rules out most lines, ten times as fast as the expression does.
+    words = start.encode(errors="replace").translate(_LETTERS).split()
+    found = _LEVEL.search(start) if start[1:5].isdecimal() or _CLUES.intersection(words) else None
     return severity_of(found[found.lastindex or 0]) if found else 0
 
 

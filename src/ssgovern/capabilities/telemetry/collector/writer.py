@@ -22,8 +22,8 @@ from ssgovern.capabilities.telemetry.ingest.addresses import AddressBook
 from ssgovern.capabilities.telemetry.ingest.batch import LossName, TelemetryBatch
 from ssgovern.capabilities.telemetry.ingest.deliveries import (
     TelemetryDelivery,
-    batch_of,
     plain_body,
+    read_delivery,
 )
 from ssgovern.capabilities.telemetry.settings import TelemetrySettings
 from ssgovern.capabilities.telemetry.store.counts import CountStore
@@ -104,7 +104,8 @@ class TelemetryWriter:
             try:
                 body = plain_body(delivery)
                 size_bytes += len(body)
-                decoded.append(batch := batch_of(delivery, body, self._book, now_ms))
+                body, batch = read_delivery(delivery, body, self._book, now_ms)
+                decoded.append(batch)
                 rows += len(batch)
                 if self._forwarder is not None:
                     onward[id(batch)] = self._forwarder.requests_of(delivery, body, batch)

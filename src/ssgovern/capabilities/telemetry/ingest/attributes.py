@@ -11,8 +11,7 @@ from opentelemetry.proto.trace.v1.trace_pb2 import Span
 
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.ingest.batch import Emitter, service_name, short
-
-_CUT = "…"
+from ssgovern.capabilities.telemetry.log_text import cut
 
 CheckCount = Callable[[int], None]
 """Counts the members of an array or map before they are read, and raises if there are too many."""
@@ -56,15 +55,12 @@ def attributes_of(texts: Mapping[str, str]) -> list[KeyValue]:
     return [KeyValue(key=key, value=AnyValue(string_value=v)) for key, v in texts.items() if v]
 
 
-def cut(text: str) -> str:
-    """Cut a value to its limit, and mark the cut."""
-    most = limits.TELEMETRY_VALUE_CHARS_MAX
-    return text if len(text) <= most else text[: most - 1] + _CUT
-
-
 def cut_texts(texts: Mapping[str, str]) -> dict[str, str]:
     """Shorten long attributes, and drop those that exceed the size limit of a stored record."""
     kept, room = {}, limits.TELEMETRY_RECORD_BYTES_MAX
+    if "exception.stacktrace" in texts:
+        # The exception must not be what is dropped.
+        texts = {key: texts[key] for key in texts if key.startswith("exception.")} | dict(texts)
     for key, value in texts.items():
         key, value = short(key), cut(value)
         if (size := len(key) + len(value) + 6) <= room:
@@ -101,7 +97,10 @@ def cut_span(encoded: bytes, check: CheckCount) -> bytes:
     span.parent_span_id = span.parent_span_id[:8]
     span.status.message = short(span.status.message)
     del span.links[:]
-    room_bytes = _cut_attributes(span.attributes, limits.TELEMETRY_RECORD_BYTES_MAX - 4096, check)
+    room_bytes = limits.TELEMETRY_RECORD_BYTES_MAX - 4096
+    # Leave room for events, which hold the stack trace.
+    saved_bytes = min(sum(each.ByteSize() + 32 for each in span.events), room_bytes // 2)
+    room_bytes = _cut_attributes(span.attributes, room_bytes - saved_bytes, check) + saved_bytes
     for index, event in enumerate(span.events):
         event.name = short(event.name)
         room_bytes -= len(event.name.encode()) + 24

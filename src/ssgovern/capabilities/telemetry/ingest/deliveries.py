@@ -25,6 +25,7 @@ from ssgovern.capabilities.telemetry.ingest.batch import TelemetryBatch
 from ssgovern.capabilities.telemetry.ingest.logs import read_logs
 from ssgovern.capabilities.telemetry.ingest.otlp_json import protobuf_of
 from ssgovern.capabilities.telemetry.ingest.otlp_spans import read_spans
+from ssgovern.capabilities.telemetry.ingest.repairs import with_valid_texts
 from ssgovern.capabilities.telemetry.ingest.reports import read_report
 from ssgovern.capabilities.telemetry.ingest.samples import read_metrics
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, PermissionDeniedError
@@ -65,6 +66,19 @@ def plain_body(delivery: TelemetryDelivery) -> bytes:
     """Return a request's protobuf. Raises InvalidArgumentError, LimitExceededError."""
     body = _inflated(delivery.body) if delivery.is_compressed else delivery.body
     return protobuf_of(_REQUESTS[delivery.signal], body) if delivery.is_json else body
+
+
+def read_delivery(
+    delivery: TelemetryDelivery, body: bytes, book: AddressBook, now_ms: int
+) -> tuple[bytes, TelemetryBatch]:
+    """Like `batch_of`, but repair texts that are not UTF-8; also return the body that was read."""
+    try:
+        return body, batch_of(delivery, body, book, now_ms)
+    except InvalidArgumentError:
+        kind = _REQUESTS.get(delivery.signal)
+        if kind is None or (repaired := with_valid_texts(kind, body)) == body:
+            raise
+    return repaired, batch_of(delivery, repaired, book, now_ms)
 
 
 def batch_of(

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
 from collections.abc import Mapping
+from operator import itemgetter
 from typing import Literal, NamedTuple
 
 from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import ExportLogsServiceRequest
+from opentelemetry.proto.logs.v1.logs_pb2 import LogRecord
 
+from ssgovern.capabilities.telemetry import log_text
 from ssgovern.capabilities.telemetry.ingest.attributes import (
-    cut,
     cut_texts,
     emitter_of,
     text_of,
@@ -29,7 +32,8 @@ LevelName = Literal["debug", "info", "warning", "error", "fatal"]
 
 SEVERITIES: dict[LevelName, int] = {"debug": 0, "info": 9, "warning": 13, "error": 17, "fatal": 21}
 """The lowest OpenTelemetry severity of each level."""
-_BY_TEXT = {"tra": 1, "deb": 5, "war": 13, "err": 17, "sev": 17, "fat": 21, "cri": 21}
+_encode = json.JSONEncoder(ensure_ascii=False).encode
+"""Searches rely on this form of the attributes: `{"name": "value", "other": "value"}`."""
 
 
 class LogFields(NamedTuple):
@@ -44,15 +48,21 @@ class LogFields(NamedTuple):
     attributes: Mapping[str, str]
 
 
-def add_log(batch: TelemetryBatch, emitter_id: int, request_hash: int, log: LogFields) -> None:
-    """Add a record.
+def add_log(batch: TelemetryBatch, emitter_id: int, first_id: int, log: LogFields) -> None:
+    """Add a record. Its id is `first_id` plus its position in the request.
 
-    The record gets the same id if the request is repeated, so that queries show it only once.
+    A repeated request must give the same `first_id`, so that queries show the record only once.
+    Records with the same time are shown in the order of their ids.
     """
     emitter: Emitter = batch.emitters[emitter_id]
-    body, attributes = cut(log.body), cut_texts(log.attributes)
-    if body != log.body or attributes != log.attributes:
+    whole, given = log_text.without_colours(log.body), log.attributes
+    body, attributes = log_text.cut(whole), cut_texts(given)
+    if body != whole or attributes != given:
         batch.lose(emitter, "logs", "cut")
+    stack = attributes.get("exception.stacktrace") or body
+    if "\n" in stack and "exception.type" not in attributes:
+        attributes = log_text.exception_in(log_text.without_colours(stack)) | attributes
+    severity = min(max(log.severity, 0), 24) or _severity_in(body, attributes)
     hi, lo = TRACE_ID.unpack(log.trace_id) if len(log.trace_id) == 16 else (0, 0)
     batch.logs.append(
         (
@@ -60,19 +70,28 @@ def add_log(batch: TelemetryBatch, emitter_id: int, request_hash: int, log: LogF
             hi,
             lo,
             SPAN_ID.unpack(log.span_id)[0] if len(log.span_id) == 8 else 0,
-            request_hash + len(batch.logs),
+            first_id + len(batch.logs),
             emitter_id,
-            min(max(log.severity, 0), 24) or SEVERITIES["info"],
+            severity,
             short(log.lane),
             body,
-            json.dumps(attributes, ensure_ascii=False) if attributes else "{}",
+            _encode(attributes) if attributes else "{}",
         )
     )
 
 
+def _severity_in(body: str, attributes: Mapping[str, str]) -> int:
+    for name in filter(attributes.__contains__, log_text.LEVEL_FIELDS):
+        if severity := log_text.severity_of(attributes[name]):
+            return severity
+    unnamed = log_text.ERROR if "exception.type" in attributes else log_text.INFO
+    return log_text.severity_in(body) or unnamed
+
+
 def read_logs(body: bytes, namespace: str, batch: TelemetryBatch) -> None:
     """Add the records of an OTLP request. Raises InvalidArgumentError, LimitExceededError."""
-    request_hash = hashed(body)
+    digest = hashlib.sha256(namespace.encode() + b"\0" + body).digest()
+    request_hash, is_timed = hashed(digest) >> 3, True
     resources = decode(ExportLogsServiceRequest, body).resource_logs
     batch.check_groups(len(resources))
     for resource in resources:
@@ -84,19 +103,41 @@ def read_logs(body: bytes, namespace: str, batch: TelemetryBatch) -> None:
         if not batch.admits(emitter, "logs", count):
             continue
         emitter_id = batch.note_emitter(emitter)
-        for scope in resource.scope_logs:
-            logger = {"logger": scope.scope.name} if scope.scope.name else {}
-            for record in scope.log_records:
-                batch.check_attributes(len(record.attributes))
-                attributes = logger | texts_of(record.attributes, batch.check_attributes)
-                time_ns = record.time_unix_nano or record.observed_time_unix_nano
-                fields = LogFields(
-                    time_ns // 1000 or batch.now_ms * 1000,
-                    record.severity_number or _BY_TEXT.get(record.severity_text[:3].lower(), 0),
-                    text_of(record.body, batch.check_attributes) or record.event_name,
-                    record.trace_id,
-                    record.span_id,
-                    attributes.get("ssg.lane", lane),
-                    attributes,
-                )
-                add_log(batch, emitter_id, request_hash, fields)
+        # A request groups its records by logger. Their observed times restore the order of records
+        # whose own times are only in milliseconds.
+        records = [
+            (record.time_unix_nano or seen_ns, seen_ns, logger, record)
+            for scope in resource.scope_logs
+            for logger in [{"logger": scope.scope.name} if scope.scope.name else {}]
+            for record in scope.log_records[:]
+            for seen_ns in [record.observed_time_unix_nano]
+        ]
+        records.sort(key=itemgetter(0, 1))
+        first_us, last_us = records[0][0] // 1000, records[-1][0] // 1000
+        is_timed = is_timed and first_us > 0
+        for time_ns, _, logger, record in records:
+            batch.check_attributes(len(record.attributes))
+            attributes = logger | texts_of(record.attributes, batch.check_attributes)
+            time_us = time_ns // 1000
+            fields = LogFields(
+                time_us or batch.now_ms * 1000,
+                record.severity_number or log_text.severity_of(record.severity_text),
+                _body_of(record, batch),
+                record.trace_id,
+                record.span_id,
+                attributes.get("ssg.lane", lane),
+                attributes,
+            )
+            # Where two requests share a time, the end of one precedes the start of the other.
+            rank = 1 + (time_us == first_us) - (time_us == last_us)
+            add_log(batch, emitter_id, rank << 60 | request_hash, fields)
+    if is_timed:
+        # Only a retry repeats the same lines with the same times.
+        batch.receipt = digest[:16], 0
+
+
+def _body_of(record: LogRecord, batch: TelemetryBatch) -> str:
+    body = record.body
+    # Shippers send a line as bytes if it is not UTF-8.
+    text = body.string_value or log_text.decoded(body.bytes_value)
+    return text or text_of(body, batch.check_attributes) or record.event_name

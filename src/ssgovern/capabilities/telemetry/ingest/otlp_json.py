@@ -15,6 +15,7 @@ from typing import Any
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
 
+from ssgovern.capabilities.telemetry.log_text import decoded
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
 from ssgovern.text import decode_text
 
@@ -40,12 +41,25 @@ def protobuf_of(kind: type[Message], body: bytes) -> bytes:
             limit=_CONTAINERS_MAX,
         )
     try:
-        text = decode_text(body)
-        found = json.loads(text)
+        found = _parsed(body)
         return kind(**_fields(kind.DESCRIPTOR, found, 0)).SerializeToString()  # type: ignore[arg-type]
     except (ValueError, TypeError, OverflowError, RecursionError) as error:
         why = str(error)[:200].encode(errors="replace").decode()
         raise InvalidArgumentError(f"the body is not OTLP in JSON: {why}") from None
+
+
+def _parsed(body: bytes) -> object:
+    """Parse JSON whose strings may hold control characters, or bytes that are not UTF-8."""
+    try:
+        text = decode_text(body)
+    except UnicodeDecodeError:
+        try:
+            # `_string` decodes each string by itself.
+            return json.loads(body.decode("utf-8-sig", "surrogateescape"), strict=False)
+        except ValueError:
+            # The second byte of a character in GBK may be a backslash.
+            text = decoded(body)
+    return json.loads(text, strict=False)
 
 
 def _fields(message: Descriptor, given: object, depth: int) -> dict[str, object]:
@@ -98,9 +112,13 @@ def _enum(numbers: dict[str, int], value: Any) -> int:
 def _id(text: Any) -> bytes:
     """Decode a trace or span id, which is normally hexadecimal.
 
-    Senders that use protobuf's own JSON converter write base64 instead, which ends in `=`.
+    Senders that use protobuf's own JSON converter write base64 instead, which ends in `=`. A
+    malformed id becomes one of a wrong length, so that only its own record is affected.
     """
-    return _base64(text) if str(text).endswith("=") else bytes.fromhex(text)
+    try:
+        return _base64(text) if str(text).endswith("=") else bytes.fromhex(text)
+    except ValueError:
+        return b"?"
 
 
 def _base64(text: Any) -> bytes:
@@ -110,6 +128,11 @@ def _base64(text: Any) -> bytes:
 def _string(text: Any) -> str:
     if not isinstance(text, str):
         raise TypeError(f"expected a string, not {type(text).__name__}")
-    # Replace lone surrogates, which UTF-8 cannot encode. They arise when a JavaScript sender cuts a
-    # string in the middle of a surrogate pair.
-    return text if text.isascii() else text.encode(errors="replace").decode()
+    if text.isascii():
+        return text
+    try:
+        return decoded(text.encode(errors="surrogateescape"))
+    except UnicodeEncodeError:
+        # Replace lone surrogates, which UTF-8 cannot encode. They arise when a JavaScript sender
+        # cuts a string in the middle of a surrogate pair.
+        return text.encode(errors="replace").decode()

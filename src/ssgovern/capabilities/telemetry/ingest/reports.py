@@ -70,13 +70,14 @@ def read_report(body: bytes, batch: TelemetryBatch, book: AddressBook) -> None:
     emitter_id = batch.note_emitter(emitter)
     for span in report.spans:
         _add_span(span, emitter_id, skew_ms, batch, book)
-    request_hash = hashed(report.reporter + report.sequence.to_bytes(8))
+    # Ids grow from report to report, which has fewer than 2^18 items.
+    first_id = (hashed(report.reporter) >> 1) + (report.sequence % (1 << 40) << 18)
     for log in report.logs:
         time_us, texts = log.time_us + skew_ms * 1000, dict(log.attributes)
         fields = LogFields(
             time_us, log.severity, log.body, log.trace_id, log.span_id, log.lane, texts
         )
-        add_log(batch, emitter_id, request_hash, fields)
+        add_log(batch, emitter_id, first_id, fields)
     for each in report.samples:
         time_ms = each.time_ms + skew_ms
         add_sample(

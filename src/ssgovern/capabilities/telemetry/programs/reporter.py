@@ -273,8 +273,8 @@ class ProgramReporter:
         settings, now_s = self._settings, time.monotonic()
         for entry in entries:
             line = line_of(entry, stream.empty_s, stream.attributes)
-            # Searches sort by time, so times must not decrease. Reports keep the order of equals.
-            stream.last_s = max(line.time_s, min(stream.last_s, entry.read_s))
+            # Searches sort by time, so times must grow, unless the clock was set back.
+            stream.last_s = max(line.time_s, min(stream.last_s + 1e-6, entry.read_s + 1.0))
             if settings.enabled and line.level >= settings.log_level:
                 self._held.append((now_s, line._replace(time_s=stream.last_s)))
 
