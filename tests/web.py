@@ -286,7 +286,12 @@ class FarNodes:
     async def ask(
         self, node: NodeId, type_: int, request: Message, answer: type[M], *, timeout_ms: int = 0
     ) -> M:
+        if getattr(request, "operation", "") == "item_changes":
+            return answer(answer_json=b'{"changes": []}')
         return await self.call(type_, request, answer, repeatable=True)
+
+    async def events_of(self, namespace: str, only: object, timeout_ms: int) -> EventPage:
+        return self.events
 
     async def ask_all(
         self, type_: int, request: Message, answer: type[M], *, timeout_ms: int = 0

@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from ssgovern.api.native.connection import Handler
     from ssgovern.capabilities.configuration.validating.formats import ItemFormat
     from ssgovern.capabilities.rules.sdk.governor import GovernorObserver
+    from ssgovern.capabilities.telemetry.changes.bodies import ChangeSource
     from ssgovern.model import ServiceKey
     from ssgovern.node.config.keys import Section
     from ssgovern.node.lifecycle import RunContext
@@ -148,6 +149,9 @@ class Capability(Generic[Service, Settings]):
     duty: str = ""
     companion: str = ""
     serve: str = ""
+
+    changes: Component[ChangeSource] = None
+    """The capability's additions to the list of changes, and the versions that it hides there."""
 
     def __post_init__(self) -> None:
         # Those packages also name their components as `module:attribute`.

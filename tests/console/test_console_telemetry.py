@@ -135,7 +135,7 @@ def test_charts_mark_deployments_and_rule_changes(page: Page) -> None:
     """The registry's page links to charts with marks, splits, and readings that outlast updates."""
     page.goto("/services/default/default/orders")
     page.get_by_role("link", name="Calls", exact=True).click()
-    expect(page.locator(".tm-mark.deployment").last).to_contain_text("v2")
+    expect(page.locator(".tm-mark.deployment", has_text="v2")).to_have_count(1)
     expect(page.locator(".tm-mark.rule")).to_contain_text("orders.call #1")
     expect(page.locator("#tm-chart-latency .mark.rule")).to_have_count(1)
     expect(page.locator("#tm-callees")).to_contain_text("payments")

@@ -23,6 +23,7 @@ from ssgovern.client.following.watch import Target
 from ssgovern.client.following.watches import Watches
 from ssgovern.client.operating import all_nodes
 from ssgovern.client.operating.audit import AuditPage, audit_page
+from ssgovern.client.operating.observed import EventFilter, EventPage
 from ssgovern.client.registry import Registry
 from ssgovern.errors import ShuttingDownError, SsGovernError
 from ssgovern.model import NodeId, Reach, ServiceKey, ShardId, check_name
@@ -72,6 +73,11 @@ class ClusterClient:
         if reach is None and namespace in ("", registry.namespace):
             return registry
         return registry._scoped(namespace or registry.namespace, reach)
+
+    async def events_of(self, namespace: str, only: EventFilter, timeout_ms: int) -> EventPage:
+        """Return the newest events of a namespace that pass a filter, as many as a page holds."""
+        registry = (await self.registry(namespace))._filtered(only)
+        return await registry.events(limit=limits.EVENTS_PAGE_MAX, timeout=timeout_ms / 1000.0)
 
     async def session(self) -> ClientSession:
         """Return the client's session, for sending raw requests."""

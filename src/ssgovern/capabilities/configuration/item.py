@@ -92,7 +92,7 @@ class Item(Topic[PushedVersion]):
     The history is empty if the item was prepared for a release but has never been published.
     """
 
-    __slots__ = ("checksum", "is_secret", "key_ids", "last", "stored")
+    __slots__ = ("checksum", "is_secret", "key_ids", "last", "published_at_ms", "stored")
 
     def __init__(self, key: ServiceKey) -> None:
         super().__init__(key)
@@ -103,6 +103,8 @@ class Item(Topic[PushedVersion]):
         """
         self.last = 0
         """Number of the newest version, or 0 if there is none."""
+        self.published_at_ms = 0
+        """When the newest version was published, to find recent changes without decoding."""
         self.checksum = b""
         """Checksum of the newest version, to detect new content without decoding that version."""
         self.key_ids = _UNENCRYPTED
@@ -159,6 +161,7 @@ class Item(Topic[PushedVersion]):
         """Store the next version. The caller updates the documents."""
         self.stored.append(encoded)
         self.last = version.version
+        self.published_at_ms = version.published_at_ms
         self.checksum = version.checksum
         self.is_secret = version.secret
         if self.is_secret and version.key_id:

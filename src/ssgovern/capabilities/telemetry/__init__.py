@@ -12,6 +12,7 @@ from ssgovern.capability import Capability, LazyModule
 
 if TYPE_CHECKING:
     import ssgovern.capabilities.telemetry.alarms.commands
+    import ssgovern.capabilities.telemetry.changes.commands
     import ssgovern.capabilities.telemetry.child
     import ssgovern.capabilities.telemetry.commands.telemetry
     import ssgovern.capabilities.telemetry.console
@@ -52,6 +53,10 @@ def _describe() -> Capability[here.service.TelemetryService, here.settings.Telem
             "alarms": (
                 lambda: here.alarms.commands.alarms,
                 "List and silence alarms; test a receiver.",
+            ),
+            "changes": (
+                lambda: here.changes.commands.changes,
+                "List what has changed, and how to undo it.",
             ),
         },
     )

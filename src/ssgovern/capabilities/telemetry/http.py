@@ -19,6 +19,7 @@ from ssgovern.api.http.sse import event_bytes
 from ssgovern.capabilities.telemetry import jaeger, queries
 from ssgovern.capabilities.telemetry.alarms import http as alarms
 from ssgovern.capabilities.telemetry.answers import TelemetryAnswer
+from ssgovern.capabilities.telemetry.changes import serving as changes
 from ssgovern.capabilities.telemetry.service import TelemetryService
 from ssgovern.capabilities.telemetry.streaming import Document, check_streamable, search_pages
 from ssgovern.errors import ErrorCode, InvalidArgumentError, ShuttingDownError
@@ -130,6 +131,7 @@ OPERATIONS = (
     _operation("getSampleSeries", queries.SampleSeriesQuery, "Samples over time"),
     _operation("listCollectors", queries.CollectorsQuery, "The collectors and their losses"),
     *alarms.OPERATIONS,
+    changes.HTTP_OPERATION,
     _operation("getTotals", queries.TotalsQuery, "Running totals, for Prometheus to scrape"),
     *jaeger.OPERATIONS,
 )

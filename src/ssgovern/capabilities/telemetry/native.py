@@ -9,6 +9,7 @@ from pydantic import ValidationError
 from ssgovern import limits
 from ssgovern.api.native.capabilities import NativeOperation, NativeRequest
 from ssgovern.capabilities.telemetry.alarms import native as alarms
+from ssgovern.capabilities.telemetry.changes import serving as changes
 from ssgovern.capabilities.telemetry.sdk.collectors import COLLECTORS
 from ssgovern.capabilities.telemetry.service import TelemetryService, as_final
 from ssgovern.capabilities.telemetry.subscribed import clients_here
@@ -78,6 +79,7 @@ def _about_collectors(_request: object) -> model_pb2.ServiceKey:
 
 OPERATIONS: dict[str, NativeOperation[Any]] = {
     **alarms.OPERATIONS,
+    **changes.NATIVE_OPERATIONS,
     "collectors": NativeOperation(pb.CollectorsRequest, _collectors, ""),
     "clients": NativeOperation(pb.ServiceClientsRequest, _clients, "read"),
     "query": NativeOperation(pb.TelemetryQueryRequest, _query, ""),

@@ -9,7 +9,7 @@ different nodes.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import islice
 
 from ssgovern.capabilities.telemetry import limits
@@ -26,10 +26,13 @@ def clients_here(
     subscriptions: SubscriptionTable[PushReceiver],
     namespace: str,
     reach: Reach | None,
+    *,
+    of_items: bool = False,
 ) -> pb.ServiceClientsResponse:
     """List this node's clients and, for each, the services that it follows or has registered.
 
-    Only services within `reach` are included.
+    Only services within `reach` are included. With `of_items`, list the shared configuration items
+    that a client follows instead of the services, in the form that `item_readers` reads.
     """
 
     def is_wanted(key: ServiceKey) -> bool:
@@ -39,10 +42,10 @@ def clients_here(
     most = limits.TELEMETRY_SUBSCRIPTIONS_MAX
     clients: defaultdict[bytes, pb.ServiceClient] = defaultdict(pb.ServiceClient)
     for key, subscriber in islice(subscriptions.exact(), most):
-        if is_wanted(key):
+        if followed := _shared_item(key, namespace) if of_items else key.service * is_wanted(key):
             who = subscriber.who
             clients[who.session_id].client_name = who.client_name
-            clients[who.session_id].follows.append(key.service)
+            clients[who.session_id].follows.append(followed)
     owned = (
         (session_id, instance.key)
         for shard in map(ShardId, range(SHARDS))
@@ -58,11 +61,37 @@ def clients_here(
     return pb.ServiceClientsResponse(clients=clients.values())
 
 
+def _shared_item(topic: ServiceKey, namespace: str) -> str:
+    capability, group = split_group(topic.group)
+    is_shared = (topic.namespace, capability) == (namespace, "config") and topic.service[:1] != "@"
+    return f"{group}\n{topic.service}" if is_shared else ""
+
+
+def item_readers(
+    clients: Sequence[pb.ServiceClient], services: Collection[str], namespace: str
+) -> dict[ServiceKey, set[str]]:
+    """Return, for each shared item that a client follows, the client's services."""
+    readers: dict[ServiceKey, set[str]] = {}
+    for service, item in _followed(clients, services):
+        readers.setdefault(ServiceKey(namespace, *item.split("\n", 1)), set()).add(service)
+    return readers
+
+
 def subscribed_pairs(
     answers: Iterable[pb.ServiceClientsResponse], services: Collection[str]
 ) -> set[tuple[str, str]]:
     """Return the subscriptions among `services`, as (subscriber, followed service) pairs."""
     clients = [client for each in answers for client in each.clients]
+    return {
+        (caller, callee)
+        for caller, callee in _followed(clients, services)
+        if caller != callee and caller in services and callee in services
+    }
+
+
+def _followed(
+    clients: Sequence[pb.ServiceClient], services: Collection[str]
+) -> Iterator[tuple[str, str]]:
     registered: defaultdict[bytes, set[str]] = defaultdict(set)
     for client in clients:
         registered[client.session_id].update(client.registers)
@@ -76,8 +105,4 @@ def subscribed_pairs(
         )
         for callee in client.follows
     )
-    return {
-        (caller, callee)
-        for caller, callee in islice(pairs, limits.TELEMETRY_SUBSCRIPTIONS_MAX)
-        if caller != callee and caller in services and callee in services
-    }
+    return islice(pairs, limits.TELEMETRY_SUBSCRIPTIONS_MAX)

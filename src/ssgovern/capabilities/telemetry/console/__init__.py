@@ -29,5 +29,6 @@ CONSOLE = ConsoleExtension(
         ServiceTab("calls", of_service, 10),
         ServiceTab("logs", partial(records_of, "logs"), 40, "telemetry-read"),
         ServiceTab("traces", partial(records_of, "traces"), 50, "telemetry-read"),
+        ServiceTab("changes", partial(records_of, "changes"), 60),
     ),
 )

@@ -15,6 +15,7 @@ from ssgovern import limits
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey
 
 HOME = "/telemetry"
+CHANGES = f"{HOME}/changes"
 RANGES_S = {
     "1m": 60,
     "15m": 900,
@@ -54,6 +55,11 @@ def service_path(namespace: str, service: str) -> str:
     return f"{HOME}/services/{quote(namespace, safe='')}/{quote(service, safe='')}"
 
 
+def around(namespace: str, service: str, time_ms: int) -> str:
+    """Return the URL of a service's charts for the half hour around a moment."""
+    return url(service_path(namespace, service), **during(time_ms - 900_000, time_ms + 900_000))
+
+
 def of_service(key: ServiceKey) -> str:
     """Return the URL of the charts of a service in the registry."""
     group = "" if key.group == DEFAULT_GROUP else key.group
@@ -61,7 +67,7 @@ def of_service(key: ServiceKey) -> str:
 
 
 def records_of(page: str, key: ServiceKey) -> str:
-    """Return the URL of a service's `logs` or `traces`."""
+    """Return the URL of a service's `logs`, `traces` or `changes`."""
     namespace = "" if key.namespace == DEFAULT_NAMESPACE else key.namespace
     group = "" if key.group == DEFAULT_GROUP else key.group
     return url(f"{HOME}/{page}", ns=namespace, service=key.service, group=group)

@@ -14,6 +14,7 @@ from ssgovern.capabilities.telemetry.console.addresses import TimeWindow
 
 LINES_MAX = 6
 """The most lines in one chart; there is one colour for each."""
+MARKS_MAX = 20
 _TICKS_MAX = 5
 _MARK_WIDTH = 4
 _TICKS_S = (60, 300, 900, 1_800, 7_200, 21_600, 43_200, 172_800, 604_800)
@@ -34,7 +35,7 @@ class ChartUnit(NamedTuple):
 
 
 class ChartMark(NamedTuple):
-    """An event on the time axis: a `deployment` or a change of a `rule`."""
+    """A change on the time axis."""
 
     time_ms: int
     kind: str
@@ -62,12 +63,14 @@ class LineChart(NamedTuple):
     ticks: list[tuple[float, int]]
     """The ticks of the time axis, each as its x coordinate and its time in milliseconds."""
     marks: list[tuple[float, float, ChartMark]]
-    """The marked events, each with the x coordinates of its line and of its numbered label."""
+    """The marked changes, each with the x coordinates of its line and of its numbered label."""
     readings: str
     """JSON for the hover tooltip. For each step it holds x, the time, and each line's value as
     text.
     """
     has_days: bool
+    window: TimeWindow
+    step_ms: float
 
 
 class TimeAxis(NamedTuple):
@@ -107,6 +110,8 @@ class TimeAxis(NamedTuple):
             list(zip(marks_x, _spread(marks_x), self.marks, strict=True)),
             json.dumps(readings, separators=(",", ":"), ensure_ascii=False),
             range_s > 86_400,
+            self.window,
+            self.joined_ms,
         )
 
     def _line(self, name: str, points: Mapping[int, float], top: float) -> ChartLine:

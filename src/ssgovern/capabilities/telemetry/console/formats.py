@@ -6,7 +6,7 @@ import math
 
 from ssgovern.api.http.console.rendering import Renderer, size, span
 from ssgovern.capabilities.telemetry.answers import CallFigures
-from ssgovern.capabilities.telemetry.console.addresses import RANGES_S
+from ssgovern.capabilities.telemetry.console.addresses import RANGES_S, around
 from ssgovern.capabilities.telemetry.console.charts import ChartUnit
 from ssgovern.capabilities.telemetry.console.graph import is_failing, is_slow
 from ssgovern.capabilities.telemetry.console.texts import TEXTS
@@ -89,7 +89,7 @@ def template_globals(renderer: Renderer) -> dict[str, object]:
         key = f"telemetry_{kind}_{name}"
         return renderer.say(key) if key in TEXTS else name
 
-    formats = (rate, percent, duration, success, cut, fitted, is_failing, is_slow, word)
+    formats = (rate, percent, duration, success, cut, fitted, is_failing, is_slow, word, around)
     return {
         "tm": {
             "ranges_s": RANGES_S,

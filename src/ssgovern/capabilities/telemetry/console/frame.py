@@ -38,6 +38,7 @@ TABS = (
     ("topology", ""),
     ("traces", "/traces"),
     ("logs", "/logs"),
+    ("changes", "/changes"),
     ("machines", "/machines"),
     ("alarms", "/alarms"),
     ("collectors", "/collectors"),
@@ -139,6 +140,8 @@ class TelemetryPage(NamedTuple):
     """Returns further values for the page's template."""
     service_tab: str = ""
     """The tab of a service's page that this page is, whenever its address names a service."""
+    fresh_s: float = 0
+    """How long a view is reused. By default that depends on the length of its range."""
 
     def at(self, site: Site) -> Page:
         """Return the page for a console."""
@@ -176,7 +179,7 @@ class TelemetryPage(NamedTuple):
         found = await call.queries.fetch(
             ("telemetry", address, call.renderer.language, rights),
             fill,
-            fresh_s=_FRESH_S_OF_LONG_RANGES if is_long else _FRESH_S,
+            fresh_s=self.fresh_s or (_FRESH_S_OF_LONG_RANGES if is_long else _FRESH_S),
         )
         if not isinstance(found, SsGovernError):
             return found

@@ -10,6 +10,7 @@ from ssgovern.api.http.console.rendering import part
 from ssgovern.api.http.console.site import Site
 from ssgovern.capabilities.telemetry.console import (
     alarms,
+    changes,
     machines,
     records,
     service_calls,
@@ -84,6 +85,7 @@ def add(site: Site) -> None:
         site.page(f"{HOME}{path}", page.at(site))
     site.on("GET", f"{HOME}/open-trace", _open_trace)
     alarms.add(site)
+    changes.add(site)
 
 
 async def _fill_collectors(visit: PageVisit) -> None:

@@ -11,9 +11,10 @@ from ssgovern.capabilities.rules.console.routes import rules_url
 from ssgovern.capabilities.telemetry.answers import CallPoint, CallSeriesList, NamedCalls
 from ssgovern.capabilities.telemetry.console import formats, graph
 from ssgovern.capabilities.telemetry.console.addresses import TimeWindow
+from ssgovern.capabilities.telemetry.console.changes import changes_in, marks_of
 from ssgovern.capabilities.telemetry.console.charts import (
     LINES_MAX,
-    ChartMark,
+    MARKS_MAX,
     LineChart,
     Points,
     TimeAxis,
@@ -25,12 +26,10 @@ from ssgovern.capabilities.telemetry.queries import (
     SampleSeriesQuery,
     TopologyQuery,
 )
-from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey
 
 SECTIONS = ("advice", "cards", "charts", "routes", "neighbours")
 SPLITS = ("", "route", "version", "lane", "status")
-_MARKS_MAX = 20
 _NEIGHBOURS_MAX = 200
 _QUIET_MS = 60_000
 """If a service has had no calls for this long, its page shows a notice."""
@@ -79,13 +78,13 @@ async def fill(visit: PageVisit) -> None:
         query = {**calls, "route": at.text("route"), "by": by, "top": LINES_MAX}
         split = await visit.ask(CallSeriesQuery(**query))
     # Extend the axis to the present, so that the marks of very recent changes are visible.
-    shown = window if at.number("until") else window._replace(until_ms=visit.now_ms)
-    found, fault = await _marks(visit, key, window, shown)
-    axis = TimeAxis(shown, split.step_ms, found)
+    shown = window if at.number("until") else window._replace(until_ms=visit.now_ms + 1)
+    changed = await changes_in(visit, shown, key.service, MARKS_MAX)
+    axis = TimeAxis(shown, split.step_ms, marks_of(visit, changed))
     charts = _charts(axis, split, is_split=bool(by))
     if refused := await _refused(visit, key.service, window):
         charts.append(axis.chart("refused", formats.RATES, {"": refused}))
-    visit.show("charts", "service_charts", charts, SPLITS, by, found, fault, rules)
+    visit.show("charts", "service_charts", charts, SPLITS, by, changed, key.service)
     routes = await visit.ask(BreakdownQuery(**calls, by="route", top=size))
     visit.show("routes", "routes", key.service, routes.groups, routes.more)
 
@@ -119,26 +118,6 @@ def _worst_version(versions: Sequence[NamedCalls]) -> str:
     """
     by_health = {graph.condition_of(each) == "ok": each.name for each in versions if each.name}
     return by_health[False] if len(by_health) == 2 else ""
-
-
-async def _marks(
-    visit: PageVisit, key: ServiceKey, settled: TimeWindow, shown: TimeWindow
-) -> tuple[list[ChartMark], str]:
-    """Return the chart marks for the latest deployments and rule changes.
-
-    The second value is an error message if the rule changes could not be loaded.
-    """
-    # Imported here, so that a node does not have to load the rule language at startup.
-    from ssgovern.capabilities.telemetry.console import marks
-
-    found, fault = await marks.deployments(visit, key.service, settled), ""
-    reach = visit.reach()
-    if reach is None or reach.matches(key):
-        try:
-            found += await marks.rule_changes(visit, key, shown)
-        except SsGovernError as error:
-            fault = visit.call.renderer.fault(error)
-    return sorted(found)[-_MARKS_MAX:], fault
 
 
 def _charts(axis: TimeAxis, found: CallSeriesList, *, is_split: bool) -> list[LineChart]:

@@ -150,9 +150,7 @@ _TEXTS: dict[str, tuple[str, str]] = {
     "these_calls": ("these calls", "这些调用"),
     "in_topology": ("Show in the topology", "在拓扑中查看"),
     "peer": ("Peer", "对端"),
-    "mark_deployment": ("New version", "新版本"),
-    "mark_rule": ("Rule change", "规则变更"),
-    "marks_fault": ("Rule changes could not be read: {why}", "无法读取规则变更：{why}"),
+    "marks_fault": ("Changes may be missing: {why}", "可能缺少部分变更：{why}"),
     # --- traces and logs
     "trace": ("Trace", "链路"),
     "trace_id": ("Trace id", "链路 ID"),

@@ -1,0 +1,176 @@
+"""Finds deployments and operators' actions, in the registry's events and the counted calls.
+
+The registry knows when a version's instances started, even if the same version ran before. The
+calls also cover services that are not registered, and events that the nodes no longer remember.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from itertools import groupby
+from typing import Any
+
+from ssgovern import limits as node_limits
+from ssgovern.api.cluster_client import ClusterClient
+from ssgovern.api.http.console.rendering import service_url
+from ssgovern.capabilities.rules.console.routes import rules_url
+from ssgovern.capabilities.telemetry.answers import MissingCollector
+from ssgovern.capabilities.telemetry.changes import limits
+from ssgovern.capabilities.telemetry.changes.bodies import (
+    ChangeScope,
+    SystemChange,
+    SystemChanges,
+    command_line,
+)
+from ssgovern.capabilities.telemetry.queries import CallSeriesQuery, TelemetryQuery, TopologyQuery
+from ssgovern.client.operating.observed import Event, EventFilter, EventKind
+from ssgovern.model import DEFAULT_GROUP, Instance, ServiceKey
+
+AskTelemetry = Callable[[TelemetryQuery[Any]], Awaitable[Any]]
+
+_STARTS = (EventKind.REGISTERED, EventKind.REPLACED)
+_ACTIONS = (EventKind.UPDATED, EventKind.UNHEALTHY, EventKind.OUT_OF_SERVICE, EventKind.IN_SERVICE)
+"""Nodes find these four kinds together faster than any three of them."""
+_LOOKED_BACK_MS = 3_600_000
+_SAME_ACTION_MS = 10_000
+_NAMED_MAX = 3
+_COMMANDS_MAX = 10
+_EDGES_MAX = 2_000
+
+
+async def from_registry(cluster_client: ClusterClient, scope: ChangeScope) -> SystemChanges:
+    """Return the operators' actions, and the start of each version that still runs."""
+    registry = await cluster_client.registry(scope.namespace)
+    text = scope.services[0] if len(scope.services) == 1 else ""
+    pages = [
+        await cluster_client.events_of(
+            scope.namespace,
+            EventFilter(kinds, text, scope.since_ms, scope.until_ms),
+            limits.CHANGES_WAIT_MS,
+        )
+        for kinds in (_STARTS, _ACTIONS)
+    ]
+    starts, actions = (
+        [e for e in page.events if e.key and scope.covers(e.key.service, e.time_ms)]
+        for page in pages
+    )
+    found = list(operators_actions(actions))
+    started = list(dict.fromkeys(each.key for each in reversed(starts) if each.key))
+    for key in started[: limits.CHANGES_SERVICES_MAX]:
+        found += started_versions(key, await registry.get(key.service, group=key.group))
+    is_cut = any(len(page.events) == node_limits.EVENTS_PAGE_MAX for page in pages)
+    return SystemChanges(
+        changes=found,
+        more=is_cut or len(started) > limits.CHANGES_SERVICES_MAX,
+        missing=[why for page in pages for _, why in page.failed],
+    )
+
+
+def started_versions(key: ServiceKey, instances: Sequence[Instance]) -> Iterator[SystemChange]:
+    """Yield a deployment for each version, at the registration of its oldest instance."""
+    for version in sorted({each.version for each in instances}):
+        own = [each for each in instances if each.version == version]
+        # Disabling a version is a way back only while another version takes its calls.
+        can_leave = any(each.available for each in instances if each.version != version)
+        command = _updates(key, [each.id for each in own], "--disable") if can_leave else ""
+        yield _deployment(key, version, min(each.registered_at_ms for each in own), command)
+
+
+def operators_actions(events: Iterable[Event]) -> Iterator[SystemChange]:
+    """Yield the changes of weights, and of which instances are enabled.
+
+    The same action on several instances of a service at once is one change.
+    """
+    for (key, action, _), alike in groupby(
+        events, lambda each: (each.key, _action(each), each.time_ms // _SAME_ACTION_MS)
+    ):
+        if key is None or action is None:
+            continue
+        first, *rest = alike
+        ids = list(dict.fromkeys(each.instance_id for each in (first, *rest)))
+        named = ", ".join(ids[:_NAMED_MAX]) + f" +{len(ids) - _NAMED_MAX}" * (len(ids) > _NAMED_MAX)
+        yield SystemChange(
+            id=f"operator:{key}#{first.position.epoch}.{first.position.revision}",
+            time_ms=first.time_ms,
+            kind="operator",
+            namespace=key.namespace,
+            group=key.group,
+            service=key.service,
+            text=f"{named} {action[0]}",
+            text_zh=f"{named} {action[1]}",
+            path=service_url(key),
+            undo_command=_updates(key, ids, action[2]),
+        )
+
+
+def _action(event: Event) -> tuple[str, str, str] | None:
+    """Return an event's phrase in English and Chinese, and the option that undoes it."""
+    if event.kind is EventKind.OUT_OF_SERVICE:
+        return "disabled", "已停用", "--enable"
+    if event.kind is EventKind.IN_SERVICE:
+        return "enabled", "已启用", "--disable"
+    for each in event.changes:
+        if each.name == "weight":
+            step = f"{each.before} → {each.after}"
+            return f"weight {step}", f"权重 {step}", f"--weight={each.before}"
+    return None
+
+
+def _updates(key: ServiceKey, ids: Sequence[str], option: str) -> str:
+    lines = (command_line(key, "update", key.service, id_, options=[option]) for id_ in ids)
+    return "; ".join(lines) if len(ids) <= _COMMANDS_MAX else ""
+
+
+async def from_calls(ask: AskTelemetry, scope: ChangeScope) -> SystemChanges:
+    """Return a deployment at the first call of each version that had no calls shortly before."""
+    length_ms = max(scope.until_ms - scope.since_ms, _LOOKED_BACK_MS)
+    during = query_range(scope.namespace, scope.since_ms, scope.until_ms)
+    around = scope.services[0] if len(scope.services) == 1 else ""
+
+    found: list[SystemChange] = []
+    missing: list[MissingCollector] = []
+
+    async def versions(times: dict[str, Any]) -> tuple[int, set[tuple[str, str]]]:
+        graph = await ask(TopologyQuery(**times, around=around, layers=True, top=_EDGES_MAX))
+        missing.extend(graph.missing)
+        pairs = {(edge.callee, each.version) for edge in graph.edges for each in edge.layers}
+        return graph.since_ms, {each for each in pairs if each[1]}
+
+    since_ms, new = await versions(during)
+    if new and since_ms > 0:
+        new -= (await versions(query_range(scope.namespace, since_ms - length_ms, since_ms)))[1]
+    services = sorted({name for name, _ in new if scope.covers(name, scope.since_ms)})
+    for name in services[: limits.CHANGES_SERVICES_MAX]:
+        answer = await ask(CallSeriesQuery(**during, service=name, by="version", points=1_000))
+        missing += answer.missing
+        key = ServiceKey(scope.namespace, DEFAULT_GROUP, name)
+        found += [
+            _deployment(key, each.name, each.points[0].time_ms)
+            for each in answer.series
+            if (name, each.name) in new
+        ]
+    more = len(services) > limits.CHANGES_SERVICES_MAX
+    reasons = [f"data of {each.id} is missing: {each.reason}" for each in missing]
+    return SystemChanges(changes=found, more=more, missing=reasons)
+
+
+def query_range(namespace: str, since_ms: int, until_ms: int) -> dict[str, Any]:
+    """Return the fields that limit a query to a namespace and a range of time."""
+    # Pad to 13 digits, or the query would read a small number as seconds, not milliseconds.
+    since, until = (f"{max(each, 0):013d}" for each in (since_ms, until_ms))
+    return {"namespace": namespace, "since": since, "until": until}
+
+
+def _deployment(key: ServiceKey, version: str, time_ms: int, command: str = "") -> SystemChange:
+    return SystemChange(
+        id=f"deployment:{key.namespace}/{key.service}#{version}",
+        time_ms=time_ms,
+        kind="deployment",
+        namespace=key.namespace,
+        group=key.group,
+        service=key.service,
+        text=f"version {version} started" if version else "instances started",
+        text_zh=f"版本 {version} 已启动" if version else "实例已启动",
+        path=rules_url(key) if version else service_url(key),
+        undo_command=command,
+    )

@@ -1,0 +1,142 @@
+"""Describes the versions of configuration items and rules as changes, on the node that has them.
+
+Invariant: no content leaves this module, so a secret item's changes can be listed like any other.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable, Iterator
+from itertools import islice
+from typing import Annotated
+
+from pydantic import Field
+
+from ssgovern.api.http.console.rendering import part
+from ssgovern.capabilities.configuration.item import CONFIG, Item
+from ssgovern.capabilities.rules.language.items import NAMESPACE_WIDE, DocumentName
+from ssgovern.capabilities.rules.language.model import EVERY_SERVICE
+from ssgovern.capabilities.telemetry.changes import limits
+from ssgovern.capabilities.telemetry.changes.bodies import (
+    ChangeScope,
+    SystemChange,
+    SystemChanges,
+    command_line,
+)
+from ssgovern.capability import with_component
+from ssgovern.model import SHARDS, ServiceKey, ShardId
+from ssgovern.model.topics import SCHEMA, split_group
+from ssgovern.service.placement import check_holds, mask_of
+from ssgovern.service.registry import RegistryService
+from ssgovern.wire.pb import configuration_pb2 as pb
+
+_SLICE = 25
+_COMMENT_CHARS_MAX = 200
+
+
+class ItemScan(ChangeScope):
+    """A request to one node for the changes in some of its shards."""
+
+    shards: list[Annotated[ShardId, Field(ge=0, lt=SHARDS)]]
+
+
+async def changes_here(registry: RegistryService, scan: ItemScan) -> SystemChanges:
+    """Return the newest changes of the items that the services own, and of all shared items."""
+    check_holds(registry.placement, mask_of(scan.shards))
+    owners = {*scan.services, EVERY_SERVICE, ""}
+    held = (registry.state_at(shard).parts.get(CONFIG) for shard in sorted(set(scan.shards)))
+    items = [
+        item
+        for of_shard in held
+        if of_shard is not None
+        for item in of_shard.topics.values()
+        if isinstance(item, Item)
+        and item.published_at_ms >= scan.since_ms
+        and item.key.namespace == scan.namespace
+        and not item.key.service.endswith(SCHEMA)
+        and (not scan.services or _owner(item.key.service) in owners)
+    ]
+    items.sort(key=lambda each: -each.published_at_ms)
+    hiding = [source.hides for _, source in with_component(lambda each: each.changes)]
+    versions = _versions_since(items, scan.since_ms)
+    found = []
+    for count, (item, version) in enumerate(islice(versions, limits.CHANGES_VERSIONS_MAX)):
+        key = item.key._replace(group=split_group(item.key.group)[1])
+        if version.published_at_ms < scan.until_ms and not any(e(key, version) for e in hiding):
+            found.append(change_of(key, version, _replaced(item, version), item.last))
+        if count % _SLICE == 0:
+            await asyncio.sleep(0)
+    found.sort(key=lambda each: -each.time_ms)
+    more = len(found) > limits.CHANGES_MAX or next(versions, None) is not None
+    return SystemChanges(changes=found[: limits.CHANGES_MAX], more=more)
+
+
+def _versions_since(
+    items: Iterable[Item], since_ms: int
+) -> Iterator[tuple[Item, pb.ConfigVersion]]:
+    for item in items:
+        for number in range(item.last, 0, -1):
+            version = item.decoded(number)
+            if version is None or version.published_at_ms < since_ms:
+                break
+            yield item, version
+
+
+def _replaced(item: Item, version: pb.ConfigVersion) -> int | None:
+    """Return the version that all programs had before: 0 if none, None if it is no longer kept."""
+    for number in range(version.version - 1, 0, -1):
+        if (earlier := item.decoded(number)) is None:
+            return None
+        if not earlier.HasField("audience"):
+            return 0 if earlier.deleted else number
+    return 0
+
+
+def _owner(name: str) -> str:
+    service = name[1:].rpartition("/")[0] if name.startswith("@") else ""
+    return EVERY_SERVICE if service == NAMESPACE_WIDE else service
+
+
+def change_of(
+    key: ServiceKey, version: pb.ConfigVersion, replaced: int | None, newest: int
+) -> SystemChange:
+    """Describe a version of an item. `replaced` is as `_replaced` returns it."""
+    document, number = DocumentName.from_item(key.service), version.version
+    name = key.service if document is None else document.title
+    noun = "config" if document is None else "rules"
+    if version.deleted:
+        done = "deleted", "已删除"
+    elif version.HasField("audience"):
+        done = "put on trial", "开始灰度"
+    elif version.restores:
+        done = f"restores #{version.restores}", f"恢复到 #{version.restores}"
+    else:
+        done = "published", "已发布"
+    page = f"/config/{part(key.namespace)}/{part(key.group)}/{part(key.service)}"
+    command = action = ""
+    if replaced:
+        command = command_line(key, f"{noun} restore", name, str(replaced))
+        action = f"/do{page}/restore?version={replaced}&at={0 if version.deleted else number}"
+    elif replaced == 0 and not version.deleted:
+        command, action = command_line(key, f"{noun} delete", name), f"/do{page}/delete?at={number}"
+    return SystemChange(
+        id=f"item:{key}#{number}",
+        time_ms=version.published_at_ms,
+        kind="configuration"
+        if document is None
+        else "switch"
+        if document.kind == "switch"
+        else "rule",
+        namespace=key.namespace,
+        group=key.group,
+        service=_owner(key.service),
+        item=key.service,
+        text=f"{name} #{number} {done[0]}",
+        text_zh=f"{name} #{number} {done[1]}",
+        author=version.author,
+        comment=version.comment[:_COMMENT_CHARS_MAX],
+        is_superseded=number < newest,
+        path=f"{page}?version={number}" + (f"&against={replaced}" if replaced else ""),
+        undo_command=command,
+        undo_action=action if number == newest else "",
+    )

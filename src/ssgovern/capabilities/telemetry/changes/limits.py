@@ -1,0 +1,9 @@
+"""The limits of the list of changes."""
+
+CHANGES_MAX = 500
+CHANGES_VERSIONS_MAX = 5_000
+"""The most versions of items that one node looks at for one list."""
+CHANGES_SERVICES_MAX = 20
+"""The most services whose deployments one list looks up."""
+CHANGES_WAIT_MS = 2_000
+"""How long a list waits for one node. It waits twice as long for one source as a whole."""

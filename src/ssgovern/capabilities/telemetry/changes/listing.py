@@ -1,0 +1,208 @@
+"""Gathers the list of changes from its sources, on a node.
+
+Invariants: a source that fails is named in `missing`, and the other sources are still listed. Only
+changes that the caller may see are returned.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from functools import partial
+from typing import Any, NamedTuple
+
+from pydantic import ValidationError
+
+from ssgovern.api.cluster_client import ClusterClient
+from ssgovern.capabilities.rules.language.model import EVERY_SERVICE
+from ssgovern.capabilities.telemetry.changes import instances, limits
+from ssgovern.capabilities.telemetry.changes.bodies import (
+    ChangeScope,
+    ChangeSource,
+    ChangesQuery,
+    SystemChange,
+    SystemChanges,
+)
+from ssgovern.capabilities.telemetry.changes.items import ItemScan
+from ssgovern.capabilities.telemetry.queries import TelemetryQuery, TopologyQuery
+from ssgovern.capabilities.telemetry.service import NO_COLLECTOR, TelemetryService, visible_in
+from ssgovern.capabilities.telemetry.subscribed import item_readers
+from ssgovern.capabilities.telemetry.time_ranges import range_ms
+from ssgovern.capability import with_component
+from ssgovern.client.operating.all_nodes import ask_nodes, split_errors
+from ssgovern.errors import PermissionDeniedError, SsGovernError
+from ssgovern.model import SHARDS, NodeId, Reach, ServiceKey, ShardId, check_name
+from ssgovern.model.names import SYSTEM_NAMESPACE
+from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.wire.capability import request_to
+from ssgovern.wire.frames import MessageType
+from ssgovern.wire.pb import telemetry_pb2 as pb
+
+_CALLEES_MAX = 200
+
+
+class ChangeRights(NamedTuple):
+    """The services and the configuration items that a caller may read; None means all."""
+
+    services: Reach | None = None
+    items: Reach | None = None
+
+    @classmethod
+    def of(cls, reach_of: Callable[[str], Reach | None]) -> ChangeRights:
+        """Look up a caller's rights. Raises if it may read no service."""
+        services = reach_of("read")
+        try:
+            return cls(services, reach_of("config-read"))
+        except PermissionDeniedError:
+            return cls(services, Reach(()))
+
+    def allow(self, change: SystemChange) -> bool:
+        """Whether the caller may see a change. The right to a service includes its rules."""
+        key = ServiceKey(change.namespace, change.group, change.service)
+        if change.kind == "configuration":
+            return self.items is None or self.items.matches(key._replace(service=change.item))
+        if self.services is None or self.services.matches(key):
+            return True
+        return change.service == EVERY_SERVICE and bool(visible_in(self.services, key.namespace))
+
+
+async def list_changes(
+    service: TelemetryService,
+    cluster_client: ClusterClient,
+    query: ChangesQuery,
+    rights: ChangeRights,
+) -> SystemChanges:
+    """Return the changes that a query asks for. Raises InvalidArgumentError."""
+    check_name("namespace", query.namespace)
+    since_ms, until_ms = range_ms(query.since, query.until, service.runtime.wall_ms())
+    services = [query.service] if query.service else []
+
+    async def ask(question: TelemetryQuery[Any]) -> Any:
+        return await service.ask(cluster_client, question, rights.services)
+
+    async def add_callees() -> SystemChanges:
+        times = instances.query_range(query.namespace, since_ms, until_ms)
+        near = await ask(TopologyQuery(**times, around=query.service, top=_CALLEES_MAX))
+        services.extend(each.callee for each in near.edges if each.caller == query.service)
+        return SystemChanges(changes=[], more=near.more)
+
+    parts = [await _or_missing(add_callees)] if query.callees and services else []
+    scope = ChangeScope(
+        namespace=query.namespace, services=services, since_ms=since_ms, until_ms=until_ms
+    )
+    sources = [
+        partial(_from_items, cluster_client, scope),
+        partial(instances.from_calls, ask, scope),
+        # Last, because the registry's deployment replaces that of the calls: its time is exact.
+        partial(instances.from_registry, cluster_client, scope),
+    ]
+    for _, source in with_component(lambda each: each.changes):
+        sources.append(partial(_from_capability, source, cluster_client, scope))
+    async with TaskGroup() as tasks:
+        asking = [tasks.create_task(_or_missing(each)) for each in sources]
+    parts += [each.result() for each in asking]
+    by_id = {e.id: e for part in parts for e in part.changes if _is_asked(e, scope)}
+    found = sorted(filter(rights.allow, by_id.values()), key=lambda each: -each.time_ms)
+    return SystemChanges(
+        changes=[_with_visible_readers(each, rights) for each in found[: query.limit]],
+        more=len(found) > query.limit or any(part.more for part in parts),
+        missing=list(dict.fromkeys(why for part in parts for why in part.missing)),
+    )
+
+
+def _is_asked(change: SystemChange, scope: ChangeScope) -> bool:
+    concerned = scope.services if change.service == EVERY_SERVICE else change.readers
+    return any(scope.covers(each, change.time_ms) for each in (change.service, *concerned))
+
+
+def _with_visible_readers(change: SystemChange, rights: ChangeRights) -> SystemChange:
+    if (reach := rights.services) is None:
+        return change
+    place = ServiceKey(change.namespace, change.group, "")
+    readers = [each for each in change.readers if reach.matches(place._replace(service=each))]
+    return change.model_copy(update={"readers": readers})
+
+
+async def _or_missing(source: Callable[[], Awaitable[SystemChanges]]) -> SystemChanges:
+    try:
+        async with asyncio.timeout(2 * limits.CHANGES_WAIT_MS / 1000):
+            return await source()
+    except TimeoutError:
+        return SystemChanges(changes=[], missing=["a node or collector did not answer in time"])
+    except ValidationError:
+        return SystemChanges(changes=[], missing=["a node or collector gave an unreadable answer"])
+    except SsGovernError as error:
+        return SystemChanges(changes=[], missing=[error.message] * (error.message != NO_COLLECTOR))
+
+
+async def _from_capability(
+    source: ChangeSource, cluster_client: ClusterClient, scope: ChangeScope
+) -> SystemChanges:
+    return SystemChanges(changes=list(await source.changes(cluster_client, scope)))
+
+
+async def _from_items(cluster_client: ClusterClient, scope: ChangeScope) -> SystemChanges:
+    if scope.namespace == SYSTEM_NAMESPACE:
+        # Its items are the platform's own state, which changes all the time.
+        return SystemChanges(changes=[])
+    by_node = await cluster_client.primaries_of(map(ShardId, range(SHARDS)))
+
+    async def ask(node: NodeId) -> SystemChanges:
+        scan = ItemScan(**scope.model_dump(), shards=by_node[node])
+        request = pb.TelemetryQueryRequest(query_json=scan.model_dump_json().encode())
+        answer = await cluster_client.ask(
+            node,
+            MessageType.CAPABILITY,
+            request_to("telemetry", "item_changes", request),
+            pb.TelemetryQueryResponse,
+            timeout_ms=limits.CHANGES_WAIT_MS,
+        )
+        return SystemChanges.model_validate_json(answer.answer_json)
+
+    answers, errors = split_errors(await ask_nodes(by_node, ask))
+    found = [each for answer in answers.values() for each in answer.changes]
+    missing = [each.message for each in errors.values()]
+    if any(not each.service for each in found):
+        read = await shared_items(cluster_client, scope.namespace, scope.services)
+        found = [read.attributed(each) for each in found]
+        missing += read.missing
+    more = any(each.more for each in answers.values())
+    return SystemChanges(changes=found, more=more, missing=missing)
+
+
+class SharedItems(NamedTuple):
+    """Which services read the items that no service owns."""
+
+    readers: dict[ServiceKey, set[str]]
+    services: Collection[str]
+    missing: list[str]
+
+    def attributed(self, change: SystemChange) -> SystemChange:
+        """Return a change with the readers of its item, if no service owns that.
+
+        An item also belongs to the service after which it is named, as `orders-prod.yaml` is. That
+        covers a service that a bad version has crashed, and clients of other registries.
+        """
+        if change.service:
+            return change
+        named = [e for e in self.services if change.item.startswith((f"{e}.", f"{e}-"))]
+        readers = self.readers.get(ServiceKey(change.namespace, change.group, change.item), ())
+        found = sorted({*readers, *sorted(named, key=len)[-1:]})
+        return change.model_copy(update={"readers": found[:_CALLEES_MAX]})
+
+
+async def shared_items(
+    cluster_client: ClusterClient, namespace: str, services: Sequence[str]
+) -> SharedItems:
+    """Ask all nodes which shared items the registered services, and `services`, follow now."""
+    outcomes = await cluster_client.ask_all(
+        MessageType.CAPABILITY,
+        request_to("telemetry", "item_clients", pb.ServiceClientsRequest(namespace=namespace)),
+        pb.ServiceClientsResponse,
+        timeout_ms=limits.CHANGES_WAIT_MS,
+    )
+    answers, errors = split_errors(outcomes)
+    clients = [client for each in answers.values() for client in each.clients]
+    known = {*services, *(name for each in clients for name in each.registers)}
+    missing = [each.message for each in errors.values()]
+    return SharedItems(item_readers(clients, known, namespace), known, missing)
