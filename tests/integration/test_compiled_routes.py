@@ -169,6 +169,7 @@ def test_random_requests_reach_the_instances_that_the_reference_names(
                 assert not [name for name in seen if name.startswith("ssg-fact")]
     assert checked["reached"] > 80, checked
     assert checked["switched"], checked
+    assert "lua.errors: 0" in proxy.envoy.admin("/stats?filter=lua")
 
 
 def test_an_entry_s_routes_match_as_the_reference_says(proxy: Proxied) -> None:
@@ -270,6 +271,27 @@ def test_an_inbound_listener_puts_requests_into_lanes(
     proxy.call(headers={"ssg-caller": quote("前台")})
     proxy.call(headers={"ssg-caller": "other"})
     assert [each.headers.get("baggage") for each in callees[0].seen] == ["ssg.lane=gray", None]
+
+
+def test_envoy_accepts_the_extremes_of_the_language(proxy: Proxied) -> None:
+    """One rejected route would keep every service's changes from the gateway."""
+    odd = ["~", "~[^张]{999}", "\0", '"]]--\\', f"0..{'9' * 18}"]
+    answer = {"status": 599, "headers": {"host": "a", "empty": ""}, "body": "张\0" * 6000}
+    rules = rules_of(
+        switch=[{"name": "off", "on": True, "match": {"headers": {"a": odd}}, "answer": answer}],
+        route=[{"match": {"query": {"a b": each}}, "to": {"a": "b"}} for each in odd],
+        call="""[{match: {method: PUT}, timeout: 0.001ms, retry: {backoff: 0s, budget: 100%},
+                  connections: {max: 1, idle: 0s}, balance: {warmup: 1ms}},
+                 {timeout: 999999d, retry: {backoff: 999999d, attempts: 10}}]""",
+        breaker="[{open-when: {ratio: 100%, within: 1s}, open-for: 999999d, never-more-than: 0%}]",
+        limit=[
+            {"at": "caller", "rate": "1000000000/s", "by": "path", "answer": answer},
+            {"at": "caller", "rate": "1/0.1s", "burst": 1000000000, "shared": True},
+            {"at": "caller", "match": {"cookies": {"a": odd}}, "concurrency": 1000000},
+        ],
+    )
+    assert not proxy.load(rules, []).faults
+    assert proxy.call(headers={"a": "7"})[:2] == (599, answer["body"])
 
 
 def test_a_switch_s_answer_stays_text(proxy: Proxied) -> None:

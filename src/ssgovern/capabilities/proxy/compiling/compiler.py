@@ -145,7 +145,7 @@ class RuleCompiler:
     ) -> tuple[Resource, tuple[SharedLimit, ...]]:
         proxy, known = self.proxy, known_to(self.proxy)
         entrances = entrances_at(proxy.service, rules.lanes)
-        if proxy.has_inbound:
+        if proxy.kind == "sidecar" and proxy.has_inbound:
             # As in the SDK, a share is drawn once: when the request arrives.
             entrances = [(lane, each) for lane, each in entrances if each.share >= 1.0]
         if proxy.kind == "gateway" and not entrances:

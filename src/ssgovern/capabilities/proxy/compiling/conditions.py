@@ -282,7 +282,8 @@ def answer_fields(answer: CannedAnswer) -> Resource:
     body = {"body": {"inline_string": answer.body.decode()}} if answer.body else {}
     return {
         "direct_response": {"status": answer.status, **body},
-        "response_headers_to_add": [header_option(*each) for each in answer.headers],
+        # Envoy would reject the whole table for `host`, which means nothing in a response.
+        "response_headers_to_add": [header_option(*e) for e in answer.headers if e[0] != "host"],
     }
 
 

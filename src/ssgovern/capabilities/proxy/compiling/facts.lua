@@ -67,11 +67,9 @@ local function mended(text)
   end))
 end
 
-local function unquoted(text)
-  return (text:gsub("%%(%x%x)", function(hex) return string.char(tonumber(hex, 16)) end))
+local function decoded(text)
+  return mended((text:gsub("%%(%x%x)", function(hex) return string.char(tonumber(hex, 16)) end)))
 end
-
-local function decoded(text) return mended(unquoted(text)) end
 
 -- A header that is no UTF-8 is Latin-1.
 local function header(headers, name)
@@ -204,23 +202,20 @@ function envoy_on_request(request)
   end
 end
 
--- Envoy's limits have no setting for a body, so they pass their answer in a header: the status,
--- the body, and the names and values of headers.
+-- Envoy's limits have no setting for a body, so they name their answer in a header.
 function envoy_on_response(response)
   local headers = response:headers()
-  local status, body, rest = (headers:get("ssg-answer") or ""):match("^([2-5]%d%d),([^,]*)(.*)$")
-  if not status then return end
+  local name = headers:get("ssg-answer")
+  local answer = name and response:filterContext():get(name)
+  if not answer then return end
   headers:remove("ssg-answer")
   local is_grpc = headers:get("grpc-status")
-  for name, value in rest:gmatch(",([^,]+),([^,]*)") do
-    if not (is_grpc and name == "content-type") then
-      headers:replace(unquoted(name), (unquoted(value):gsub("%c", " ")))
-    end
+  for key, value in pairs(answer.headers) do
+    if not (is_grpc and key == "content-type") then headers:replace(key, value) end
   end
   if is_grpc then return end
-  body = unquoted(body)
-  headers:replace(":status", status)
-  headers:replace("content-length", #body)
-  local old = response:body()
-  if old then old:setBytes(body) end
+  headers:replace(":status", answer.status)
+  headers:replace("content-length", #answer.body)
+  local body = response:body()
+  if body then body:setBytes(answer.body) end
 end

@@ -46,7 +46,8 @@ class Facts:
 
     def __init__(self, filter_name: str, known: Mapping[str, str | None]) -> None:
         self.filter_name = filter_name
-        self.has_entrances = self.has_answers = False
+        self.has_entrances = False
+        self._answers: dict[str, Resource] = {}
         self._known = known
         self._wanted: dict[str, Resource] = {}
 
@@ -78,11 +79,18 @@ class Facts:
         """Return a header that holds the keys' values, each quoted and after a comma."""
         return self._want(counter=[self._source(each) for each in keys])
 
+    def answer(self, status: int, headers: Mapping[str, str], body: bytes) -> str:
+        """Return the value of `ssg-answer` for which the script replaces a response."""
+        name = f"answer-{digest(status, headers, body)}"
+        self._answers[name] = {"status": str(status), "headers": headers, "body": body.decode()}
+        return name
+
     def settings(self) -> Resource:
         """Return the filter's entry for a `typed_per_filter_config`, if the script is needed."""
-        if not (self._wanted or self.has_answers):
+        if not (self._wanted or self._answers):
             return {}
         context = {"facts": dict(self._wanted), "has_entrances": self.has_entrances}
+        context |= self._answers
         per_route = extension("filters.http.lua.v3.LuaPerRoute", filter_context=context)
         return {self.filter_name: per_route}
 

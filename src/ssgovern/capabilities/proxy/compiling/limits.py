@@ -11,7 +11,6 @@ from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
 from math import ceil
 from typing import Literal, NamedTuple
-from urllib.parse import quote
 
 from ssgovern.capabilities.proxy.compiling.conditions import (
     Condition,
@@ -209,10 +208,8 @@ def _answer_headers(rule: LimitRule, facts: Facts) -> list[Resource]:
     if rule.rate and rule.rate.calls:
         headers.setdefault("retry-after", str(ceil(rule.rate.per_s / rule.rate.calls)))
     if answer.body or headers.keys() - {"retry-after"} or answer.status not in ENVOY_STATUSES:
-        # The script gives the answer: Envoy takes only ten headers here, and sets its own type.
-        facts.has_answers = True
-        parts = (answer.body.decode(), *(text for header in headers.items() for text in header))
-        headers = {"ssg-answer": ",".join((str(answer.status), *map(quote, parts)))}
+        # The script also sets the headers: Envoy takes only ten here, and sets its own type.
+        return [header_option("ssg-answer", facts.answer(answer.status, headers, answer.body))]
     return [header_option(*each) for each in headers.items()]
 
 

@@ -11,6 +11,7 @@ from ssgovern.capabilities.rules.language.model import LimitRule
 from ssgovern.capabilities.rules.language.proxies import ProxyKind
 
 Resource = dict[str, Any]
+_DURATION_S_MAX = 3650 * 86_400.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -79,8 +80,8 @@ def digest(*parts: object) -> str:
 
 
 def duration(seconds: float) -> str:
-    """Return a duration in protobuf's JSON form."""
-    return f"{seconds:.6f}s"
+    """Return a duration in protobuf's JSON form, within the bounds that Envoy accepts."""
+    return f"{min(max(seconds, 0.001), _DURATION_S_MAX):.6f}s"
 
 
 def extension(kind: str, /, **fields: object) -> Resource:

@@ -143,9 +143,10 @@ class EnvoyRoutes(RouteList):
         for switch in rules.switches:
             answer = answer_fields(switch.answer or model.CannedAnswer())
             self.add(facts.condition(switch.match), answer)
+        found = list(combinations(rules, facts.test))
         for lane in (*self._clusters.lanes, ""):
             in_lane = facts.test("lane", (lane,)) if lane else True
-            for each in () if in_lane is False else combinations(rules, facts.test):
+            for each in () if in_lane is False else found:
                 condition = every(in_lane, each.condition)
                 if (fault := each.route.fault) is not None:
                     is_hit = every(condition, facts.within(fault.share, "", "fault"))
@@ -236,7 +237,7 @@ def _timings(call: model.CallRule) -> Iterator[tuple[Condition, Resource]]:
         # `timeout` runs until the end of the response. An attempt's time-out ends with its head.
         head = {"per_try_timeout": duration(min(call.timeout_s, call.attempt_timeout_s or 1e9))}
         yield _EVENT_STREAM, {"timeout": "0s", "retry_policy": unsent | head}
-    timeout = duration(call.timeout_s or 0)
+    timeout = duration(call.timeout_s) if call.timeout_s else "0s"
     repeated = _retries(policy, is_repeatable=True)
     if repeated != unsent and policy.methods:
         is_repeatable = header_fits(":method", policy.methods)
@@ -267,5 +268,5 @@ def _retries(policy: model.RetryPolicy, *, is_repeatable: bool) -> Resource:
 
 def attempts_of(policy: model.RetryPolicy) -> Resource:
     """Return the number of retries and the pause between them."""
-    pause = {"base_interval": duration(max(policy.backoff_s, 0.001))}
+    pause = {"base_interval": duration(policy.backoff_s)}
     return {"num_retries": policy.attempts - 1, "retry_back_off": pause}

@@ -19,6 +19,7 @@ from ssgovern.capabilities.rules.java.checking import left_out
 from ssgovern.capabilities.rules.java.sentinel import special_resources
 from ssgovern.capabilities.rules.language.items import DocumentName, check_service
 from ssgovern.capabilities.rules.language.model import EVERY_SERVICE, RuleDocument
+from ssgovern.capabilities.rules.language.proxies import gaps_in
 from ssgovern.capabilities.rules.store import RuleStore, rules_for
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
@@ -58,12 +59,14 @@ for each_command in (changing.apply, changing.delete, changing.diff, changing.re
 @rules.command()
 @changing.paths_argument
 @click.option("--java", is_flag=True, help="List the rules that Sentinel or Dubbo cannot express.")
+@click.option("--proxy", is_flag=True, help="List what Envoy, or gRPC with xDS, cannot obey.")
 @_json_option
-def check(paths: tuple[str, ...], java: bool, as_json: bool) -> int:
+def check(paths: tuple[str, ...], java: bool, proxy: bool, as_json: bool) -> int:
     """Check files and folders of rules, without a server."""
     found = read_documents(paths)
     unshown = left_out((each.checked.document for each in found.values()), time.time())
     resources = list(special_resources(each.checked.document for each in found.values()))
+    gaps = list(gaps_in(each.checked.document for each in found.values()))
     if as_json:
         rows = [
             {
@@ -75,7 +78,18 @@ def check(paths: tuple[str, ...], java: bool, as_json: bool) -> int:
             for name, local in found.items()
         ]
         for_java = [{"rule": e.rule.id, "library": e.library, "reason": e.reason} for e in unshown]
-        print_json({"documents": rows, "not_shown_to_java": for_java, "java_notes": resources})
+        for_proxies = [
+            {"rule": rule.id, "proxy": name, "feature": gap.name, "instead": gap.effect}
+            for rule, name, gap in gaps
+        ]
+        print_json(
+            {
+                "documents": rows,
+                "not_shown_to_java": for_java,
+                "java_notes": resources,
+                "not_obeyed_by_proxies": for_proxies,
+            }
+        )
         return EXIT_OK
     for name, local in found.items():
         count = counted(len(local.checked.document.rules), "rule")
@@ -89,6 +103,9 @@ def check(paths: tuple[str, ...], java: bool, as_json: bool) -> int:
     elif unshown:
         count = counted(len({each.rule.id for each in unshown}), "rule")
         click.echo(f"Sentinel or Dubbo cannot express {count}: --java says why.")
+    if proxy:
+        lines = (visible(f"{rule.id}: {name} cannot obey {gap}") for rule, name, gap in gaps)
+        click.echo("\n".join(lines) or "Envoy and gRPC obey every rule.")
     return EXIT_OK
 
 

@@ -11,6 +11,7 @@ from ssgovern.capabilities.rules.console import forms
 from ssgovern.capabilities.rules.language.features import features_of
 from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.capabilities.rules.language.model import KINDS, RouteRule, Rule, in_order
+from ssgovern.capabilities.rules.language.proxies import unobeyed
 from ssgovern.capabilities.rules.store import RuleFollower, StoredDocument
 
 _SHOWN_APART = ("kind", "name", "note", "on", "match", "enter")
@@ -127,14 +128,20 @@ def follower_rows(
 ) -> list[FollowerRow]:
     """Return a row for each client. Clients with a problem come first, then outdated ones."""
     present = {each.name.title: each.version.version for each in documents}
-    needed = {name for each in documents if each.document for name in features_of(each.document)}
+    read = [each.document for each in documents if each.document]
+    needed = {name for each in read for name in features_of(each)}
+
+    def lacked(features: Sequence[str]) -> list[str]:
+        gaps = {gap.name for each in read for gap in unobeyed(each, features)}
+        return sorted((needed - {*features}) | gaps)
+
     rows = [
         FollowerRow(
             each,
             # A client with a higher version is not outdated: that version is on trial, or was
             # published after this page's data was read.
             [title for title, used in each.versions.items() if used < present.get(title, 0)],
-            sorted(needed - {*each.client.features}) if each.client.features else [],
+            lacked(each.client.features) if each.client.features else [],
         )
         for each in sorted(followers, key=lambda each: each.client.client_name)
     ]

@@ -9,17 +9,20 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator
 from typing import Any, Literal, NamedTuple
+from zlib import crc32
 
 from ssgovern.capabilities.rules.language import model
 from ssgovern.capabilities.rules.language.features import KNOWN_FEATURES
 from ssgovern.capabilities.rules.language.matching import is_literal, is_template
 from ssgovern.capabilities.rules.language.model import (
+    EVERY_SERVICE,
     BreakerRule,
     CallRule,
     LaneRule,
     LimitRule,
     RouteRule,
     Rule,
+    RuleDocument,
     SwitchRule,
 )
 
@@ -47,8 +50,13 @@ class ProxyGap(NamedTuple):
         """Whether the proxy behaves as if the rule were off."""
         return not self.instead
 
+    @property
+    def effect(self) -> str:
+        """What happens, in words."""
+        return self.instead or "the rule is skipped"
+
     def __str__(self) -> str:
-        return f"{self.name} ({self.instead or 'the rule is skipped'})"
+        return f"{self.name} ({self.effect})"
 
 
 def _balance(rule: CallRule) -> model.BalancePolicy:
@@ -182,16 +190,41 @@ def gaps_of(rule: Rule, kind: ProxyKind) -> list[ProxyGap]:
     return [gap for gap in GAPS[kind] if isinstance(rule, gap.kinds) and gap.is_used(rule)]
 
 
-def reported_by(kind: ProxyKind, *, has_inbound: bool = False) -> tuple[str, ...]:
-    """Return the features that a proxy reports. `at-SIDE` says which limits are its to apply."""
-    sides = ["caller", *["gateway"] * (kind == "gateway"), *["callee"] * has_inbound]
-    gaps = (f"no-{gap.name}" for gap in GAPS[kind])
-    return (*KNOWN_FEATURES, *(f"at-{side}" for side in sides), *gaps)
+def gaps_in(documents: Iterable[RuleDocument]) -> Iterator[tuple[Rule, str, ProxyGap]]:
+    """Yield what Envoy and gRPC cannot obey, also in rules that are off."""
+    for rule in (rule for document in documents for rule in document.rules):
+        yield from ((rule, "Envoy", gap) for gap in gaps_of(rule, "gateway"))
+        if not isinstance(rule, LimitRule) or rule.at == "caller":
+            yield from ((rule, "gRPC", gap) for gap in gaps_of(rule, "grpc"))
 
 
-def unobeyed(rules: Iterable[Rule], reported: Collection[str]) -> Iterator[tuple[Rule, ProxyGap]]:
-    """Yield what a client that reports these features cannot obey."""
-    for rule in rules:
-        if not isinstance(rule, LimitRule) or f"at-{rule.at}" in reported:
-            gaps = dict.fromkeys((*gaps_of(rule, "gateway"), *gaps_of(rule, "grpc")))
-            yield from ((rule, gap) for gap in gaps if f"no-{gap.name}" in reported)
+def reported_by(kind: ProxyKind, *, serves: str = "") -> tuple[str, ...]:
+    """Return the features that a proxy reports.
+
+    `at-SIDE` says which limits are its to apply. `serves` names the service whose requests it
+    receives; it applies the callee's limits of that service alone.
+    """
+    sides = ["at-caller", *["at-gateway"] * (kind == "gateway")]
+    sides += ["at-callee", _serving(serves)] * bool(serves)
+    return (*KNOWN_FEATURES, *sides, *(f"no-{gap.name}" for gap in GAPS[kind]))
+
+
+def _serving(service: str) -> str:
+    # A service's name may be longer than the whole list of features may be.
+    return "at-callee" if service == EVERY_SERVICE else f"of-{crc32(ascii(service).encode()):x}"
+
+
+def unobeyed(document: RuleDocument, reported: Collection[str]) -> list[ProxyGap]:
+    """Return what a client that reports these features cannot obey in a document."""
+
+    def is_its_task(rule: Rule) -> bool:
+        if not isinstance(rule, LimitRule):
+            return True
+        return (_serving(document.service) if rule.at == "callee" else f"at-{rule.at}") in reported
+
+    found = {
+        gap.name: gap
+        for rule, _, gap in gaps_in([document])
+        if rule.on and f"no-{gap.name}" in reported and is_its_task(rule)
+    }
+    return list(found.values())

@@ -1,0 +1,75 @@
+"""What a proxy cannot obey is named: by `check --proxy`, at `apply`, and in the manual."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+from compiled_rules import rules_of
+
+from ssgovern import limits
+from ssgovern.capabilities.rules.commands.rules import check
+from ssgovern.capabilities.rules.language.proxies import GAPS, gaps_of, reported_by
+
+SPLIT = "split: [{to: {v: 1}, weight: 1}, {to: {v: 2}, weight: 1}]"
+CASES = [
+    ("route", f"{SPLIT}, sticky: ip, mirror: {{to: {{v: 3}}}}", "", "sticky mirror"),
+    ("route", "match: {cookies: {a: b}, not: {rpc: '~a.*'}}", "", "cookies patterns"),
+    ("route", "match: {path: '/a/{b}'}, fault: {answer: {body: x}}", "", "patterns answer"),
+    ("route", "match: {rpc: [a.B/*, '!a.B/C'], lane: gray}, fault: {answer: {}}", "", ""),
+    ("lane", "name: gray, enter: [{at: web}]", "", "enter"),
+    ("switch", "name: a, 'on': true, fallback: cheap", "fallback", "fallback"),
+    ("call", "timeout: 1s, match: {rpc: a.B/C}, retry: {attempts: 3}", "", ""),
+    (
+        "call",
+        "attempt-timeout: 1s, retry: {'on': [reset], budget: 5%}",
+        "retry-timeout",
+        "attempt-timeout retry budget",
+    ),
+    (
+        "call",
+        "balance: {by: hash, key: ip, warmup: 1s, spill-at: 5%}",
+        "spill-at hash-warmup",
+        "spill-at balance warmup",
+    ),
+    ("call", "connections: {max: 2}", "", "connections"),
+    ("breaker", "level: service", "breaker-level", "breaker-level"),
+    ("breaker", "failure: {slower-than: 1s}, probe: {http: /up}", "failure probe", "failure probe"),
+    ("breaker", "open-when: {in-a-row: 2}, answer: {}", "fallback", "fallback in-a-row"),
+    ("limit", "rate: 1/s, wait: 1s", "wait", "limit"),
+    ("limit", "adaptive: {median: 1s}", "adaptive", "limit"),
+    (
+        "limit",
+        "concurrency: 2, by: ip, answer: {body: x}",
+        "concurrency-by concurrency-answer",
+        "limit",
+    ),
+]
+
+
+@pytest.mark.parametrize(("kind", "text", "in_envoy", "in_grpc"), CASES)
+def test_each_gap_is_found(kind: str, text: str, in_envoy: str, in_grpc: str) -> None:
+    found = rules_of(**{kind: f"[{{{text}}}]"})
+    [rule] = getattr(found, "switches" if kind == "switch" else f"{kind}s")
+    assert [each.name for each in gaps_of(rule, "sidecar")] == in_envoy.split()
+    assert [each.name for each in gaps_of(rule, "grpc")] == in_grpc.split()
+
+
+def test_each_gap_is_tested_documented_and_fits_a_report() -> None:
+    names = {each.name for gaps in GAPS.values() for each in gaps}
+    assert names == {name for case in CASES for name in " ".join(case[2:]).split()}
+    for page in ("rules-envoy.md", "rules-envoy.zh-CN.md"):
+        text = (Path(__file__).parents[4] / "docs" / page).read_text("utf-8")
+        assert not [name for name in names if f"`{name}`" not in text]
+    both = dict.fromkeys((*reported_by("sidecar", serves="x" * 500), *reported_by("grpc")))
+    assert len(" ".join(both)) <= limits.RULE_FEATURES_CHARS_MAX
+
+
+def test_check_lists_the_gaps(tmp_path: Path) -> None:
+    path = tmp_path / "orders.yaml"
+    path.write_text(f"{{kind: route, service: orders, rules: [{{name: canary, {SPLIT}}}]}}")
+    assert "obey every rule" in CliRunner().invoke(check, ["--proxy", str(path)]).output
+    path.write_text(path.read_text().replace("canary,", "canary, sticky: path,"))
+    said = CliRunner().invoke(check, ["--proxy", str(path)]).output
+    assert "orders.route#canary: gRPC cannot obey sticky (the side is random)" in said
