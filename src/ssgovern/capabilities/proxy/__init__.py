@@ -2,11 +2,28 @@
 
 from __future__ import annotations
 
-from ssgovern.capability import Capability
+from typing import TYPE_CHECKING
+
+from ssgovern.capability import Capability, LazyModule
+
+if TYPE_CHECKING:
+    import ssgovern.capabilities.proxy.commands.proxy
+
+    here = ssgovern.capabilities.proxy
+else:
+    here = LazyModule(__name__)
 
 
 def _describe() -> Capability[None, None]:
-    return Capability("proxy")
+    return Capability(
+        "proxy",
+        commands={
+            "proxy": (
+                lambda: here.commands.proxy.proxy,
+                "Govern the HTTP calls of a program in any language.",
+            ),
+        },
+    )
 
 
 CAPABILITY = _describe()

@@ -2,24 +2,24 @@
 
 from __future__ import annotations
 
-import asyncio
 import signal
-import sys
-from collections.abc import Coroutine
 from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
 
 import click
 
 from ssgovern.capabilities.configuration.commands.files import ConfigFile, ConfigFiles, config_files
+from ssgovern.capabilities.proxy.commands.beside import ProgramProxy, ProxyChoice
+from ssgovern.capabilities.proxy.commands.options import proxy_options
 from ssgovern.capabilities.telemetry.programs.reporter import LogSources, ProgramReporter
-from ssgovern.cli.connection import ConnectionReport, connected
+from ssgovern.cli.connection import ConnectionReport
 from ssgovern.cli.options import Target, client_command
-from ssgovern.cli.output import print_json, visible
-from ssgovern.cli.run.checks import CheckSchedule, Readiness, follow, parse_check
+from ssgovern.cli.run.checks import CheckSchedule, Readiness, parse_check
+from ssgovern.cli.run.lifetime import announcer, first, keep_registered
 from ssgovern.cli.run.program import Program
 from ssgovern.cli.services.instances import instance_options
 from ssgovern.client.registering.presence import DRAIN_S, GRACE_S, Place, Presence
-from ssgovern.model import Status
 
 _EXIT_NOT_EXECUTABLE = 126
 _EXIT_NOT_FOUND = 127
@@ -31,6 +31,7 @@ Examples:
   ss-govern run payments -p 8000 --config payments.yaml:/etc/payments.yaml -- ./payments
   ss-govern run payments -p 443 --check https://localhost:8443/healthz -- ./payments
   ss-govern run web -p 80 --log-file '/var/log/nginx/*.log' -- nginx -g 'daemon off;'
+  ss-govern run web --port 8080 --proxy -- java -jar web.jar
 It is registered when the port answers and the check succeeds. SIGTERM, SIGQUIT and Ctrl-C first
 take it out of traffic; the program gets the signal once all subscribers have applied that.
 A second signal skips the wait. Other signals are forwarded immediately.
@@ -145,6 +146,16 @@ def _encoding(_context: click.Context, _option: click.Parameter, name: str) -> s
     default=None,
     help="Collect the program's output.  [default: unless OpenTelemetry exports its logs]",
 )
+@click.option(
+    "--proxy",
+    "has_proxy",
+    is_flag=True,
+    help="Govern the program's calls to http://SERVICE/ through a local Envoy.",
+)
+@click.option(
+    "--xds", "has_xds", is_flag=True, help="Steer its gRPC calls to xds:///SERVICE, with no proxy."
+)
+@proxy_options
 @client_command
 async def run(
     target: Target,
@@ -162,6 +173,11 @@ async def run(
     log_files: tuple[str, ...],
     log_encoding: str,
     output: bool | None,
+    has_proxy: bool,
+    has_xds: bool,
+    proxy_port: int | None,
+    envoy: str | None,
+    state_dir: Path | None,
 ) -> int:
     """Run PROGRAM as an instance of SERVICE; exit with its exit code."""
     if not command:
@@ -171,38 +187,27 @@ async def run(
         )
     parsed = None if check is None else parse_check(check, port)
     readiness = Readiness(port, place.get("host"), parsed, timeout_s=interval_s)
-
-    def announce(sentence: str) -> None:
-        # Write to standard error, because standard output belongs to the program. Ignore write
-        # errors, so that we keep supervising the program even if standard error is closed.
-        with suppress(OSError):
-            if target.json:
-                print_json({"ss-govern": sentence}, stream=sys.stderr)
-            else:
-                click.echo(f"ss-govern: {visible(sentence)}", err=True)
-
+    announce = announcer(target)
     report = ConnectionReport("the program keeps running", announce)
     place["group"] = target.group_name
-    registry = connected(target, report.on_state_change)
+    choice = ProxyChoice(
+        has_envoy=has_proxy or proxy_port is not None,
+        has_xds=has_xds,
+        program_port=port,
+        proxy_port=proxy_port,
+        envoy=envoy,
+        state_dir=state_dir,
+    )
+    beside = ProgramProxy(choice, target, service, place, report.on_state_change)
+    registry = beside.registry
     presence = Presence(
         registry,
         service,
-        port,
+        proxy_port or port,
         lambda _, sentence: announce(sentence),
-        readiness.listens_at,
+        replace(readiness, port=proxy_port or port).listens_at,
         **place,
     )
-
-    def on_change(fault: str) -> None:
-        if fault:
-            announce(f"the check fails: {fault}")
-        presence.want(Status.DOWN if fault else Status.UP)
-
-    def on_silence(fault: str) -> None:
-        announce(
-            f"{service} is not registered, because it does not answer yet: {fault}. It is"
-            " registered as soon as it does; verify --port and --check"
-        )
 
     def on_written() -> None:
         if signal_name is not None:
@@ -212,33 +217,28 @@ async def run(
     sources = LogSources(output, log_files, log_encoding)
     reporter = ProgramReporter(registry, service, port, place, command, sources, announce)
     # The reporter is left last, so that its last report does not delay the deregistration.
-    async with reporter, Program(command) as program, presence, items:
-        try:
-            pid = program.start(reporter.descriptors, reporter.variables)
-        except OSError as error:
-            announce(f"cannot run {command[0]}: {error.strerror}")
-            missing = isinstance(error, FileNotFoundError)
-            return _EXIT_NOT_FOUND if missing else _EXIT_NOT_EXECUTABLE
-        async with reporter.watching(pid):
-            with report.while_needed():
-                following = follow(
-                    readiness, CheckSchedule(interval_s, failures), on_change, on_silence
-                )
-                await _first(following, program.ended.wait(), program.stop_requested.wait())
-                if not program.ended.is_set():
-                    draining = presence.drain(timeout=wait_s, grace=grace_s)
-                    await _first(draining, program.ended.wait(), program.stop_forced.wait())
-                    program.end()
-                    await program.ended.wait()
+    with beside.held():
+        async with (
+            reporter,
+            Program(command) as program,
+            presence,
+            items,
+            beside.running(program.stop_requested.wait),
+        ):
+            try:
+                pid = program.start(reporter.descriptors, reporter.variables | beside.variables)
+            except OSError as error:
+                announce(f"cannot run {command[0]}: {error.strerror}")
+                missing = isinstance(error, FileNotFoundError)
+                return _EXIT_NOT_FOUND if missing else _EXIT_NOT_EXECUTABLE
+            async with reporter.watching(pid):
+                with report.while_needed():
+                    schedule = CheckSchedule(interval_s, failures)
+                    following = keep_registered(presence, service, readiness, schedule, announce)
+                    await first(following, program.ended.wait(), program.stop_requested.wait())
+                    if not program.ended.is_set():
+                        draining = presence.drain(timeout=wait_s, grace=grace_s)
+                        await first(draining, program.ended.wait(), program.stop_forced.wait())
+                        program.end()
+                        await program.ended.wait()
     return program.code
-
-
-async def _first(*coroutines: Coroutine[object, object, object]) -> None:
-    """Run coroutines until one of them is done, then cancel the others."""
-    tasks = [asyncio.create_task(each) for each in coroutines]
-    done, others = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-    for task in others:
-        task.cancel()
-    await asyncio.wait(tasks)
-    for task in done:
-        task.result()

@@ -55,7 +55,7 @@ Weight, metadata and --disable persist until you undo them, even if the instance
 """
 
 
-def instance_options(function: Callable[..., T]) -> Callable[..., T]:
+def instance_options(function: Callable[..., T], *, needs_port: bool = True) -> Callable[..., T]:
     """Add the options that describe an instance to a command.
 
     The command receives the port as `port`, and the other options bundled as `place`.
@@ -84,7 +84,9 @@ def instance_options(function: Callable[..., T]) -> Callable[..., T]:
 
     for option in reversed(
         (
-            click.option("-p", "--port", type=int, required=True, help="Port callers connect to."),
+            click.option(
+                "-p", "--port", type=int, required=needs_port, help="Port callers connect to."
+            ),
             click.option("--host", help="Address callers connect to.  [default: this machine's]"),
             click.option(
                 "--id", "instance_id", help="Unique in the service.  [default: host:port]"

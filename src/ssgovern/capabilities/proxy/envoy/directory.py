@@ -26,7 +26,6 @@ class AgentDirectory:
         self.bootstrap = path / "envoy.json"
         self.envoy_lock = path / "envoy.pid"
         """Locked for as long as Envoy lives, so a pid in a locked file is never a stale one."""
-        self.cache = path / "cache"
 
     def __repr__(self) -> str:
         return f"<AgentDirectory {self.path}>"

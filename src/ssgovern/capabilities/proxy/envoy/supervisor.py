@@ -43,6 +43,8 @@ class EnvoySupervisor:
         log_level: str = "error",
     ) -> None:
         """`concurrency` is the number of Envoy's workers; by default one for each core."""
+        self.is_taken_over = False
+        """Whether the running Envoy was started by an earlier agent."""
         self._binary = binary
         self._directory = directory
         self._service = service
@@ -67,7 +69,9 @@ class EnvoySupervisor:
 
     def start(self) -> None:
         """Take over the directory's Envoy, or start one. Raises ConfigError."""
-        if (pid := self.pid) is not None:
+        pid = self.pid
+        self.is_taken_over = pid is not None
+        if pid is not None:
             self._announce(f"took over the running Envoy, process {pid}")
             return
         directory, path = self._directory, self._binary.path
@@ -96,7 +100,7 @@ class EnvoySupervisor:
     async def keep_running(self) -> None:
         """Restart Envoy whenever it ends. Raises ConfigError if the first never came up."""
         loop, pause_s = asyncio.get_running_loop(), 0.0
-        has_answered = False
+        has_answered = self.is_taken_over
         while True:
             started_s = loop.time()
             while not has_answered and self.pid is not None:
@@ -113,7 +117,10 @@ class EnvoySupervisor:
             pause_s = 0.0 if is_stable else min(2 * pause_s + _POLL_S, _RESTART_PAUSE_MAX_S)
             self._announce("Envoy has ended; starting it again")
             await asyncio.sleep(pause_s)
-            self.start()
+            try:
+                self.start()
+            except ConfigError as error:
+                self._announce(error.message)
 
     async def admin(self, path: str, method: str = "GET") -> str:
         """Return the answer of Envoy's admin interface. Raises UnavailableError."""
@@ -135,12 +142,20 @@ class EnvoySupervisor:
 
     async def drain(self, timeout_s: float) -> None:
         """Refuse new connections, and wait for the requests in flight."""
+        try:
+            # The first makes each answer close its connection; the second closes the ports.
+            await self.admin("/drain_listeners?graceful", "POST")
+            await self.admin("/drain_listeners", "POST")
+        except UnavailableError as error:
+            self._announce(f"Envoy was not drained: {error}")
+        else:
+            await self.wait_idle(timeout_s)
+
+    async def wait_idle(self, timeout_s: float) -> None:
+        """Wait until no request is in flight."""
         active = r"/stats?filter=^http\..*\.downstream_rq_active$"
         try:
             async with asyncio.timeout(timeout_s):
-                # The first makes each answer close its connection; the second closes the ports.
-                await self.admin("/drain_listeners?graceful", "POST")
-                await self.admin("/drain_listeners", "POST")
                 while True:
                     # A client may be about to use a connection that is idle now.
                     await asyncio.sleep(2 * _POLL_S)

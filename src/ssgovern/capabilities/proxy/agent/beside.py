@@ -1,0 +1,74 @@
+"""Assembles the agent beside a program: for Envoy, for the program's gRPC library, or for both."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from typing import NamedTuple
+
+from ssgovern.capabilities.proxy.agent.agent import Agent
+from ssgovern.capabilities.proxy.agent.hosts import HostNames
+from ssgovern.capabilities.proxy.agent.sidecar import GrpcLayout, SidecarLayout
+from ssgovern.capabilities.proxy.agent.sidecar_resources import InboundPort
+from ssgovern.capabilities.proxy.agent.source import AgentContext
+from ssgovern.capabilities.proxy.compiling.model import ProxyIdentity
+from ssgovern.capabilities.proxy.envoy.binary import find_envoy
+from ssgovern.capabilities.proxy.envoy.directory import AgentDirectory
+from ssgovern.capabilities.proxy.envoy.supervisor import EnvoySupervisor
+from ssgovern.capabilities.rules.language.proxies import reported_by
+from ssgovern.client.registry import Registry
+from ssgovern.model import ServiceKey
+
+__all__ = ["InboundPort", "SidecarPlan", "SidecarPorts", "agent_for"]
+
+
+class SidecarPorts(NamedTuple):
+    """Where Envoy listens."""
+
+    outbound: int
+    inbound: InboundPort | None
+
+
+class SidecarPlan(NamedTuple):
+    """The program, and what is to run beside it."""
+
+    key: ServiceKey
+    labels: Mapping[str, str]
+    ports: SidecarPorts | None
+    """None for no Envoy."""
+    has_xds: bool
+    envoy: str | None
+
+
+@asynccontextmanager
+async def agent_for(
+    plan: SidecarPlan,
+    registry: Registry,
+    directory: AgentDirectory,
+    announce: Callable[[str], object],
+) -> AsyncIterator[Agent]:
+    """Run the agent during the block. Raises ConfigError."""
+    ports, service = plan.ports, plan.key.service
+    has_inbound = ports is not None and ports.inbound is not None
+    # A node keeps one list of features for a client, so it must name the gaps of both proxies.
+    features = [*reported_by("sidecar", serves=service if has_inbound else "")] if ports else []
+    features += reported_by("grpc") if plan.has_xds else ()
+    context = AgentContext(
+        registry, plan.key, plan.labels, [*dict.fromkeys(features)], HostNames(announce), announce
+    )
+    proxy = ProxyIdentity(kind="grpc", service=service, labels=plan.labels)
+    async with Agent(context, directory) as agent:
+        if ports is not None:
+            envoy = EnvoySupervisor(
+                find_envoy(plan.envoy), directory, service, announce, concurrency=1
+            )
+            inbound = [ports.inbound[:2]] if ports.inbound else []
+            agent.start_envoy(envoy, [("127.0.0.1", ports.outbound), *inbound])
+            layout = SidecarLayout(*ports, directory.learning_socket)
+            sidecar = replace(proxy, kind="sidecar", has_inbound=has_inbound)
+            steering = await agent.steer(sidecar, layout)
+            agent.stack.callback((await layout.serve_learning(steering)).close)
+        if plan.has_xds:
+            await agent.steer(proxy, GrpcLayout())
+        yield agent

@@ -1,0 +1,1 @@
+"""The commands `ss-govern gateway` and `ss-govern proxy`."""
