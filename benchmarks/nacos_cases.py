@@ -9,11 +9,12 @@ import json
 import socket
 import sys
 import time
+from collections.abc import Mapping
 from contextlib import suppress
 
 from benchmarks.bench import OURS, Bench, Case
 from benchmarks.contender import HOST, free_port, running
-from benchmarks.cpu import process_cpu_s
+from benchmarks.cpu import scheduled_s
 from benchmarks.load import LoadError
 from benchmarks.ours import OurServer
 from benchmarks.report import Figure, Result
@@ -28,6 +29,7 @@ _DEPTHS = (16, 1)
 """Requests in flight per connection. The comparisons with other servers use 16."""
 _WANTED = 3_000
 _HEAD_BYTES = 9
+_SPRING = {"preserved.register.source": "SPRING_CLOUD", "version": "1.4.2"}
 
 
 def _call(stream: int, path: bytes, type_: str, body: object, flags: int) -> bytes:
@@ -56,7 +58,8 @@ def _greeting() -> bytes:
     )
 
 
-def _registration(client: int, service: int) -> bytes:
+def registration(client: int, service: int, metadata: Mapping[str, str] = _SPRING) -> bytes:
+    """Return a connection's request number `service`, which adds an instance to that service."""
     instance = {
         "ip": f"10.1.0.{client + 1}",
         "port": 8080,
@@ -65,7 +68,7 @@ def _registration(client: int, service: int) -> bytes:
         "enabled": True,
         "ephemeral": True,
         "clusterName": "DEFAULT",
-        "metadata": {"preserved.register.source": "SPRING_CLOUD", "version": "1.4.2"},
+        "metadata": metadata,
     }
     body = {
         "namespace": "public",
@@ -102,7 +105,7 @@ def port_pair() -> int:
             return port
 
 
-async def _round(
+async def registration_rates(
     bench: Bench, number: int, requests: list[list[bytes]], depth: int
 ) -> tuple[float, float]:
     """Return the registrations per second of the clock and of the node's CPU time."""
@@ -122,11 +125,11 @@ async def _round(
         await process.until_serving(connect)
         while len(streams) < len(requests):
             await connect()
-        cpu_s, begun_s = process_cpu_s(server.pid), time.perf_counter()
+        cpu_s, begun_s = scheduled_s(server.pid), time.perf_counter()
         async with asyncio.TaskGroup() as tasks:
             for stream, each in zip(streams, requests, strict=True):
                 tasks.create_task(_register(*stream, each, depth))
-        spent_s, used_s = time.perf_counter() - begun_s, process_cpu_s(server.pid) - cpu_s
+        spent_s, used_s = time.perf_counter() - begun_s, scheduled_s(server.pid) - cpu_s
         for _, writer in streams:
             writer.close()
     count = sum(map(len, requests))
@@ -136,10 +139,13 @@ async def _round(
 async def nacos(bench: Bench) -> list[Result]:
     """64 connections to a fresh node, each registering an instance in every service."""
     services = range(_SERVICES // 8 if bench.quick else _SERVICES)
-    requests = [[_registration(n, service) for service in services] for n in range(_CONNECTIONS)]
+    requests = [[registration(n, service) for service in services] for n in range(_CONNECTIONS)]
     results = []
     for depth in _DEPTHS:
-        rounds = [await _round(bench, number, requests, depth) for number in range(bench.rounds)]
+        rounds = [
+            await registration_rates(bench, number, requests, depth)
+            for number in range(bench.rounds)
+        ]
         what = f"Nacos gRPC registrations, {_CONNECTIONS} connections, {depth} in flight each"
         for column, title in enumerate((what, f"{what}, for each second of the node's core")):
             rates = sorted(each[column] for each in rounds)
