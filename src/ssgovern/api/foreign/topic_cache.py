@@ -163,6 +163,8 @@ class CachedTopic(Generic[M]):
         self.on_dropped: list[Callable[[], None]] = []
         """Called when the cache ends or replaces the subscription."""
         self.used_s = 0.0
+        self.writes_shown = 0
+        """How many writes the cache had noted when the copy was last found to lack none."""
         self._kind = kind
         self._clock = clock
         followed: Target
@@ -259,6 +261,7 @@ class TopicCache(Generic[M]):
 
         Until the deadline, reads wait for the copy to reach that revision.
         """
+        self._writes_noted = 0
 
     def is_in_use(self, key: ServiceKey) -> bool:
         """Whether a client has recently read or follows a topic, alone or with its group."""
@@ -320,7 +323,7 @@ class TopicCache(Generic[M]):
         Raises as `CachedTopic.load` does. `peek` shows whether a write is still missing.
         """
         await topic.load()
-        if self._written:
+        if topic.writes_shown != self._writes_noted:
             await self._await_writes(topic)
 
     # --- reading one's own writes ----------------------------------------------------------
@@ -328,6 +331,7 @@ class TopicCache(Generic[M]):
     def note_write(self, key: ServiceKey, revision: int) -> None:
         """Record a write, so that the next reads of `key` wait until they see `revision`."""
         written, now_s = self._written, self._loop.time()
+        self._writes_noted += 1
         before, _ = written.pop(key, (0, 0.0))
         written[key] = max(before, revision), now_s + limits.FOREIGN_OWN_WRITE_MS / 1000.0
         while next(iter(written.values()))[1] < now_s:
@@ -346,6 +350,7 @@ class TopicCache(Generic[M]):
         # the read.
         awaited = {key: self._written[key][0] for key in keys if self._lacks_write(topic, key)}
         if not awaited:
+            topic.writes_shown = self._writes_noted
             return
         with suppress(TimeoutError):
             async with asyncio.timeout(limits.FOREIGN_OWN_WRITE_MS / 1000.0):

@@ -7,6 +7,7 @@ either port finds the providers of both.
 from __future__ import annotations
 
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import TypeAlias
 from urllib.parse import quote_plus, unquote_plus
 
@@ -21,6 +22,7 @@ NESTED = "___"
 """Stands for the `$` of a nested interface in a service's name, as Dubbo writes it for Nacos."""
 _OLD_RULES = "configurators", "routers"
 _ITEM_GROUPS = {"mapping": "mapping", "metadata": METADATA_GROUP}
+_CACHED_PLACES_MAX, _CACHED_PATH_CHARS_MAX = 4096, 200
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,6 +72,7 @@ class Layout:
         self.namespace, self.group = settings.namespace, settings.group
         self.dubbo, self.services = settings.dubbo_root, settings.services_root
         self._config = settings.config_root
+        self._cached_place = lru_cache(_CACHED_PLACES_MAX)(self._place)
         self._fixed: dict[str, tuple[str, ...]] = {}
         leaves = (f"{self.dubbo}/{each}" for each in ("config/dubbo", *_ITEM_GROUPS))
         # Curator watches /zookeeper/config, and would take server addresses from its content.
@@ -82,6 +85,10 @@ class Layout:
 
     def place(self, path: str) -> Place:
         """Return the meaning of a path; None if nothing can exist there."""
+        # After a change, every watcher reads the same folder.
+        return self._cached_place(path) if len(path) < _CACHED_PATH_CHARS_MAX else self._place(path)
+
+    def _place(self, path: str) -> Place:
         if path != "/" and not (path.startswith("/") and all(map(is_name, path.split("/")[1:]))):
             raise RequestRefusedError(Code.BAD_ARGUMENTS, "the path is malformed")
         try:
