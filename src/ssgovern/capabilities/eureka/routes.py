@@ -177,9 +177,8 @@ class EurekaRoutes:
             change.metadata_remove.append(document.OVERRIDE_KEY)
         else:
             change.metadata_set[document.OVERRIDE_KEY] = value
-        if value == document.UP and listed.instance.status == model_pb2.STATUS_STOPPING:
-            # A Eureka client adopts an override as its own status, so this instance now reports
-            # itself as stopping. Reset that status too.
+        if value == document.UP and listed.instance.status != model_pb2.STATUS_UP:
+            # As in Eureka, this replaces the client's own status until it registers again.
             change.status = model_pb2.STATUS_UP
         return await self._change(call, listed, change)
 

@@ -325,3 +325,18 @@ def test_names_may_have_spaces(tmp_path: Path) -> None:
             assert (await http.request(method, f"{path}/h:My%20Shop:80")).status_code == 200
 
     with_protocols(tmp_path, "eureka", body)
+
+
+def test_the_status_up_puts_a_waiting_instance_into_traffic(tmp_path: Path) -> None:
+    """An orchestrator can start any instance, until the client reports its own status again."""
+
+    async def body(served: Served) -> None:
+        http = served.http["eureka"]
+        for status in ("STARTING", "DOWN", "OUT_OF_SERVICE", "UNKNOWN"):
+            await http.post("/eureka/apps/shop", json=info("shop", "a", status=status))
+            assert (await read(http, "apps/shop/a"))["status"] == status
+            assert (await http.put("/eureka/apps/shop/a/status?value=UP")).status_code == 200
+            assert (await http.put(f"/eureka/apps/shop/a?status={status}")).status_code == 200
+            assert (await read(http, "apps/shop/a"))["status"] == "UP"
+
+    with_protocols(tmp_path, "eureka", body)
