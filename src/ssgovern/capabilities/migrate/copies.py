@@ -30,6 +30,7 @@ alter the fields of a copy.
 """
 MARKS = (ORIGIN, ORIGINAL_ID, DIGEST)
 
+_NO_PORT = 1
 _ID_CHARS_MAX = 120
 _UNSAFE_IN_ID = re.compile(r"[^A-Za-z0-9.]")
 _COPY_ID = re.compile(r"copy-.*-[0-9]+-[0-9a-f]{12}")
@@ -118,6 +119,21 @@ def own_copy(listed: SideInstance, origin: str) -> SideInstance | None:
 def _copy_id(key: ServiceAddress, origin: str) -> str:
     host = _UNSAFE_IN_ID.sub("-", key.host)[:_ID_CHARS_MAX]
     return f"copy-{host}-{key.port}-{_hash([origin, *key])}"
+
+
+def with_our_port(instance: Instance) -> Instance:
+    """Give an instance without a usable port the port 1 and the weight 0, as our ports do."""
+    return instance if 0 < instance.port <= 65535 else replace(instance, port=_NO_PORT, weight=0.0)
+
+
+def is_portless(instance: Instance) -> bool:
+    """Whether port and weight stand for no port."""
+    return instance.port == _NO_PORT and not instance.weight
+
+
+def with_their_port(instance: Instance) -> Instance:
+    """Undo `with_our_port`."""
+    return replace(instance, port=0, weight=100.0) if is_portless(instance) else instance
 
 
 def metadata_for_export(instance: Instance) -> dict[str, str]:

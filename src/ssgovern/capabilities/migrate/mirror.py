@@ -14,7 +14,13 @@ import math
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple, TypeAlias
 
-from ssgovern.capabilities.migrate.copies import ServiceAddress, SideInstance, copy_of, own_copy
+from ssgovern.capabilities.migrate.copies import (
+    ServiceAddress,
+    SideInstance,
+    copy_of,
+    is_portless,
+    own_copy,
+)
 
 MASS_LOSS_MIN = 5
 """How many originals must vanish at once for the source to be suspected of data loss.
@@ -48,6 +54,8 @@ class TargetTraits(NamedTuple):
     """How long a write may take to appear in this registry's list of instances."""
     one_per_address: bool = False
     """Whether registering an instance replaces any other of its service at that address."""
+    needs_port: bool = False
+    """Whether instances without a port get no copy."""
 
 
 class _Written(NamedTuple):
@@ -101,7 +109,11 @@ class Mirror:
             self._held_until_s = dict.fromkeys(self.copies, now_s + self._hold_s)
         if target is None:
             return []
-        originals = _best_by_address(each for each in source or () if not each.origin)
+        originals = _best_by_address(
+            each
+            for each in source or ()
+            if not (each.origin or (self._traits.needs_port and is_portless(each.instance)))
+        )
         occupied = self._occupied(target, originals)
         changes: list[CopyChange] = [
             RemoveCopy(copy, has_moved=True) for key, copy in self.copies.items() if key in occupied

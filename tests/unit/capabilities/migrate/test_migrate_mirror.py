@@ -97,3 +97,10 @@ def test_a_copy_follows_its_original_and_not_an_operator() -> None:
     assert mirror.plan([changed], [copy], 0) == [PutCopy(copy_of(changed, "old"), copy)]
     disabled = SideInstance("orders", replace(copy.instance, enabled=False))
     assert mirror.plan(originals(1), [disabled], 0) == [PutCopy(copy, disabled)]
+
+
+def test_a_target_that_needs_ports_gets_no_instance_without_one() -> None:
+    """Dubbo's consumers are not copied as instances on port 1."""
+    consumer = [SideInstance("consumers:a.B::", Instance("i", "h", 1, weight=0.0))]
+    assert Mirror("ours", TargetTraits(needs_port=True), hold_s=90).plan(consumer, [], 0) == []
+    assert len(Mirror("ours", TargetTraits(), hold_s=90).plan(consumer, [], 0)) == 1

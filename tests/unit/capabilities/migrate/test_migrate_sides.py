@@ -316,3 +316,19 @@ def test_mistakes_end_in_advice(arguments: tuple[str, ...], code: int, message: 
     assert exit_code == code
     assert message in output
     assert SECRET not in output
+
+
+def test_names_and_missing_ports_are_spelt_as_on_our_ports() -> None:
+    """A name with a space and the port 0 are valid for us, and return to their own spelling."""
+    info = {"ipAddr": "10.0.0.1", "vipAddress": "My Shop", "port": {"$": 0}, "status": "UP"}
+    listed = {"application": {"name": "MY SHOP", "instance": info}}
+    [read] = eureka.read_eureka({"applications": listed})
+    assert (read.key, read.instance.weight) == (("My\N{OPEN BOX}Shop", "10.0.0.1", 1), 0)
+    sent = eureka.eureka_info(copy_of(read, "ours"), 120, 1)
+    assert (sent["app"], sent["port"]["$"], sent["status"]) == ("MY SHOP", 0, "UP")
+
+    entry = {"Node": {"Address": "10.0.0.1"}, "Service": {"ID": "a"}}
+    [read] = consul.read_consul("my shop", [entry], "n")
+    assert (read.key, read.instance.weight) == (("my%20shop", "10.0.0.1", 1), 0)
+    sent = consul.consul_definition(copy_of(read, "ours"), 120)
+    assert (sent["Name"], sent["Port"], len(sent["Checks"])) == ("my shop", 0, 1)

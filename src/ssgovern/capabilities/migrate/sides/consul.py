@@ -19,8 +19,14 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 from urllib.parse import quote
 
-from ssgovern.capabilities.consul.names import escaped
-from ssgovern.capabilities.migrate.copies import MARKS, SideInstance, metadata_for_export
+from ssgovern.capabilities.consul.names import escaped, unescaped
+from ssgovern.capabilities.migrate.copies import (
+    MARKS,
+    SideInstance,
+    metadata_for_export,
+    with_our_port,
+    with_their_port,
+)
 from ssgovern.capabilities.migrate.items import OldItem
 from ssgovern.capabilities.migrate.mirror import TargetTraits
 from ssgovern.capabilities.migrate.sides.http import OldAnswer, OldRegistryHttp
@@ -83,10 +89,12 @@ class ConsulSide:
         node = text_in(object_in(agent.get("Config"), "agent").get("NodeName"))
         catalogue = await self._send("GET", "/v1/catalog/services")
         names = object_in(self._http.json_of(catalogue), "services")
-        services = [name for name in map(text_in, names) if name != _ITSELF and wanted(name)]
+        services = [
+            name for name in map(text_in, names) if name != _ITSELF and wanted(escaped(name))
+        ]
         vanished = [name for name in self._services if name not in names]
         listed = {name.casefold() for name in services}
-        patterns = [each for each in wanted.patterns if each.casefold() not in listed]
+        patterns = [it for it in map(unescaped, wanted.patterns) if it.casefold() not in listed]
         await self._require([_NODES, *(("service", each) for each in (*patterns, *vanished))])
         # A token may be limited to the wanted services, if Consul has confirmed its rights to them.
         if _is_filtered(catalogue) and (wanted == NameFilter() or not self._reports_rights):
@@ -199,7 +207,7 @@ def read_consul(service: str, entries: object, own_node: str) -> list[SideInstan
     found = []
     for entry in objects_in(entries, "health entries"):
         node = object_in(entry.get("Node"), "node")
-        listing = SideInstance(service, _instance(entry, node))
+        listing = SideInstance(escaped(service), with_our_port(_instance(entry, node)))
         if not listing.origin or node.get("Node") == own_node:
             found.append(listing)
     return found
@@ -225,7 +233,7 @@ def read_consul_keys(entries: object, group: str) -> dict[str, OldItem]:
 
 def consul_definition(copy: SideInstance, ttl_s: int) -> dict[str, Any]:
     """Return the service definition of a copy."""
-    instance = copy.instance
+    instance = with_their_port(copy.instance)
     metadata = metadata_for_export(instance)
     tags = metadata.pop("tags", "")
     checks = [
@@ -244,7 +252,7 @@ def consul_definition(copy: SideInstance, ttl_s: int) -> dict[str, Any]:
         )
     return {
         "ID": instance.id,
-        "Name": copy.service,
+        "Name": unescaped(copy.service),
         "Address": instance.host,
         "Port": instance.port,
         "Tags": [tag for tag in tags.split(",") if tag],

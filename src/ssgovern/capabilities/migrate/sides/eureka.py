@@ -13,7 +13,13 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 from urllib.parse import quote
 
-from ssgovern.capabilities.migrate.copies import SideInstance, metadata_for_export
+from ssgovern.capabilities.eureka.document import our_name, their_name
+from ssgovern.capabilities.migrate.copies import (
+    SideInstance,
+    metadata_for_export,
+    with_our_port,
+    with_their_port,
+)
 from ssgovern.capabilities.migrate.mirror import TargetTraits
 from ssgovern.capabilities.migrate.sides.http import OldAnswer, OldRegistryHttp
 from ssgovern.capabilities.migrate.sides.shapes import (
@@ -116,7 +122,7 @@ def read_eureka(document: object) -> list[SideInstance]:
 
 def eureka_info(copy: SideInstance, ttl_s: int, now_ms: int) -> dict[str, Any]:
     """Return Eureka's `InstanceInfo` document for an instance that is copied to Eureka."""
-    instance = copy.instance
+    instance, service = with_their_port(copy.instance), their_name(copy.service)
     metadata = metadata_for_export(instance)
     if instance.weight not in (0.0, OUR_WEIGHT_OF_ONE):
         # Eureka has no weights, but Spring Cloud LoadBalancer reads this key.
@@ -126,9 +132,9 @@ def eureka_info(copy: SideInstance, ttl_s: int, now_ms: int) -> dict[str, Any]:
         "instanceId": instance.id,
         "hostName": instance.host,
         "ipAddr": instance.host,
-        "app": copy.service.upper(),
-        "vipAddress": copy.service,
-        "secureVipAddress": copy.service,
+        "app": service.upper(),
+        "vipAddress": service,
+        "secureVipAddress": service,
         "status": _status_for(instance),
         "port": {"$": instance.port, "@enabled": str(not is_secure).lower()},
         "securePort": {
@@ -177,7 +183,7 @@ def _listing(app: str, info: dict[str, Any]) -> SideInstance:
     overridden = info.get("overriddenStatus") or info.get("overriddenstatus")
     host_name, vip = text_in(info.get("hostName")), text_in(info.get("vipAddress"))
     instance = Instance(
-        id=text_in(info.get("instanceId")) or host_name,
+        id=our_name(text_in(info.get("instanceId")) or host_name),
         host=text_in(info.get("ipAddr")) or host_name,
         port=port,
         status=_STATUS_OF.get(status, Status.DOWN),
@@ -185,7 +191,8 @@ def _listing(app: str, info: dict[str, Any]) -> SideInstance:
         zone=metadata.get("zone", placement.get("availability-zone", "")),
         metadata=metadata,
     )
-    return SideInstance(vip if vip.upper() == app.upper() else app.lower(), instance)
+    service = our_name(vip if vip.upper() == app.upper() else app.lower())
+    return SideInstance(service, with_our_port(instance))
 
 
 def _port(value: object, *, is_open: bool) -> tuple[int, bool]:
@@ -204,4 +211,5 @@ def _one_or_many(value: object, what: str) -> list[dict[str, Any]]:
 
 
 def _path(copy: SideInstance) -> str:
-    return f"/apps/{quote(copy.service.upper(), safe='')}/{quote(copy.instance.id, safe='')}"
+    app = their_name(copy.service).upper()
+    return f"/apps/{quote(app, safe='')}/{quote(copy.instance.id, safe='')}"

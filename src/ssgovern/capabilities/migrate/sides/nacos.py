@@ -95,7 +95,7 @@ class NacosSide:
     """
 
     title = "Nacos"
-    traits = TargetTraits(lag_s=5.0, one_per_address=True)
+    traits = TargetTraits(lag_s=5.0, one_per_address=True, needs_port=True)
 
     def __init__(
         self,
