@@ -68,6 +68,15 @@ def test_selections_without_an_instance(rules_node: NodeProcess, command: list[s
     assert done.stderr.count("warning: ") == 3
 
 
+def test_the_version_of_a_dubbo_provider_counts(
+    rules_node: NodeProcess, registry: ssgovern.blocking.Registry
+) -> None:
+    """Dubbo obeys a route by `application.version`, so that route gets no warning."""
+    registry.register("shop", host="127.0.0.1", port=4, metadata={"application.version": "v2"})
+    route = "{kind: route, service: shop, rules: [{to: {version: v2}}]}"
+    assert json.loads(run(rules_node, "diff", "-", "--json", text=route).stdout)["warnings"] == []
+
+
 def test_publishing_by_http_warns_too(rules_node: NodeProcess) -> None:
     """A dry run returns the same warnings as the command."""
     url = f"http://127.0.0.1:{rules_node.arguments[1]}/api/v1/namespaces/default/rules/default"

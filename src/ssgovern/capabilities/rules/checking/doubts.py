@@ -67,7 +67,7 @@ def empty_selections(
     document: model.RuleDocument, instances: Iterable[Instance], now_s: float
 ) -> Iterator[str]:
     """Yield a warning for each route, mirror or lane that selects no available instance."""
-    labelled = [(labels_of(each), each.available) for each in instances]
+    labelled = [(_labels_for_callers(each), each.available) for each in instances]
     for subject, wanted, effect in _selections(document, now_s):
         accepts = compile_labels(wanted)
         states = [is_available for labels, is_available in labelled if accepts(labels)]
@@ -80,6 +80,14 @@ def empty_selections(
         else:
             found = "No instance is registered"
         yield f"{subject} selects no running instance by {labels_text(wanted)}: {effect}. {found}"
+
+
+def _labels_for_callers(instance: Instance) -> dict[str, str]:
+    labels = labels_of(instance)
+    # The rules for Dubbo compare `version` with this label.
+    if version := labels.get("application.version"):
+        labels["version"] = version
+    return labels
 
 
 def labels_text(labels: model.Labels) -> str:

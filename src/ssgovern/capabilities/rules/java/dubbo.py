@@ -105,13 +105,14 @@ def obstacles(rules: RuleSet) -> Iterator[tuple[Rule, str]]:
     return ((each.rule, each.obstacle) for each in found if each.obstacle)
 
 
-def sole_application(mapping: bytes) -> str:
-    """Return the application that offers an interface, given the interface's mapping item.
+def mapped_applications(mapping: bytes) -> set[str]:
+    """Return the applications in an interface's mapping item."""
+    return {each.strip() for each in mapping.decode(errors="replace").split(",")} - {""}
 
-    The result is "" if the item names no application, or more than one.
-    """
-    names = {each.strip() for each in mapping.decode(errors="replace").split(",")} - {""}
-    return names.pop() if len(names) == 1 else ""
+
+def providers_of(subject: str) -> str:
+    """Return the service that holds the providers of `INTERFACE:VERSION:GROUP`."""
+    return f"providers:{subject.replace('$', '___')}"
 
 
 def _encoded(version: str, **members: object) -> bytes:

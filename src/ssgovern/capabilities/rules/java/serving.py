@@ -10,17 +10,21 @@ import asyncio
 import logging
 from collections.abc import Callable
 from contextlib import suppress
+from typing import Any, TypeVar
 
+from ssgovern import limits
 from ssgovern.api.foreign.context import ProtocolContext
 from ssgovern.api.foreign.derived import DerivedContent
 from ssgovern.capabilities.rules.java import dubbo
 from ssgovern.capabilities.rules.java.items import JavaName
-from ssgovern.capabilities.rules.java.sources import StoredItems
+from ssgovern.capabilities.rules.java.sources import DubboProviders, RuleSource, StoredItems
 from ssgovern.client.following.watch import Target
 from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.model import DEFAULT_GROUP, Pattern, ServiceKey
 
 _logger = logging.getLogger("ssgovern.rules")
+
+S = TypeVar("S", bound=RuleSource[Any])
 
 _RETRY_S = 1.0
 _CLOCK_CHECK_S = 60.0
@@ -38,8 +42,8 @@ class JavaItem:
     ) -> None:
         self.namespace = namespace
         self.name = name
-        self.targets: dict[Target, None] = {}
-        """The subscriptions that the content depends on."""
+        self.targets: dict[Target, dict[Target, Any]] = {}
+        """The subscriptions that the content depends on, each with the table that holds it."""
         self.is_closed = False
         self._owner = owner
         self._on_change = on_change
@@ -82,8 +86,10 @@ class JavaItems:
     def __init__(self, context: ProtocolContext) -> None:
         self._cluster_client = context.backend.cluster_client
         self._cache = context.item_cache
+        self._service_cache = context.service_cache
         self._wall_ms = context.backend.runtime.wall_ms
         self._sources: dict[Target, StoredItems] = {}
+        self._providers: dict[Target, DubboProviders] = {}
         self._stale: dict[JavaItem, None] = {}
         self._woken = asyncio.Event()
         context.start(self._update_stale(), "rules for java")
@@ -102,17 +108,17 @@ class JavaItems:
         """End the subscriptions that only this item uses."""
         self._stale.pop(item, None)
         while item.targets:
-            target, _ = item.targets.popitem()
-            listeners = self._sources[target].listeners
+            target, sources = item.targets.popitem()
+            listeners = sources[target].listeners
             del listeners[item.invalidate]
             if not listeners:
-                self._sources.pop(target).close()
+                sources.pop(target).close()
 
     async def compute(self, item: JavaItem) -> DerivedContent | None:
         """Return an item's present content. Raises `SsGovernError`s."""
         name, application = item.name, item.name.subject
         rules = Pattern(item.namespace, DEFAULT_GROUP, "@")
-        book = await (await self._source(item, rules)).book(
+        book = await (await self._items(item, rules)).book(
             self._cluster_client, self._wall_ms() / 1000.0
         )
         if book.ends_s is not None:
@@ -120,21 +126,25 @@ class JavaItems:
         if book.is_empty:
             return None
         if name.is_of_interface:
-            key = ServiceKey(item.namespace, dubbo.MAPPING_GROUP, name.interface)
-            mapping = (await self._source(item, key)).present(bool)
-            application = dubbo.sole_application(b"".join(v.content or b"" for _, v in mapping))
+            application = await self._application(item)
         content = book.content(name, application) if application else None
         return None if content is None else DerivedContent(name.type, content, self._wall_ms())
 
-    async def _source(self, item: JavaItem, target: Target) -> StoredItems:
-        _check_open(item)
-        source = self._sources.get(target)
-        if source is None:
-            source = self._sources[target] = StoredItems(self._cache, target)
-        source.listeners[item.invalidate] = item.targets[target] = None
-        await source.load()
-        _check_open(item)
-        return source
+    async def _application(self, item: JavaItem) -> str:
+        """Return the only application that offers an item's interface, or ""."""
+        key = ServiceKey(item.namespace, dubbo.MAPPING_GROUP, item.name.interface)
+        mapping = (await self._items(item, key)).present(bool)
+        names = dubbo.mapped_applications(b"".join(v.content or b"" for _, v in mapping))
+        service = dubbo.providers_of(item.name.subject)
+        if not names and len(service) <= limits.NAME_CHARS_MAX:
+            # Providers that register only their interfaces write no mapping.
+            key = ServiceKey(item.namespace, DEFAULT_GROUP, service)
+            new = DubboProviders(self._service_cache, key)
+            names = (await _follow(item, self._providers, key, new)).applications()
+        return names.pop() if len(names) == 1 else ""
+
+    async def _items(self, item: JavaItem, target: Target) -> StoredItems:
+        return await _follow(item, self._sources, target, StoredItems(self._cache, target))
 
     async def _update_stale(self) -> None:
         while True:
@@ -169,6 +179,16 @@ class JavaItems:
                     source.invalidate()
                 waits.append(min(ends_s - now_s + 0.001, _CLOCK_CHECK_S))
         return min(waits, default=None)
+
+
+async def _follow(item: JavaItem, sources: dict[Target, S], target: Target, new: S) -> S:
+    """Return the loaded source of a target, which is `new` unless another item follows it."""
+    _check_open(item)
+    source = sources.setdefault(target, new)
+    source.listeners[item.invalidate], item.targets[target] = None, sources
+    await source.load()
+    _check_open(item)
+    return source
 
 
 def _check_open(item: JavaItem) -> None:

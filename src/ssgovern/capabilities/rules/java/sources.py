@@ -1,4 +1,4 @@
-"""The stored rules in a node's cache of items, from which it derives the items for Java.
+"""The rules and providers in a node's caches, from which it derives the items for Java.
 
 The items are derived from present versions only, never from trials, so every node computes the same
 content.
@@ -8,10 +8,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterator
+from typing import Generic, TypeVar
+
+from google.protobuf.message import Message
 
 from ssgovern import limits
 from ssgovern.api.cluster_client import ClusterClient
-from ssgovern.api.foreign.topic_cache import CachedTopic, ItemCache
+from ssgovern.api.foreign.topic_cache import CachedTopic, ItemCache, TopicCache
 from ssgovern.capabilities.configuration.sdk.documents import versions_in
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capabilities.rules.java.items import RuleBook
@@ -20,20 +23,60 @@ from ssgovern.capabilities.rules.language.model import RuleDocument
 from ssgovern.capabilities.rules.language.parsing import read_canonical
 from ssgovern.client.following.watch import Target
 from ssgovern.wire.pb import configuration_pb2 as pb
+from ssgovern.wire.pb import model_pb2
 
 _LOAD_S = limits.FOREIGN_LOAD_MS / 1000.0
 
 
-class StoredItems:
-    """A subscription to one item, or to the items of a namespace that may hold rules."""
+M = TypeVar("M", bound=Message)
 
-    def __init__(self, cache: ItemCache, target: Target) -> None:
+
+class RuleSource(Generic[M]):
+    """A subscription on which derived items depend."""
+
+    def __init__(self, cache: TopicCache[M], target: Target) -> None:
         self.listeners: dict[Callable[[], None], None] = {}
         """Called after every change, and when the subscription fails."""
         self._cache = cache
         self._target = target
-        self._topic: CachedTopic[pb.ConfigVersion] | None = None
+        self._topic: CachedTopic[M] | None = None
         self._changes = 0
+
+    def invalidate(self) -> None:
+        """Count a change, and notify the listeners."""
+        self._changes += 1
+        for listener in self.listeners:
+            listener()
+
+    def close(self) -> None:
+        """Stop following the target."""
+        if self._topic is not None:
+            del self._topic.observers[self.invalidate]
+            self._topic = None
+
+    async def load(self) -> None:
+        """Wait for the first copy, subscribing again after a failure. Raises its errors."""
+        topic = await self._cache.open(self._target)
+        if topic is not self._topic and self.listeners:
+            self.close()
+            self._topic, topic.observers[self.invalidate] = topic, None
+        await topic.load()
+
+
+class DubboProviders(RuleSource[model_pb2.Instance]):
+    """A subscription to the providers of one interface."""
+
+    def applications(self) -> set[str]:
+        """Return the applications that the providers name; "" for a provider that names none."""
+        copies = () if self._topic is None else self._topic.copies()
+        return {each.metadata.get("application", "") for it in copies for each in it.messages()}
+
+
+class StoredItems(RuleSource[pb.ConfigVersion]):
+    """A subscription to one item, or to the items of a namespace that may hold rules."""
+
+    def __init__(self, cache: ItemCache, target: Target) -> None:
+        super().__init__(cache, target)
         self._book: RuleBook | None = None
         self._book_changes = 0
         self._documents: dict[tuple[str, int], RuleDocument | None] = {}
@@ -46,26 +89,6 @@ class StoredItems:
         if self._book is None or self._book_changes != self._changes:
             return None
         return self._book.ends_s
-
-    def invalidate(self) -> None:
-        """Mark the cached `RuleBook` as outdated, and notify the listeners."""
-        self._changes += 1
-        for listener in self.listeners:
-            listener()
-
-    def close(self) -> None:
-        """Stop following the items."""
-        if self._topic is not None:
-            del self._topic.observers[self.invalidate]
-            self._topic = None
-
-    async def load(self) -> None:
-        """Wait for the first versions, subscribing again after a failure. Raises its errors."""
-        topic = await self._cache.open(self._target)
-        if topic is not self._topic and self.listeners:
-            self.close()
-            self._topic, topic.observers[self.invalidate] = topic, None
-        await topic.load()
 
     def present(self, is_wanted: Callable[[str], object]) -> Iterator[tuple[str, ConfigVersion]]:
         """Yield the names and present versions of the wanted items."""

@@ -96,3 +96,31 @@ def test_an_interface_gets_the_rules_of_its_only_application(tmp_path: Path) -> 
         assert denied.status_code == 403
 
     with_nacos(tmp_path, body, GUARDED)
+
+
+def test_without_a_mapping_the_providers_name_the_application(tmp_path: Path) -> None:
+    """Rules reach interfaces that Dubbo registers without their application; a mapping wins."""
+
+    async def body(served: Served) -> None:
+        async def provide(port: int, application: str) -> ssgovern.Registration:
+            return await served.registry.register(
+                "providers:a.B___C:1:",
+                host="10.0.0.1",
+                port=port,
+                metadata={"application": application},
+            )
+
+        centre = served.registry.configuration
+        await centre.publish(ROUTES, "{kind: route, service: orders, rules: [{to: {zone: a}}]}")
+        dubbo = Listener(served, "a.B$C:1:.condition-router", "dubbo")
+        assert (await dubbo.get()).status_code == 404
+        await provide(1, "orders")
+        assert "true => zone = a" in str(await dubbo.changed())
+        await provide(2, "payments")
+        assert await dubbo.changed() is None
+        await centre.publish("a.B$C", "orders", group="mapping")
+        assert "true => zone = a" in str(await dubbo.changed())
+        overlong = Listener(served, f"{'$' * 200}::.condition-router", "dubbo")
+        assert (await overlong.get()).status_code == 404
+
+    with_nacos(tmp_path, body)
