@@ -22,6 +22,10 @@ NESTED = "___"
 """Stands for the `$` of a nested interface in a service's name, as Dubbo writes it for Nacos."""
 _OLD_RULES = "configurators", "routers"
 _ITEM_GROUPS = {"mapping": "mapping", "metadata": METADATA_GROUP}
+_OLD_MAPPING_GROUP = "dubbo2-mapping"
+"""Dubbo 2.7 lists applications as children, and Curator fills their parent with an address, which
+Dubbo 3 would read as an application.
+"""
 _CACHED_PLACES_MAX, _CACHED_PATH_CHARS_MAX = 4096, 200
 
 
@@ -125,7 +129,8 @@ class Layout:
 
     def _in_dubbo(self, first: str, *rest: str) -> Place:
         if first == "config":
-            return self._item(rest[0], "/".join(rest[1:]))
+            group = _OLD_MAPPING_GROUP if rest[0] == "mapping" else rest[0]
+            return self._item(group, "/".join(rest[1:]))
         if first in _ITEM_GROUPS:
             return self._item(_ITEM_GROUPS[first], "/".join(rest))
         interface = unquote_plus(first)

@@ -6,19 +6,22 @@ import asyncio
 import json
 import random
 import socket
+import ssl
 import struct
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote_plus, unquote_plus
 
 import pytest
+from certificates import Papers
 from foreign import ADMIN, GUARDED, Served, with_protocols
 from kazoo import exceptions
 from kazoo.client import KazooClient
 from kazoo.recipe.cache import TreeCache
+from processes import NodeProcess, free_port
 from waiting import wait_until
 
 from ssgovern.capabilities.zookeeper import limits, wire
@@ -29,6 +32,11 @@ from ssgovern.errors import RemoteProtocolError
 PROVIDERS = "/dubbo/com.shop.Orders/providers"
 URL = "dubbo://10.0.0.1:20880/com.shop.Orders?group=eu&methods=a,b&version=1.0"
 SERVICE = "providers:com.shop.Orders:1.0:eu"
+
+
+def is_listening(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
 def curator(port: int, **metadata: str) -> bytes:
@@ -369,3 +377,48 @@ def test_other_roots_second_owners_and_persistent_instances(tmp_path: Path) -> N
             assert second.get_children(folder) == ["a"]
 
     with_site(tmp_path, body, {"zookeeper.services_root": "/prod/apps"})
+
+
+def test_the_mappings_of_dubbo_2_and_3_stay_apart(tmp_path: Path) -> None:
+    """The address with which Curator fills a parent is no application of the interface."""
+
+    def body(site: Site) -> None:
+        with site.kazoo() as client:
+            client.create("/dubbo/config/mapping/a.B", b"127.0.0.1")
+            client.create("/dubbo/config/mapping/a.B/shop", b"1")
+            client.create("/dubbo/mapping/a.B", b"shop")
+            wait_until(lambda: client.get_children("/dubbo/config/mapping/a.B") == ["shop"])
+            assert client.get("/dubbo/mapping/a.B")[0] == b"shop"
+
+    with_site(tmp_path, body)
+
+
+def test_the_port_requires_tls_when_the_node_has_a_certificate(tmp_path: Path) -> None:
+    """A client with TLS registers; one without it, or without its certificate, gets no session."""
+    papers, port = Papers(tmp_path / "tls"), free_port()
+    node = NodeProcess(
+        tmp_path / "data", "--zookeeper-port", str(port), *papers.arguments("required")
+    )
+    own = {"certfile": str(papers.client_cert), "keyfile": str(papers.client_key)}
+    client = KazooClient(f"127.0.0.1:{port}", timeout=30, use_ssl=True, ca=str(papers.ca), **own)
+    node.start()
+    try:
+        wait_until(lambda: is_listening(port))
+        client.start(60)
+        client.create("/services/shop/a", curator(80), ephemeral=True)
+        assert client.get_children("/services/shop") == ["a"]
+        anonymous = ssl.create_default_context(cafile=papers.ca)
+        for wrap in (nullcontext, partial(anonymous.wrap_socket, server_hostname="127.0.0.1")):
+            answer = b""
+            with (
+                suppress(ssl.SSLError, ConnectionError),
+                socket.create_connection(("127.0.0.1", port), 60) as plain,
+                wrap(plain) as connection,
+            ):
+                connection.sendall(wire.buffer(struct.pack(">iqiqi", 0, 0, 40_000, 0, 0)))
+                answer = connection.recv(100)
+            assert not answer.startswith(wire.accepted(40_000, 0, bytes(16))[:12])
+    finally:
+        client.stop()
+        client.close()
+        node.kill()
