@@ -25,6 +25,14 @@ from ssgovern.service.audit import Changed
 from ssgovern.wire.pb import native_pb2
 
 
+class ActionReport(NamedTuple):
+    """The messages about an action on an instance."""
+
+    text: str
+    is_complete: bool = True
+    warning: str = ""
+
+
 async def on_instance(
     cluster_client: ClusterClient,
     scope: Scope,
@@ -32,8 +40,8 @@ async def on_instance(
     target: InstanceRef,
     action: str,
     value: str,
-) -> str:
-    """Act on an instance and return a result message; record the changes in `scope`."""
+) -> ActionReport:
+    """Act on an instance and describe the result; record the changes in `scope`."""
     id_ = target.id
     match action:
         case "weight":
@@ -44,24 +52,25 @@ async def on_instance(
                     f"weight {value[:50]!r} is not a number", field="weight"
                 ) from None
             await change(cluster_client, scope, target, native_pb2.InstanceChange(weight=weight))
-            return say(language, "did_weight", id=id_, weight=f"{weight:g}")
+            return ActionReport(say(language, "did_weight", id=id_, weight=f"{weight:g}"))
         case "reset":
             await change(cluster_client, scope, target, native_pb2.InstanceChange(reset=True))
-            return say(language, "did_reset", id=id_)
+            return ActionReport(say(language, "did_reset", id=id_))
         case "enable" | "disable":
             wanted = native_pb2.InstanceChange(out_of_service=action == "disable")
             await change(cluster_client, scope, target, wanted)
-            return say(language, f"did_{action}", id=id_)
+            return ActionReport(say(language, f"did_{action}", id=id_))
         case "drain":
             patience_ms = limits.CONSOLE_DRAIN_MS
             delivery, removed = await drain_via_cluster_client(
                 cluster_client, scope, target, patience_ms, deregister=True
             )
-            if removed:
-                return say(language, "did_drain", id=id_)
-            if delivery.complete:
-                return say(language, "did_drain_changed", id=id_)
-            return say(language, "did_drain_not_all", id=id_, n=delivery.lacking_total)
+            outcome = "" if removed else "_changed" if delivery.complete else "_not_all"
+            text = say(language, f"did_drain{outcome}", id=id_, n=delivery.lacking_total)
+            ports = "/".join(delivery.unconfirmed_ports)
+            return ActionReport(
+                text, removed, ports and say(language, "did_drain_ports", ports=ports)
+            )
         case _:
             raise InvalidArgumentError(f"unknown action {action[:50]!r}", field="action")
 
@@ -72,10 +81,16 @@ class ActionResult(NamedTuple):
     id: str
     changes: Sequence[Changed]
     error: SsGovernError | None
+    report: ActionReport
 
 
 async def on_instances(
-    cluster_client: ClusterClient, scope: Scope, key: ServiceKey, ids: Sequence[str], action: str
+    cluster_client: ClusterClient,
+    scope: Scope,
+    language: Language,
+    key: ServiceKey,
+    ids: Sequence[str],
+    action: str,
 ) -> list[ActionResult]:
     """Act on several instances concurrently; one failure does not affect the others."""
     outcomes: dict[str, ActionResult] = {}
@@ -84,13 +99,16 @@ async def on_instances(
         # Copy the scope, so that each instance gets an audit entry with only its own changes.
         own = {name: value for name, value in scope.items() if name not in (WANTED, CHANGED)}
         error: SsGovernError | None = None
+        report = ActionReport("", is_complete=False)
         try:
-            await on_instance(cluster_client, own, "en", InstanceRef(key, id_), action, "")
+            report = await on_instance(
+                cluster_client, own, language, InstanceRef(key, id_), action, ""
+            )
         except RefusedError as refused:
             error = refused.error
         except SsGovernError as failed:
             error = failed
-        outcomes[id_] = ActionResult(id_, noted(own), error)
+        outcomes[id_] = ActionResult(id_, noted(own), error, report)
 
     async with TaskGroup() as tasks:
         for id_ in dict.fromkeys(ids):

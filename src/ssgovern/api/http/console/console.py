@@ -439,7 +439,8 @@ class Console:
             names["action"],
             weight,
         )
-        return action_response(did)
+        told = f"{did.text}; {did.warning}" if did.warning else did.text
+        return action_response(told, failed=bool(did.warning) or not did.is_complete)
 
     async def _on_instances(self, call: ConsoleCall) -> Response:
         key, action, renderer = key_of(call), call.names["action"], call.renderer
@@ -449,13 +450,20 @@ class Console:
         ids = (await form_of(call, limits.CONSOLE_PAGE)).get("id", [])
         call.scope[reading.WANTED] = [("instances", "", str(len(ids)))]
         outcomes = await actions.on_instances(
-            self._backend.cluster_client, call.scope, key, ids, action
+            self._backend.cluster_client, call.scope, renderer.language, key, ids, action
         )
         if self._gate is not None:
             self._note_each(self._gate, call, key, outcomes)
-        failed = [f"{each.id}: {renderer.fault(each.error)}" for each in outcomes if each.error]
+        failed = [
+            f"{each.id}: {renderer.fault(each.error)}" if each.error else each.report.text
+            for each in outcomes
+            if not each.report.is_complete
+        ]
+        warnings = sorted({each.report.warning for each in outcomes} - {""})
         did = renderer.say(f"did_{action}_n", n=len(outcomes) - len(failed))
-        return action_response("; ".join([did, *failed]), failed=bool(failed))
+        return action_response(
+            "; ".join([did, *failed, *warnings]), failed=bool(failed or warnings)
+        )
 
     def _note_each(
         self,

@@ -352,6 +352,13 @@ OWN_TEXTS: dict[str, tuple[str, str]] = {
         "{id} was disabled but not removed: it has registered again or is already gone",
         "{id} 已停用但未注销：期间它已重新注册，或已不存在",
     ),
+    "did_drain_ports": (
+        (
+            "callers that use the port for {ports} cannot confirm, and may call until their next"
+            " refresh: wait that long before you stop an instance"
+        ),
+        "使用 {ports} 端口的调用方无法确认，在下次刷新前仍可能调用：请等待这段时间再停止实例",
+    ),
     "did_drain_not_all": (
         "{id} is out of service and still registered: {n} subscribers have not confirmed",
         "{id} 已停用但仍注册：{n} 个订阅者尚未确认",
