@@ -1,0 +1,1 @@
+"""The gateway's way in: entries as listeners, a route table and secrets (ADR 52)."""

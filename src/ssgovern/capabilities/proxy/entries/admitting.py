@@ -1,0 +1,215 @@
+"""The settings by which an entry admits a request: those of `entry.lua`, and of Envoy's filters.
+
+Pure. Raises `ClosedEntryError` for an entry that must answer 503, since it cannot be obeyed.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from functools import cache
+from importlib.resources import files
+from ipaddress import ip_network
+from urllib.parse import quote
+
+from ssgovern.capabilities.proxy.compiling.conditions import header_option
+from ssgovern.capabilities.proxy.compiling.model import (
+    CompiledService,
+    Resource,
+    digest,
+    extension,
+)
+from ssgovern.capabilities.proxy.entries.credentials import Credentials, key_set_of
+from ssgovern.capabilities.rules.language import model
+from ssgovern.capabilities.rules.language.entries import captures_of
+from ssgovern.capabilities.rules.language.matching import WILDCARD, spans_segments
+
+SCRIPT, TOKENS, ADDRESSES = "ssg-entry", "ssg-jwt", "ssg-addresses"
+HEADERS, CORS, GZIP = "ssg-headers", "ssg-cors", "ssg-gzip"
+"""The names of the filters."""
+_FILTER_CONFIG = "type.googleapis.com/envoy.config.route.v3.FilterConfig"
+ENABLED: Resource = {"@type": _FILTER_CONFIG, "config": {}}
+DISABLED: Resource = {"@type": _FILTER_CONFIG, "disabled": True}
+
+
+class ClosedEntryError(ValueError):
+    """An entry cannot be obeyed."""
+
+
+def domain_of(service: str) -> str:
+    """Return the domain of a service's virtual host. No request can have such a host."""
+    return f"/{digest(service)}"
+
+
+def network_of(text: str) -> Resource:
+    """Return a network in Envoy's form."""
+    network = ip_network(text, strict=False)
+    return {"address_prefix": str(network.network_address), "prefix_len": network.prefixlen}
+
+
+@cache
+def _source() -> str:
+    return files("ssgovern.capabilities.proxy.entries").joinpath("entry.lua").read_text("utf-8")
+
+
+def script_settings(consumers: Iterable[model.ConsumerRule]) -> Resource:
+    """Return the settings of the script's filter."""
+    # The grammar allows neither quotes nor spaces in digests and names.
+    keys = " ".join(f"{k.removeprefix('sha256:')}={e.name}" for e in consumers for k in e.keys)
+    source = {"inline_string": f'local KEYS = "{keys}"\n{_source()}'}
+    return extension("filters.http.lua.v3.Lua", default_source_code=source)
+
+
+def token_settings(entries: Iterable[model.EntryRule], credentials: Credentials) -> Resource:
+    """Return the settings of the filter that checks tokens."""
+    providers = {}
+    for check in dict.fromkeys(each.auth.jwt for each in entries if each.auth.jwt):
+        if key_set := key_set_of(check, credentials).text:
+            providers[digest(check)] = _provider(check, key_set)
+    return extension(
+        "filters.http.jwt_authn.v3.JwtAuthentication",
+        providers=providers,
+        requirement_map={name: {"provider_name": name} for name in providers},
+    )
+
+
+def _provider(check: model.JwtCheck, key_set: str) -> Resource:
+    places = [each.partition(":")[::2] for each in check.places]
+    claims = (("ssg-consumer", check.consumer), *check.claims)
+    return {
+        "issuer": check.issuer,
+        "audiences": list(check.audiences),
+        "local_jwks": {"inline_string": key_set},
+        "forward": True,
+        "jwt_cache_config": {"jwt_cache_size": 1_000},
+        "from_headers": [
+            {"name": name, "value_prefix": "Bearer " * (name == "authorization")}
+            for source, name in places
+            if source == "header"
+        ],
+        "from_params": [name for source, name in places if source == "query"],
+        "from_cookies": [name for source, name in places if source == "cookie"],
+        "claim_to_headers": [{"header_name": name, "claim_name": each} for name, each in claims],
+    }
+
+
+def filter_settings(entry: model.EntryRule, credentials: Credentials) -> Resource:
+    """Return the `typed_per_filter_config` of an entry's routes."""
+    found: Resource = {}
+    if check := entry.auth.jwt:
+        if not (key_set := key_set_of(check, credentials)).text:
+            raise ClosedEntryError(key_set.problem)
+        per_route = "filters.http.jwt_authn.v3.PerRouteConfig"
+        found[TOKENS] = extension(per_route, requirement_name=digest(check))
+    if entry.allow or entry.deny:
+        found[ADDRESSES] = _addresses(entry)
+    if entry.cors:
+        found[CORS] = cors_settings(entry.cors)
+    if entry.compress:
+        found[GZIP] = ENABLED
+    if (edits := entry.response_headers) != model.HeaderEdits():
+        changes = [
+            *({"remove": name} for name in edits.remove),
+            *({"append": header_option(*each)} for each in edits.set),
+        ]
+        found[HEADERS] = extension(
+            "filters.http.header_mutation.v3.HeaderMutationPerRoute",
+            mutations={"response_mutations": changes},
+        )
+    return found
+
+
+def _addresses(entry: model.EntryRule) -> Resource:
+    def within(networks: Iterable[str]) -> Resource:
+        return {"or_ids": {"ids": [{"remote_ip": network_of(each)} for each in networks]}}
+
+    tests = [within(entry.allow)] if entry.allow else []
+    tests += [{"not_id": within(entry.deny)}] if entry.deny else []
+    policy = {"permissions": [{"any": True}], "principals": [{"and_ids": {"ids": tests}}]}
+    return extension(
+        "filters.http.rbac.v3.RBACPerRoute", rbac={"rules": {"policies": {"entry": policy}}}
+    )
+
+
+def cors_settings(policy: model.CorsPolicy) -> Resource:
+    """Return the settings of the filter that answers preflights."""
+
+    def origin(text: str) -> Resource:
+        if "*" not in text:
+            return {"exact": text}
+        expression = ".+" if text == "*" else "[a-z0-9.-]+".join(map(re.escape, text.split("*")))
+        return {"safe_regex": {"regex": expression}}
+
+    return extension(
+        "filters.http.cors.v3.CorsPolicy",
+        allow_origin_string_match=[origin(each) for each in policy.origins],
+        allow_methods="*" if "*" in policy.methods else ",".join(policy.methods),
+        allow_headers="*" if "*" in policy.headers else ",".join(policy.headers),
+        expose_headers=",".join(policy.expose),
+        allow_credentials=policy.credentials,
+        max_age=str(int(policy.max_age_s)),
+        forward_not_matching_preflights=False,
+    )
+
+
+def script_metadata(
+    entry: model.EntryRule, callees: Mapping[str, CompiledService], *, is_behind_proxies: bool
+) -> Resource:
+    """Return the route's metadata, from which `entry.lua` reads the entry."""
+    auth, edits = entry.auth, entry.request_headers
+    for service in (entry.forward, auth.ask.service if auth.ask else ""):
+        if service and service not in callees:
+            raise ClosedEntryError(f"the instances and rules of {service} are not known yet")
+    told: Resource = {"name": quote(entry.id, "#"), "is_behind_proxies": is_behind_proxies}
+    # The headers that a client must not supply in another spelling, and whether this one stays.
+    reserved = dict.fromkeys((*edits.remove, *dict(edits.set)), True)
+    if auth.keys:
+        told["keys"] = {"places": [dict([each.partition(":")[::2]]) for each in auth.keys.places]}
+        if auth.keys.consumers:
+            told["keys"]["consumers"] = dict.fromkeys(auth.keys.consumers, True)
+    if auth.ask:
+        told["ask"] = {
+            "cluster": callees[auth.ask.service].baseline,
+            "path": auth.ask.path,
+            "copy": [*auth.ask.copy, "ssg-consumer"],
+            "timeout_ms": max(1, min(round(auth.ask.timeout_s * 1000), 600_000)),
+        }
+        reserved |= dict.fromkeys(auth.ask.copy, False)
+    if auth.jwt:
+        told["claims"] = ["ssg-consumer", *dict(auth.jwt.claims)]
+        reserved |= dict.fromkeys(dict(auth.jwt.claims), True)
+    if reserved:
+        told["reserved"] = {n.replace("_", "-"): n * stays for n, stays in reserved.items()}
+    if edits != model.HeaderEdits():
+        told["set"] = {":authority" if n == "host" else n: value for n, value in edits.set}
+        told["remove"] = list(edits.remove)
+    told |= _action(entry)
+    return {"filter_metadata": {SCRIPT: {"id": digest(told), "entry": told}}}
+
+
+def _action(entry: model.EntryRule) -> Resource:
+    if answer := entry.answer:
+        body = {"body": answer.body.decode()} if answer.body else {}
+        return {"answer": {":status": str(answer.status), **dict(answer.headers)}, **body}
+    if redirect := entry.redirect:
+        origin, path = re.findall("^(https?://[^/]*)?(.*)", redirect.to)[0]
+        return {"status": str(redirect.status), "origin": origin, **_template(entry, path or "/")}
+    if entry.rewrite:
+        return {"to": domain_of(entry.forward), **_template(entry, entry.rewrite)}
+    return {"to": domain_of(entry.forward), **({"strip": entry.strip} if entry.strip else {})}
+
+
+def _template(entry: model.EntryRule, template: str) -> Resource:
+    """Return a Lua pattern, and the new path as pieces of text and numbers of its captures."""
+    source = captures_of(entry)
+    pattern = "".join(
+        ("(.*)" if spans_segments(each) else "([^/]+)")
+        if at % 2
+        else re.sub(r"\W", r"%\g<0>", each)
+        for at, each in enumerate(source)
+    )
+    pieces = [
+        source[1::2].index(each) + 1 if at % 2 else each
+        for at, each in enumerate(WILDCARD.split(template))
+    ]
+    return {"pattern": f"^{pattern}$", "pieces": pieces}

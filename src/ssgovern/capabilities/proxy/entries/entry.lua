@@ -1,0 +1,214 @@
+-- Admits a request to an entry, and hands it to the routes of the entry's service.
+--
+-- Envoy lets a request go on after a fault in a script. So an entry's own route only answers 503,
+-- and the last statement here is the only way to a service. The entry comes as the route's
+-- metadata: no text of a rule is part of this script. `KEYS` is put before it.
+local band, bxor, bnot, ror, shr, int = bit.band, bit.bxor, bit.bnot, bit.ror, bit.rshift, bit.tobit
+
+local consumers = {}
+for digest, name in KEYS:gmatch("(%x+)=(%S+)") do consumers[digest] = consumers[digest] or name end
+
+-- SHA-256 (FIPS 180-4). Its constants are the fractions of the roots of the first primes.
+local START, ROUND = {}, {}
+for n = 2, 311 do
+  local is_prime = true
+  for d = 2, n - 1 do is_prime = is_prime and n % d ~= 0 end
+  if is_prime then
+    ROUND[#ROUND + 1] = int(math.floor(n ^ (1 / 3) % 1 * 2 ^ 32))
+    if #START < 8 then START[#START + 1] = int(math.floor(n ^ 0.5 % 1 * 2 ^ 32)) end
+  end
+end
+
+local function sha256(text)
+  local bits = #text * 8
+  text = text .. "\128" .. ("\0"):rep((55 - #text) % 64 + 6) .. string.char(shr(bits, 8), bits % 256)
+  local state, w = {unpack(START)}, {}
+  for at = 0, #text - 1, 64 do
+    for i = 1, 16 do
+      local a, b, c, d = text:byte(at + 4 * i - 3, at + 4 * i)
+      w[i] = int(((a * 256 + b) * 256 + c) * 256 + d)
+    end
+    for i = 17, 64 do
+      local x, y = w[i - 15], w[i - 2]
+      w[i] = int(w[i - 16] + w[i - 7] + bxor(ror(x, 7), ror(x, 18), shr(x, 3))
+        + bxor(ror(y, 17), ror(y, 19), shr(y, 10)))
+    end
+    local a, b, c, d, e, f, g, h = unpack(state)
+    for i = 1, 64 do
+      local one = h + bxor(ror(e, 6), ror(e, 11), ror(e, 25)) + bxor(band(e, f), band(bnot(e), g))
+        + ROUND[i] + w[i]
+      local two = bxor(ror(a, 2), ror(a, 13), ror(a, 22)) + bxor(band(a, b), band(a, c), band(b, c))
+      a, b, c, d, e, f, g, h = int(one + two), a, b, c, int(d + one), e, f, g
+    end
+    for i, each in ipairs({a, b, c, d, e, f, g, h}) do state[i] = int(state[i] + each) end
+  end
+  for i = 1, 8 do state[i] = bit.tohex(state[i]) end
+  return table.concat(state)
+end
+
+-- Only valid keys are remembered, so clients cannot fill the table.
+local KEY_BYTES_MAX, seen = 512, {}
+
+local function consumer_of(key)
+  if not key or #key > KEY_BYTES_MAX then return nil end
+  seen[key] = seen[key] or consumers[sha256(key)]
+  return seen[key]
+end
+
+-- Requests ----------------------------------------------------------------------------------
+
+local function refuse(request, status, text, challenge)
+  local headers = {[":status"] = status, ["content-type"] = "text/plain; charset=utf-8"}
+  headers["www-authenticate"] = challenge
+  request:respond(headers, text .. "\n")
+end
+
+local function unquoted(text)
+  return (text:gsub("%%(%x%x)", function(hex) return string.char(tonumber(hex, 16)) end))
+end
+
+-- Removes the headers that the gateway sets later. WSGI and CGI read `x_user` as `x-user`.
+local function remove_forged(headers, reserved)
+  local forged = {}
+  for name in pairs(headers) do
+    local mark = reserved[(name:gsub("_", "-"))]
+    if mark and mark ~= name then forged[#forged + 1] = name end
+  end
+  for _, name in ipairs(forged) do headers:remove(name) end
+end
+
+local function clean_baggage(headers)
+  local baggage, kept = headers:get("baggage"), {}
+  if not baggage then return end
+  for member in baggage:gmatch("[^,]+") do
+    if not unquoted(member):lower():find("^[^%w]*ssg%.") then kept[#kept + 1] = member end
+  end
+  if kept[1] then headers:replace("baggage", table.concat(kept, ",")) else headers:remove("baggage") end
+end
+
+-- Envoy has found the client behind the trusted proxies. Only they can vouch for the scheme.
+local function clean_forwarded(request, headers)
+  local stream = request:streamInfo()
+  local address = stream:downstreamRemoteAddress()
+  if address == stream:downstreamDirectRemoteAddress() then
+    headers:replace("x-forwarded-proto", stream:downstreamSslConnection() and "https" or "http")
+  end
+  headers:replace("x-forwarded-for", address:match("^%[(.*)%]") or address:match("^[^:]*"))
+end
+
+-- Returns the first key, and removes all keys so that the service does not receive them.
+local function take_key(headers, places)
+  local key
+  for _, place in ipairs(places) do
+    if place.header then
+      local value = headers:get(place.header)
+      headers:remove(place.header)
+      key = key or value and (value:match("^[Bb]earer +(.*)") or value)
+    else
+      local path, query = headers:get(":path"):match("^([^?]*)%??(.*)")
+      local kept = {}
+      for pair in query:gmatch("[^&]+") do
+        local name, value = pair:match("^([^=]*)=?(.*)")
+        if name == place.query then key = key or unquoted(value) else kept[#kept + 1] = pair end
+      end
+      headers:replace(":path", kept[1] and path .. "?" .. table.concat(kept, "&") or path)
+    end
+  end
+  return key
+end
+
+local NOT_ASKED = {["content-length"] = true, ["transfer-encoding"] = true, connection = true,
+  upgrade = true, expect = true, ["accept-encoding"] = true, ["ssg-to"] = true, ["ssg-path"] = true}
+local RELAYED = {":status", "content-type", "location", "www-authenticate", "set-cookie", "retry-after"}
+
+local function ask(request, headers, check)
+  local question = {}
+  for name, value in pairs(headers) do
+    if not NOT_ASKED[name] then
+      question[name] = question[name] and question[name] .. "," .. value or value
+    end
+  end
+  question["x-forwarded-method"], question["x-forwarded-uri"] = question[":method"], question[":path"]
+  question[":method"], question[":path"], question[":scheme"] = "GET", check.path, "http"
+  local options = {timeout_ms = check.timeout_ms, send_xff = false, return_duplicate_headers = true}
+  local answer, body = request:httpCall(check.cluster, question, nil, options)
+  local class = answer[":status"]:sub(1, 1)
+  if class == "3" or class == "4" then
+    local relayed = {}
+    for _, name in ipairs(RELAYED) do relayed[name] = answer[name] end
+    return request:respond(relayed, body)
+  elseif class ~= "2" then
+    return refuse(request, "503", "The request could not be checked.")
+  end
+  -- The call has ended the old handle of the headers.
+  headers = request:headers()
+  for _, name in ipairs(check.copy) do
+    local value = answer[name]
+    if value then headers:replace(name, type(value) == "table" and table.concat(value, ",") or value) end
+  end
+  return true
+end
+
+local function is_admitted(request, headers, entry)
+  if entry.keys then
+    local name = consumer_of(take_key(headers, entry.keys.places))
+    if not name then return refuse(request, "401", "A valid API key is needed.", "ApiKey") end
+    headers:replace("ssg-consumer", name)
+    if entry.keys.consumers and not entry.keys.consumers[name] then
+      return refuse(request, "403", "This API key is not allowed here.")
+    end
+  elseif entry.claims then
+    -- Only Envoy's filter for tokens can have set the consumer.
+    local is_valid = (headers:get("ssg-consumer") or "") ~= ""
+    for _, name in ipairs(entry.claims) do is_valid = is_valid and not (headers:get(name) or ""):find("%c") end
+    if not is_valid then return refuse(request, "401", "The token names no consumer.", "Bearer") end
+  end
+  return not entry.ask or ask(request, headers, entry.ask)
+end
+
+-- Returns the new path and the query, or nothing if the pieces make a segment that leads upwards.
+local function rewritten(headers, entry)
+  local path, query = headers:get(":path"):match("^([^?]*)(.*)")
+  headers:replace("x-envoy-original-path", path)
+  if entry.strip then
+    if (path .. "/"):sub(1, #entry.strip + 1) ~= entry.strip .. "/" then return path, query end
+    headers:replace("x-forwarded-prefix", entry.strip)
+    return #path > #entry.strip and path:sub(#entry.strip + 1) or "/", query
+  end
+  local parts, pieces = {path:match(entry.pattern)}, {}
+  for i, piece in ipairs(entry.pieces) do pieces[i] = type(piece) == "number" and assert(parts[piece]) or piece end
+  path = table.concat(pieces):gsub("//+", "/")
+  if not (path .. "/"):find("/%.%.?/") then return path, query end
+end
+
+-- Converting metadata takes longer than all the rest. The collector empties this table.
+local entries = setmetatable({}, {__mode = "v"})
+
+function envoy_on_request(request)
+  local metadata = request:metadata()
+  local id = metadata:get("id")
+  if not id then return refuse(request, "404", "No entry matches this request.") end
+  local entry, headers = entries[id] or metadata:get("entry"), request:headers()
+  entries[id] = entry
+  headers:replace("ssg-entry", entry.name)
+  clean_baggage(headers)
+  if entry.is_behind_proxies then clean_forwarded(request, headers) end
+  if entry.reserved then remove_forged(headers, entry.reserved) end
+  if not is_admitted(request, headers, entry) then return end
+  if entry.answer then return request:respond(entry.answer, entry.body) end
+
+  headers = request:headers()
+  if entry.strip or entry.pieces then
+    local path, query = rewritten(headers, entry)
+    if not path then return refuse(request, "400", "The path is ambiguous.") end
+    if entry.status then
+      return request:respond({[":status"] = entry.status, location = entry.origin .. path .. query})
+    end
+    headers:replace(":path", path .. query)
+  end
+  if entry.set then
+    for _, name in ipairs(entry.remove) do headers:remove(name) end
+    for name, value in pairs(entry.set) do headers:replace(name, value) end
+  end
+  headers:replace("ssg-to", entry.to)
+end

@@ -1,0 +1,225 @@
+"""Compiles a gateway's entries into its listeners, route table, filters and secrets. Pure.
+
+Envoy routes a request twice. The first route is an entry's, which enables the filters that check
+the request, and whose own action is a refusal. `entry.lua` then names the virtual host of the
+entry's service, so the callee's rules see the request as the callee will.
+
+Invariant: no route of an entry leads to an instance.
+"""
+
+from __future__ import annotations
+
+from base64 import b64encode
+from collections.abc import Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+from ssgovern.capabilities.proxy.compiling.compiler import TABLE
+from ssgovern.capabilities.proxy.compiling.conditions import PATH_HEADER, route_matches
+from ssgovern.capabilities.proxy.compiling.model import CompiledGuard, CompiledService, Resource
+from ssgovern.capabilities.proxy.entries import admitting
+from ssgovern.capabilities.proxy.entries.credentials import Credentials
+from ssgovern.capabilities.proxy.entries.listeners import (
+    HOST_HEADER,
+    TABLE_NAME,
+    GatewayOptions,
+    listeners_of,
+)
+from ssgovern.capabilities.rules.language import entries as meaning
+from ssgovern.capabilities.rules.language.model import ALWAYS, EntryRule, Match, RuleSet
+
+__all__ = ["GatewayOptions", "GatewayResources", "compile_gateway", "services_named"]
+
+_NOWHERE = {"cluster": "ssg-closed"}
+"""Envoy answers 503 for a cluster that does not exist. It would skip CORS for a fixed answer."""
+_CLOSED = "This entry is not available."
+_AMBIGUOUS = "The path is ambiguous."
+
+
+class GatewayResources(NamedTuple):
+    """The resources of a gateway, without the clusters, endpoints and limits of its callees."""
+
+    listeners: list[Resource]
+    routes: list[Resource]
+    extensions: list[Resource]
+    secrets: list[Resource]
+    problems: list[str]
+    """Why entries answer 503."""
+
+
+class _EntryRoutes(NamedTuple):
+    routes: list[Resource]
+    lookalikes: list[Resource]
+    """Routes that keep other spellings of a barrier's paths from later entries."""
+
+
+def services_named(rules: RuleSet) -> set[str]:
+    """Return the services that the entries forward to or ask."""
+    asked = {each.auth.ask.service for each in rules.entries if each.auth.ask}
+    return asked | {each.forward for each in rules.entries if each.forward}
+
+
+def compile_gateway(
+    options: GatewayOptions,
+    rules: RuleSet,
+    callees: Mapping[str, CompiledService],
+    credentials: Credentials,
+    *,
+    guard: CompiledGuard,
+    filters: Sequence[Resource],
+) -> GatewayResources:
+    """Compile the gateway's own rules. `guard` and `filters` come from the `RuleCompiler`."""
+    problems, compiled = [], {}
+    for entry in rules.entries:
+        compiled[id(entry)], problem = _compile_entry(entry, options, callees, credentials)
+        problems += [f"{entry.id} answers 503: {problem}"] if problem else []
+    hosts = sorted({meaning.ANY_HOST, *(host for each in rules.entries for host in each.hosts)})
+    forwarded = sorted({each.forward for each in rules.entries} & callees.keys())
+    table = {
+        **TABLE,
+        **guard.table,
+        "name": TABLE_NAME,
+        "vhost_header": HOST_HEADER,
+        "ignore_port_in_host_matching": True,
+        "request_headers_to_remove": [
+            *(HOST_HEADER, PATH_HEADER),
+            *guard.table.get("request_headers_to_remove", ()),
+        ],
+        "virtual_hosts": [
+            *(_host(each, rules, compiled) for each in hosts),
+            *({**callees[each].host, "domains": [admitting.domain_of(each)]} for each in forwarded),
+        ],
+    }
+    settings = {
+        admitting.SCRIPT: admitting.script_settings(rules.consumers),
+        admitting.TOKENS: admitting.token_settings(rules.entries, credentials),
+    }
+    certificates = credentials.certificates if options.tls_port is not None else {}
+    secrets = [
+        {
+            "name": name,
+            "tls_certificate": {
+                "certificate_chain": {"inline_bytes": b64encode(each.chain).decode()},
+                "private_key": {"inline_bytes": b64encode(each.key).decode()},
+            },
+        }
+        for name, each in certificates.items()
+    ]
+    return GatewayResources(
+        list(listeners_of(options, filters, certificates)),
+        [table],
+        [{"name": name, "typed_config": each} for name, each in settings.items()],
+        secrets,
+        problems,
+    )
+
+
+def _host(host: str, rules: RuleSet, compiled: Mapping[int, _EntryRoutes]) -> Resource:
+    entries = meaning.entries_at(host, rules.entries)
+    routes: list[Resource] = []
+    if host.startswith("*") and any(each.hosts for each in rules.entries):
+        # Such a host fits no entry's name, but a server may read one of these names in it.
+        plain = {"safe_regex": {"regex": meaning.PLAIN_HOST}}
+        odd = {"name": ":authority", "string_match": plain, "invert_match": True}
+        routes.append(_refusal({"prefix": "", "headers": [odd]}, 400, "The host is ambiguous."))
+    if any(map(meaning.is_barrier, entries)):
+        routes.append(_refusal({"safe_regex": {"regex": meaning.AMBIGUOUS}}, 400, _AMBIGUOUS))
+    # Lookalikes wait for an entry with another guard, so that most requests meet none of them.
+    waiting: list[Resource] = []
+    before = None
+    for entry in entries:
+        if (guard := (meaning.guard_of(entry), entry.answer)) != before:
+            routes += waiting
+            waiting, before = [], guard
+        routes += compiled[id(entry)].routes
+        waiting += compiled[id(entry)].lookalikes
+    return {"name": f"entries {host}", "domains": [host], "routes": routes}
+
+
+def _compile_entry(
+    entry: EntryRule,
+    options: GatewayOptions,
+    callees: Mapping[str, CompiledService],
+    credentials: Credentials,
+) -> tuple[_EntryRoutes, str]:
+    """Return an entry's routes, and why they only answer 503, if they do."""
+    match, problem = meaning.encoded(entry.match), entry.fault
+    try:
+        matches = _matches(match)
+        similar = _matches(meaning.lookalikes(match)) if meaning.is_barrier(entry) else []
+    except ValueError as error:
+        matches, similar, problem = _matches(ALWAYS), [], f"{error}, and so do all later entries"
+    lookalikes = [_refusal(each, 400, _AMBIGUOUS) for each in similar]
+    if not problem:
+        try:
+            routes = list(_routes(entry, matches, options, callees, credentials))
+        except admitting.ClosedEntryError as error:
+            problem = str(error)
+        else:
+            return _EntryRoutes(routes, lookalikes), ""
+    return _EntryRoutes([_refusal(each, 503, _CLOSED) for each in matches], lookalikes), problem
+
+
+def _routes(
+    entry: EntryRule,
+    matches: list[Resource],
+    options: GatewayOptions,
+    callees: Mapping[str, CompiledService],
+    credentials: Credentials,
+) -> Iterator[Resource]:
+    is_behind = bool(options.trusted_proxies)
+    metadata = admitting.script_metadata(entry, callees, is_behind_proxies=is_behind)
+    settings = admitting.filter_settings(entry, credentials)
+    if entry.forward:
+        # Envoy decides by a request's first route which filters it passes.
+        settings |= callees[entry.forward].host.get("typed_per_filter_config", {})
+    if entry.cors and (entry.match.method or entry.match.headers or entry.match.cookies):
+        # A preflight has neither the method nor the headers of the request that it announces.
+        announced = ("access-control-request-method", entry.match.method or ("*",))
+        path = meaning.encoded(entry.match).path
+        for each in _matches(Match(method=("OPTIONS",), path=path, headers=(announced,))):
+            only_cors = {admitting.CORS: settings[admitting.CORS]}
+            yield {"match": each, "route": _NOWHERE, "typed_per_filter_config": only_cors}
+    for each in matches:
+        if entry.https_only:
+            yield from _to_https(each, options.tls_port)
+        route = {"name": entry.id, "metadata": metadata, "typed_per_filter_config": settings}
+        yield {"match": each, "route": _NOWHERE, **route}
+
+
+def _to_https(match: Resource, tls_port: int | None) -> Iterator[Resource]:
+    plain = {"name": "x-forwarded-proto", "string_match": {"exact": "https"}, "invert_match": True}
+    with_port = {"name": ":authority", "string_match": {"safe_regex": {"regex": ".*:[0-9]+"}}}
+    # A client that names no port comes through port 80, and expects 443.
+    for tests, port in (([plain, with_port], tls_port or 443), ([plain], 0)):
+        yield {
+            "match": match | {"headers": [*match["headers"], *tests]},
+            "redirect": {
+                "https_redirect": True,
+                "port_redirect": port,
+                "response_code": "PERMANENT_REDIRECT",
+            },
+            "typed_per_filter_config": {admitting.SCRIPT: admitting.DISABLED},
+        }
+
+
+def _refusal(match: Resource, status: int, text: str) -> Resource:
+    return {
+        "match": match,
+        "direct_response": {"status": status, "body": {"inline_string": f"{text}\n"}},
+        "typed_per_filter_config": {admitting.SCRIPT: admitting.DISABLED},
+    }
+
+
+def _matches(match: Match) -> list[Resource]:
+    """Return the route matches. Where it can, Envoy tests the path itself, which is faster."""
+    found = route_matches(match)
+    for each in found:
+        for test in each["headers"]:
+            [(how, value)] = test.get("string_match", {"": ""}).items()
+            is_plain = test["name"] == PATH_HEADER and not test.get("invert_match")
+            if is_plain and how in ("exact", "prefix"):
+                each["headers"].remove(test)
+                del each["prefix"]
+                each["path" if how == "exact" else "prefix"] = value
+                break
+    return found

@@ -1,0 +1,175 @@
+"""The gateway's listeners. Pure.
+
+They depend on no rule, because Envoy closes the connections of a listener that changes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+
+from ssgovern.capabilities.proxy.compiling.conditions import PATH_HEADER
+from ssgovern.capabilities.proxy.compiling.model import Resource, extension
+from ssgovern.capabilities.proxy.entries import admitting
+from ssgovern.capabilities.proxy.xds.resources import ADS
+
+TABLE_NAME = "gateway"
+HOST_HEADER = "ssg-to"
+"""Chooses the virtual host: first the request's host, then the domain of the entry's service."""
+_FORGEABLE = (
+    r"(ssg|x[-_]envoy)[-_].*|service[-_]lane|forwarded|x[-_](real[-_]ip|(original|rewrite)[-_]url)"
+    r"|x[-_]forwarded[-_](host|port|prefix|uri|method|ssl|scheme)|x(_forwarded.|-forwarded_).*"
+)
+_LOGGED = {
+    "time": "%START_TIME%",
+    "client": "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%",
+    "method": "%REQ(:method)%",
+    "host": "%REQ(x-forwarded-host)%",
+    # A query may hold a key or a token.
+    "path": "%PATH(NQ:ORIG_OR_PATH)%",
+    "status": "%RESPONSE_CODE%",
+    "reason": "%RESPONSE_CODE_DETAILS%",
+    "duration_ms": "%DURATION%",
+    "received_bytes": "%BYTES_RECEIVED%",
+    "sent_bytes": "%BYTES_SENT%",
+    "entry": "%REQ(ssg-entry)%",
+    "consumer": "%REQ(ssg-consumer)%",
+    "instance": "%UPSTREAM_HOST%",
+    "user_agent": "%REQ(user-agent):200%",
+    "request_id": "%REQ(x-request-id)%",
+    "traceparent": "%REQ(traceparent):55%",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class GatewayOptions:
+    """The flags of `ss-govern gateway` that shape its listeners."""
+
+    host: str
+    port: int | None
+    tls_port: int | None = None
+    trusted_proxies: tuple[str, ...] = ()
+    """The networks whose `x-forwarded-for` and `x-forwarded-proto` are believed."""
+    access_log: str = ""
+    """A file, `-` for standard output, or empty for none."""
+
+
+def listeners_of(
+    options: GatewayOptions, filters: Sequence[Resource], certificates: Iterable[str]
+) -> Iterator[Resource]:
+    """Yield the listeners. `filters` are those of the callees' rules."""
+    chain = {"filters": [{"name": "http", "typed_config": _manager(options, filters)}]}
+    if options.port is not None:
+        yield _listener("gateway", options.host, options.port, chain)
+    # Envoy chooses among the certificates by the name that the client asks for.
+    secrets = [{"name": name, "sds_config": ADS} for name in certificates]
+    if options.tls_port is not None and secrets:
+        context = extension(
+            "transport_sockets.tls.v3.DownstreamTlsContext",
+            common_tls_context={
+                "tls_certificate_sds_secret_configs": secrets,
+                "alpn_protocols": ["h2", "http/1.1"],
+            },
+        )
+        secured = {
+            "transport_socket": {"name": "tls", "typed_config": context},
+            "transport_socket_connect_timeout": "10s",
+        }
+        yield _listener("gateway-tls", options.host, options.tls_port, chain | secured)
+
+
+def _listener(name: str, host: str, port: int, chain: Resource) -> Resource:
+    address = {"address": host, "port_value": port, "ipv4_compat": host == "::"}
+    return {
+        "name": name,
+        "address": {"socket_address": address},
+        # Otherwise a second gateway on the same port would silently get half of the requests.
+        "enable_reuse_port": False,
+        "per_connection_buffer_limit_bytes": 1 << 20,
+        "filter_chains": [chain],
+    }
+
+
+def _manager(options: GatewayOptions, filters: Sequence[Resource]) -> Resource:
+    return extension(
+        "filters.network.http_connection_manager.v3.HttpConnectionManager",
+        stat_prefix=TABLE_NAME,
+        rds={"route_config_name": TABLE_NAME, "config_source": ADS},
+        http_filters=_filters(filters),
+        normalize_path=True,
+        merge_slashes=True,
+        path_with_escaped_slashes_action="REJECT_REQUEST",
+        strip_trailing_host_dot=True,
+        early_header_mutation_extensions=[_cleaning(options)],
+        upgrade_configs=[{"upgrade_type": "websocket"}],
+        request_headers_timeout="30s",
+        stream_idle_timeout="3600s",
+        common_http_protocol_options={"idle_timeout": "900s"},
+        http_protocol_options={"accept_http_10": True, "default_host_for_http_10": "unnamed"},
+        http2_protocol_options={"max_concurrent_streams": 256},
+        access_log=[_access_log(options.access_log)] if options.access_log else [],
+        **_client_address(options.trusted_proxies),
+    )
+
+
+def _filters(of_callees: Sequence[Resource]) -> list[Resource]:
+    def fixed(name: str, kind: str, *, is_off: bool = True, **fields: object) -> Resource:
+        settings = extension(f"filters.http.{kind}", **fields)
+        return {"name": name, "disabled": is_off, "typed_config": settings}
+
+    def discovered(name: str, kind: str, *, is_off: bool) -> Resource:
+        source = {"config_source": ADS, "type_urls": [extension(f"filters.http.{kind}")["@type"]]}
+        return {"name": name, "disabled": is_off, "config_discovery": source}
+
+    # Envoy's list of types to compress leaves out event streams, which must not be buffered.
+    gzip = {"name": "gzip", "typed_config": extension("compression.gzip.compressor.v3.Gzip")}
+    return [
+        fixed(admitting.GZIP, "compressor.v3.Compressor", compressor_library=gzip),
+        fixed(admitting.HEADERS, "header_mutation.v3.HeaderMutation"),
+        fixed(admitting.CORS, "cors.v3.Cors"),
+        fixed(admitting.ADDRESSES, "rbac.v3.RBAC"),
+        discovered(admitting.TOKENS, "jwt_authn.v3.JwtAuthentication", is_off=True),
+        discovered(admitting.SCRIPT, "lua.v3.Lua", is_off=False),
+        *of_callees,
+        fixed("router", "router.v3.Router", is_off=False, suppress_envoy_headers=True),
+    ]
+
+
+def _cleaning(options: GatewayOptions) -> Resource:
+    """Return the changes to a request's headers that come before all else."""
+    changes: list[Resource] = [
+        {"remove_on_match": {"key_matcher": {"safe_regex": {"regex": _FORGEABLE}}}}
+    ]
+    added = {
+        HOST_HEADER: "%REQ(:authority)%",
+        "x-forwarded-host": "%REQ(:authority)%",
+        PATH_HEADER: "%PATH(NQ:PATH)%",
+    }
+    if not options.trusted_proxies:
+        changes.append({"remove": "x-forwarded-for"})
+        added["x-forwarded-for"] = "%DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT%"
+    for name, value in added.items():
+        changes.append({"append": {"header": {"key": name, "value": value}}})
+    kind = "http.early_header_mutation.header_mutation.v3.HeaderMutation"
+    return {"name": "clean", "typed_config": extension(kind, mutations=changes)}
+
+
+def _client_address(trusted: Sequence[str]) -> Resource:
+    if not trusted:
+        return {"use_remote_address": True, "skip_xff_append": True}
+    settings = extension(
+        "http.original_ip_detection.xff.v3.XffConfig",
+        xff_trusted_cidrs={"cidrs": [admitting.network_of(each) for each in trusted]},
+        skip_xff_append=True,
+    )
+    return {"original_ip_detection_extensions": [{"name": "xff", "typed_config": settings}]}
+
+
+def _access_log(path: str) -> Resource:
+    form = {"json_format": _LOGGED}
+    settings = (
+        extension("access_loggers.stream.v3.StdoutAccessLog", log_format=form)
+        if path == "-"
+        else extension("access_loggers.file.v3.FileAccessLog", path=path, log_format=form)
+    )
+    return {"name": "access", "typed_config": settings}

@@ -1,0 +1,125 @@
+"""The meaning of entries: their order for a host, their paths, and the spellings that they refuse.
+
+Pure. The gateway's compiler, `explain` and the warnings share it. Paths are percent-encoded here,
+as the gateway sees them.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from dataclasses import replace
+from string import punctuation
+from urllib.parse import quote
+
+from ssgovern.capabilities.rules.language.matching import WILDCARD, is_template, spans_segments
+from ssgovern.capabilities.rules.language.model import (
+    Authentication,
+    EntryRule,
+    Match,
+    captured_path,
+)
+
+ANY_HOST = "*"
+AMBIGUOUS = r".*(;|%(0[0-9a-dA-D]|2[eE])).*"
+"""Paths that servers read in different ways. Tomcat takes `/open/..;/admin` for `/admin`."""
+PLAIN_HOST = r"([\w-]+(\.[\w-]+)*|\[[0-9a-fA-F:.]+\])(:[0-9]+)?"
+
+Guard = tuple[Authentication, tuple[str, ...], tuple[str, ...], str]
+OPEN: Guard = Authentication(), (), (), ""
+
+
+def guard_of(entry: EntryRule) -> Guard:
+    """Return all that keeps requests out of an entry, or `OPEN`."""
+    return entry.auth, entry.allow, entry.deny, entry.fault
+
+
+def is_barrier(entry: EntryRule) -> bool:
+    """Whether an entry refuses some requests or all, which later entries must then not receive."""
+    return guard_of(entry) != OPEN or (entry.answer is not None and entry.answer.status >= 400)
+
+
+def entries_at(host: str, entries: Iterable[EntryRule]) -> list[EntryRule]:
+    """Return the entries that are tried for a host or a pattern of hosts, in order.
+
+    Entries that name the host come first, then those with ever wider wildcards, and last those
+    without hosts.
+    """
+    ranked = []
+    for entry in entries:
+        widths = [
+            len(each) + (each[0] != "*")
+            for each in entry.hosts or (ANY_HOST,)
+            if each == host or (each[0] == "*" and host.endswith(each[1:]))
+        ]
+        if widths:
+            ranked.append((-max(widths), entry))
+    return [entry for _, entry in sorted(ranked, key=lambda each: each[0])]
+
+
+def encoded(match: Match) -> Match:
+    """Return a match whose paths are spelled as clients send them."""
+    paths = (p if p.lstrip("!")[:1] == "~" else quote(p, punctuation) for p in match.path)
+    return replace(
+        match,
+        path=tuple(paths),
+        any=tuple(map(encoded, match.any)),
+        not_=match.not_ and encoded(match.not_),
+    )
+
+
+def captures_of(entry: EntryRule) -> list[str]:
+    """Return the path that a rewrite reads, as text and wildcards in turn."""
+    return WILDCARD.split(captured_path(encoded(entry.match)))
+
+
+def filled(template: str, source: list[str], path: str) -> str | None:
+    """Put the parts of a path that fit the wildcards of `source` into a template.
+
+    Return None if the path does not fit.
+    """
+    if not WILDCARD.search(template):
+        return template
+    expression = "".join(
+        ("(.*)" if spans_segments(each) else "([^/]+)") if index % 2 else re.escape(each)
+        for index, each in enumerate(source)
+    )
+    if (found := re.fullmatch(expression, path)) is None:
+        return None
+    values = dict(zip(source[1::2], found.groups(), strict=True))
+    return re.sub("(?<!:)//+", "/", WILDCARD.sub(lambda each: values.get(each[0], ""), template))
+
+
+def forwarded_path(entry: EntryRule, path: str) -> str:
+    """Return the path that the service receives for a request that fits the entry."""
+    if entry.rewrite:
+        return filled(entry.rewrite, captures_of(entry), path) or path
+    if entry.strip and f"{path}/".startswith(f"{entry.strip}/"):
+        return path.removeprefix(entry.strip) or "/"
+    return path
+
+
+def lookalikes(match: Match) -> Match:
+    """Return a match that also fits the spellings that a server may take for the same path.
+
+    These have another letter case, needless percent-encoding, or slashes or spaces at the end.
+    Servers also handle HEAD as GET.
+    """
+    paths = tuple(e if e[:1] == "!" else f"~(?i:{_loosely(e)})(?:/|%20)*" for e in match.path)
+    methods = (*match.method, *["HEAD"] * ("GET" in match.method))
+    # gRPC's servers do not look at the content type as closely as `rpc` does.
+    if match.rpc and not paths and all(each[:1] not in "!~" for each in match.rpc):
+        return lookalikes(replace(match, rpc=(), path=tuple(f"/{each}" for each in match.rpc)))
+    return replace(match, path=paths, method=methods, any=tuple(map(lookalikes, match.any)))
+
+
+def _loosely(pattern: str) -> str:
+    if pattern[:1] == "~":
+        return re.sub(r"^\(\?[a-z]+\)|(?<!\\)\$$", "", pattern[1:])
+    pieces = (WILDCARD if is_template(pattern) else re.compile(r"(\*)")).split(pattern.rstrip("/"))
+    return "".join(
+        (".*" if spans_segments(each) else "[^/]+")
+        if index % 2
+        else re.sub(r"[^\w/%-]", lambda c: f"(?:{re.escape(c[0])}|%{ord(c[0]):02x})", each)
+        for index, each in enumerate(pieces)
+    )
