@@ -33,6 +33,7 @@ class MockReceiver(socketserver.ThreadingTCPServer):
         if tls is not None and handler is HookHandler:
             self.socket = tls.wrap_socket(self.socket, server_side=True)
         self.answers: list[tuple[int, str]] = []
+        self.headers: list[tuple[str, str]] = []
         self.posts: list[ReceivedPost] = []
         self.mails: list[bytes] = []
         self.logins: list[tuple[bytes, bool]] = []
@@ -53,7 +54,8 @@ class HookHandler(BaseHTTPRequestHandler):
         status, text = self.server.answers.pop(0) if self.server.answers else (200, '{"code":0}')
         if status:
             self.send_response(status)
-            self.send_header("location", "/elsewhere")
+            for name, value in (("location", "/elsewhere"), *self.server.headers):
+                self.send_header(name, value)
             self.send_header("content-length", str(len(text.encode())))
             self.end_headers()
             self.wfile.write(text.encode())

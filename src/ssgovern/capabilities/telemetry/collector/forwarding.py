@@ -52,6 +52,8 @@ _ROW_BYTES = 500
 _REPLY_BYTES_MAX = 1 << 20
 _TIMEOUT_S, _CLOSE_S = 10.0, 1.0
 _PAUSES_S = (0.5, 1.0, 2.0, 4.0, 8.0, 15.0, 30.0)
+_WAIT_S_MAX = 3_600.0
+"""The longest `Retry-After` that is obeyed."""
 
 
 class ForwardedRequest(NamedTuple):
@@ -205,8 +207,8 @@ class OtlpForwarder:
         headers = {"content-type": PROTOBUF, "content-encoding": "gzip"}
         if namespace != DEFAULT_NAMESPACE and namespace.isascii():
             headers["ssg-namespace"] = namespace
-        for pause_s in (*self._pauses_s, None):
-            wanted_s = 0
+        for pause_s in (*self._pauses_s, 0.0):
+            wanted_s = 0.0
             try:
                 reply = self._receiver.post(
                     f"/v1/{signal}", body, headers, _TIMEOUT_S, _REPLY_BYTES_MAX
@@ -220,8 +222,9 @@ class OtlpForwarder:
                     return min(_rejected(signal, reply.body), items)
                 if reply.status not in _RETRIED:
                     break
-                wanted_s = reply.retry_after_s
-            if pause_s is None or self._closes_within(min(max(pause_s, wanted_s), _PAUSES_S[-1])):
+                wanted_s = min(reply.retry_after_s, _WAIT_S_MAX)
+            # Wait after the last attempt too, because the next request goes to the same receiver.
+            if self._closes_within(max(pause_s, wanted_s)):
                 break
         return items
 

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
+from ssgovern.capabilities.rules.sdk.retry_after import retry_after_s
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.sdk.timed_http import posted
 from ssgovern.errors import ConfigError, LimitExceededError, UnavailableError
@@ -34,7 +35,7 @@ class RemoteReply(NamedTuple):
 
     status: int
     body: bytes
-    retry_after_s: int
+    retry_after_s: float
     why: str
 
 
@@ -85,7 +86,7 @@ class RemoteSystem:
         return RemoteReply(
             response.status,
             content,
-            int(wait) if re.fullmatch("[0-9]{1,6}", wait) else 0,
+            retry_after_s(wait, time.time()),
             f"{self.url}{path.partition('?')[0]} answered {response.status} {said}".strip(),
         )
 
