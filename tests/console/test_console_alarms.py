@@ -17,7 +17,7 @@ service: orders
 rules:
 - name: too few
   when: {metric: instances, below: 2}
-  for: 0s
+  for: 30s
   level: critical
   tell: [ops, nobody]
   hint: <img src=x onerror=alert(1)> start another
@@ -40,6 +40,8 @@ def alarmed(
         )
         try:
             one.start()
+            for content in ("pool: 9", "pool: 0"):
+                one.registry.configuration.publish("@orders/app.yaml", content, comment="tuning")
             one.registry.configuration.publish("@orders/ssg-rules.alarm.yaml", RULES)
             yield one, ops
         finally:
@@ -70,9 +72,11 @@ def test_an_alarm_is_shown_silenced_and_its_receiver_tested(
 
         page = opened("admin", ADMIN)
         shows("history", "ops: sent")
-        for text in ("Firing", "instances 1 fires below 2", "<img src=x", "No data"):
+        for text in ("Firing", "instances 1 fires below 2", "<img src=x"):
             shows("alarms", text)
-        shows("problems", "no such receiver")
+        expect(page.locator("#tm-alarms")).not_to_contain_text("No data")
+        shows("rules", "no such receiver: nobody")
+        shows("rules", "nothing to measure: no calls in 1 min")
         press("Silence for 1 h")
         shows("alarms", "silenced")
         shot(page, "alarms")
@@ -85,8 +89,29 @@ def test_an_alarm_is_shown_silenced_and_its_receiver_tested(
         wait_until(lambda: len(ops.posts) == 2)
         assert ops.events() == [("too few", "firing"), ("test", "firing")]
 
+        [event] = ops.posts[0].document["events"]
+        assert "app.yaml #2 published" in event["recent_changes"][0]["text"]
+        page.goto(event["url"])
+        shows("facts", "instances 1 fires below 2")
+        shows("changes", "app.yaml #2 published")
+        shot(page, "alarm")
+        press("Undo")
+        shows("changes", "restores #1")
+
+        page.goto("/telemetry/alarms")
+        page.get_by_role("button", name="New alarm").click()
+        page.get_by_label("Metric").select_option("error-ratio")
+        page.get_by_label("One alarm for each").select_option("version")
+        for label, text in (("Name", "canary"), ("Fires above", "5%"), ("Receivers", "opps")):
+            page.get_by_label(label, exact=True).fill(text)
+        expect(page.locator("#review")).to_contain_text("the receivers are ops", timeout=WAIT_MS)
+        shot(page, "alarm-form")
+        page.locator("#review").get_by_role("button", name="Publish").click()
+        expect(page.locator("#rules-table")).to_contain_text("canary", timeout=WAIT_MS)
+
         page = opened("rita", READER, "?lang=zh")
         shows("alarms", "触发中")
+        shows("rules", "没有此接收方：opps")
         shot(page, "alarms.zh-CN")
         expect(page.locator("main button")).to_have_count(0)
         post = """path => fetch(path, {method: "POST", headers: {"hx-request": "true"}})

@@ -39,7 +39,9 @@ async def tokens_for(address: str, admin: str) -> list[str]:
     async with ssgovern.connect(address, token=admin) as registry:
         access = AccessAdministration(registry)
         await access.set_role("tips", [("prod", "tips", ["read", "write"])])
-        await access.set_role("approver", [("ssg-system", "*", ["config-approve"])])
+        await access.set_role(
+            "approver", [(each, "*", ["config-approve"]) for each in ("ssg-system", "bank")]
+        )
         roles = ("telemetry-collector", "tips")
         tokens = [(await access.create_token(roles=[each])).token for each in roles]
     async with ssgovern.connect(address, token=tokens[0]) as collector:
@@ -54,7 +56,7 @@ def test_an_alarm_is_sent_once_although_its_evaluator_is_killed(tmp_path: Path) 
     port = free_port()
     node = NodeProcess(tmp_path / "data", "--http-port", str(port))
     with ExitStack() as stack:
-        ops = stack.enter_context(receiving())
+        ops, team = (stack.enter_context(receiving()) for _ in range(2))
         http = stack.enter_context(
             httpx.Client(
                 base_url=f"http://127.0.0.1:{port}/api/v1/",
@@ -67,7 +69,11 @@ def test_an_alarm_is_sent_once_although_its_evaluator_is_killed(tmp_path: Path) 
         stack.callback(node.kill, signal.SIGTERM)
         collector_token, tips_token = asyncio.run(tokens_for(node.address, admin))
         file, log = tmp_path / "receivers.toml", tmp_path / "collectors.log"
-        file.write_text(f'[ops]\ntype = "webhook"\nurl = "http://{ops.address}/very-secret"\n')
+        file.write_text(
+            f'[ops]\ntype = "webhook"\nurl = "http://{ops.address}/very-secret"\n'
+            f'[team]\ntype = "webhook"\nurl = "http://{team.address}"\nlanguage = "zh-CN"\n'
+            'notices = ["publishes", "approvals"]\n'
+        )
         collectors = [
             CollectorProcess(tmp_path / name, node.address, "--receivers-file", str(file), log=log)
             for name in "ab"
@@ -82,8 +88,12 @@ def test_an_alarm_is_sent_once_although_its_evaluator_is_killed(tmp_path: Path) 
         def wait(condition: Any) -> None:
             wait_until(condition, lambda: f"{get('alarms')}\n{log.read_text()}", seconds=120)
 
-        def publish(content: str) -> None:
-            http.post("namespaces/prod/rules/default", json={"content": content}).raise_for_status()
+        def publish(content: str, namespace: str = "prod") -> Any:
+            answer = http.post(f"namespaces/{namespace}/rules/default", json={"content": content})
+            return answer.raise_for_status().json()
+
+        def notices() -> list[str]:
+            return [each["title"] for post in team.posts for each in post.document["notices"]]
 
         def history() -> list[tuple[str, str, list[str]]]:
             events = get("alarms/history")["events"][::-1]
@@ -112,10 +122,16 @@ def test_an_alarm_is_sent_once_although_its_evaluator_is_killed(tmp_path: Path) 
         [state] = [e for e in get("telemetry/status")["collectors"] if e["id"] == first]
         [victim] = [e for e in collectors if state["http_address"].endswith(f":{e.port}")]
         victim.kill()
-        publish(f"kind: alarm\nservice: orders\nrules: [{ERRORS}, {SLOW}]")
+        [warning] = publish(f"kind: alarm\nservice: orders\nrules: [{ERRORS}, {SLOW}]")["warnings"]
+        assert "'nobody', which is no receiver" in warning
+        proposal = publish(SWITCHES, "bank")["proposal"]
         wait(lambda: len(history()) == 7)
 
         assert ops.events() == [("errors", "firing"), ("slow", "firing")]
+        link = ops.posts[0].document["events"][0]["url"]
+        assert link.startswith(f"http://127.0.0.1:{port}/telemetry/alarm?ns=prod&service=orders")
+        wait(lambda: f"bank：tips.switch 的提案 {proposal} 等待审批" in notices())
+        assert notices().count("prod：orders.alarm #1 已发布") == 1
         assert "name: shed, on: false" in switches()
         assert switches().count("on: true") == 1
         assert get("alarms")["evaluator"] not in ("", first)
@@ -125,6 +141,7 @@ def test_an_alarm_is_sent_once_although_its_evaluator_is_killed(tmp_path: Path) 
         options = ("-s", node.address, "-n", "prod", "--token", admin)
         assert "accepted" in run("alarms", "test", "ops", *options)
         assert ops.events()[2:] == [("test", "firing")]
+        assert ops.posts[-1].document["text"].startswith("[ss-govern] TEST: ")
         run("alarms", "silence", "orders", "slow", "--for", "2h", *options)
         assert "firing, silenced" in run("alarms", "list", *options)
         shown = run("alarms", "history", *options)

@@ -21,6 +21,7 @@ from ssgovern.capabilities.rules.checking.doubts import (
     empty_selections,
     selects_instances,
 )
+from ssgovern.capabilities.rules.checking.receivers import unknown_receivers
 from ssgovern.capabilities.rules.checking.switching import with_switch
 from ssgovern.capabilities.rules.explaining import Explanation, explain
 from ssgovern.capabilities.rules.language.features import features_of
@@ -224,7 +225,7 @@ class RuleStore:
 
         The warnings quote labels, so they cover instances only if the user may read the service.
         """
-        found = list(doubts_of(document, now_s))
+        found = [*doubts_of(document, now_s), *await unknown_receivers(self._registry, document)]
         key = ServiceKey(self._registry.namespace, self._group, document.service)
         if key.service == EVERY_SERVICE or not (
             selects_instances(document, now_s) and may_read(key)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
+import socket
 import subprocess
 import sys
 from collections.abc import AsyncIterator, Sequence
@@ -17,7 +18,10 @@ from importlib.util import find_spec
 
 from ssgovern.capabilities.telemetry.service import TelemetryService
 from ssgovern.capabilities.telemetry.settings import TelemetrySettings
+from ssgovern.model import instance_id
+from ssgovern.model.hosts import is_any
 from ssgovern.node.config.keys import ServerConfig
+from ssgovern.node.config.topology import parse_address
 from ssgovern.node.lifecycle import RunContext
 from ssgovern.runtime.tasks import cancelled
 
@@ -58,6 +62,16 @@ def is_wanted(config: ServerConfig) -> bool:
     return start == "always" or (start == "auto" and not config.seeds)
 
 
+def console_url(config: ServerConfig, *, is_secure: bool) -> str:
+    """Return the address at which people most likely reach a node's console, or "" without one."""
+    http = config.http
+    if http.public_url or not http.port:
+        return http.public_url
+    hosts = (*http.hosts, parse_address(config.advertised(http.port)).host)
+    host = next((each for each in hosts if not is_any(each)), socket.gethostname())
+    return f"{'https' if is_secure else 'http'}://{instance_id(host, http.port)}"
+
+
 @asynccontextmanager
 async def run(context: _Context) -> AsyncIterator[None]:
     """Attach the service to its node, and keep a collector running if the settings call for one."""
@@ -68,6 +82,7 @@ async def run(context: _Context) -> AsyncIterator[None]:
         yield
         return
     address = await context.joined()
+    service.console_url = console_url(config, is_secure=context.tls is not None)
     service.has_child = is_wanted(config) and is_installed()
     if not service.has_child:
         if context.settings.start == "always":

@@ -173,6 +173,16 @@ ALARMS_RECEIVERS_BYTES_MAX = 256 << 10
 ALARMS_BATCH_MAX = 100
 """Events in one message."""
 ALARMS_ATTEMPTS_MAX = 8
+ALARMS_NOTICES_MAX = 300
+"""The most notices that the ledger remembers, and the most that nodes keep for it."""
+ALARMS_NOTICE_MS = 900_000
+"""A notice that no collector has picked up within this time is not sent."""
+ALARMS_CHANGES_MS = 3_600_000
+"""An alarm names the changes of this time before it fired."""
+ALARMS_CHANGES_MAX = 3
+"""The most changes that a message names for one alarm."""
+ALARMS_LOOK_UP_S = 8
+"""How long messages wait for the changes before their alarms."""
 ALARMS_SEND_S = 10
 """How long a receiver may take to accept a connection, and then to answer."""
 

@@ -75,6 +75,8 @@ class TelemetryService:
         self.node_id = 0
         self.tls: NodeTls | None = None
         self.has_child = False
+        self.console_url = ""
+        """Where browsers reach this node's console; empty if it has none."""
         self._queries = 0
         self._answers = AnswerBytes()
 

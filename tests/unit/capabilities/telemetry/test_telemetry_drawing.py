@@ -17,6 +17,7 @@ from ssgovern.capabilities.telemetry.console.layout import Pair
 from ssgovern.capabilities.telemetry.console.picture import layout_of, picture_of
 from ssgovern.capabilities.telemetry.console.records import trace_id_in
 from ssgovern.capabilities.telemetry.console.waterfall import waterfall
+from ssgovern.capabilities.telemetry.quantities import readings_of
 from ssgovern.capabilities.telemetry.subscribed import subscribed_pairs
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
@@ -204,7 +205,7 @@ def test_measures_read_the_names_of_other_runtimes(
 ) -> None:
     """Containers, host metrics, Java, Go and Node fill the same columns as the SDK."""
     [measure] = (e for e in (*measures.OF_MACHINES, *measures.OF_RUNTIMES) if e.key == key)
-    assert measure.value(measures.readings_of(samples)) == expected
+    assert measure.value(readings_of(samples)) == expected
 
 
 def test_the_numbers_of_close_marks_stay_apart() -> None:

@@ -15,6 +15,7 @@ from ssgovern.capabilities.rules.checking.doubts import (
     empty_selections,
     selects_instances,
 )
+from ssgovern.capabilities.rules.checking.receivers import unknown_receivers
 from ssgovern.capabilities.rules.language.model import EVERY_SERVICE, RuleDocument
 from ssgovern.client.registry import Registry
 from ssgovern.errors import PermissionDeniedError, SsGovernError
@@ -33,6 +34,8 @@ async def warnings_for(
     found = [each for document in listed for each in doubts_of(document, now_s)]
     try:
         async with asyncio.timeout(_PATIENCE_S):
+            for document in listed:
+                found += await unknown_receivers(registry, document)
             services = [each.key for each in await registry.services()]
             for document in listed:
                 found += await _mismatches(registry, group, document, services, now_s)

@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from typing import Any, Literal, NamedTuple
 
 from ssgovern.capabilities.rules.checking.rewriting import flow
+from ssgovern.capabilities.rules.language.alarm_conditions import METRICS, METRICS_ON
 from ssgovern.capabilities.rules.language.matching import is_literal
 from ssgovern.capabilities.rules.language.model import ALWAYS, Labels, RouteRule, Rule
 from ssgovern.capabilities.rules.language.values import DataPath, flag, text
@@ -70,6 +71,22 @@ FORMS: Mapping[str, tuple[RuleField, ...]] = {
         RuleField("sticky", ("enter", 0, "sticky"), example="cookie:uid"),
         RuleField("members", ("members",), "pairs", "version=v2"),
         RuleField("otherwise", ("otherwise",), "choice", "baseline", ("baseline", "fail")),
+        _ON,
+    ),
+    "alarm": (
+        _NAME._replace(example="errors"),
+        RuleField("metric", ("when", "metric"), "choice", "", tuple(METRICS)),
+        RuleField("above", ("when", "above"), example="5%, 800ms, 2GiB"),
+        RuleField("below", ("when", "below")),
+        RuleField("subject", ("when", "on"), "choice", "service", tuple(METRICS_ON)),
+        RuleField("only", ("when", "only"), "list", "/checkout"),
+        RuleField("least", ("when", "of-at-least"), example="1"),
+        RuleField("over", ("when", "over"), example="1m"),
+        RuleField("for", ("for",), example="1m"),
+        RuleField("level", ("level",), "choice", "warning", ("info", "warning", "critical")),
+        RuleField("tell", ("tell",), "list", "ops"),
+        RuleField("remind", ("remind",), example="1h"),
+        RuleField("hint", ("hint",)),
         _ON,
     ),
 }

@@ -298,14 +298,18 @@ class SwitchRule(Rule):
 class AlarmCondition:
     """A threshold on a metric. Exactly one of `above` and `below` is set.
 
-    Depending on the metric, the threshold is a number of seconds, a fraction or a count.
+    Depending on the metric, the threshold is a number of seconds or bytes, a fraction or a count.
     """
 
     metric: str
     above: float | None = None
     below: float | None = None
     of_at_least: int = 1
-    on: Literal["service", "instance", "machine"] = "service"
+    on: Literal["service", "route", "version", "instance", "machine"] = "service"
+    only: Patterns = ()
+    """The routes, versions, instances or machines to watch; empty means all."""
+    over_s: float = 0.0
+    """The window of a metric of calls; 0 means the metric's default."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -317,6 +321,7 @@ class AlarmRule(Rule):
     clear_after_s: float = 300.0
     level: Literal["info", "warning", "critical"] = "warning"
     tell: tuple[str, ...] = ()
+    remind_s: float = 3_600.0
     hint: str = ""
 
 

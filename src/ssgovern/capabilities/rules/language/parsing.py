@@ -17,7 +17,7 @@ from functools import lru_cache
 from ipaddress import ip_network
 from typing import Any, NamedTuple, cast
 
-from ssgovern.capabilities.rules.language import entry_parsing, model
+from ssgovern.capabilities.rules.language import alarm_conditions, entry_parsing, model
 from ssgovern.capabilities.rules.language.items import PART, check_service
 from ssgovern.capabilities.rules.language.matching import (
     RANGE,
@@ -30,7 +30,6 @@ from ssgovern.capabilities.rules.language.values import (
     Fields,
     Read,
     RuleSyntaxError,
-    amount,
     by_name,
     choice,
     duration,
@@ -457,45 +456,15 @@ _BREAKER: Fields = {
 _AUTO: Fields = {"alarm": ("alarm", _line), "off-after": ("off_after_s", pause)}
 _SWITCH: Fields = {**_RULE, "auto": ("auto", record(model.AutoSwitch, _AUTO, "alarm")), **_INSTEAD}
 
-_METRICS: dict[str, Read[float]] = {
-    **dict.fromkeys(("rate", "instances", "open-breakers"), amount),
-    **dict.fromkeys(("error-ratio", "refused-ratio", "cpu", "memory", "disk", "load"), share),
-    **dict.fromkeys(("p50", "p95", "p99", "loop-lag", "gc-pause"), pause),
-}
-
-
-_METRICS_ON = {
-    "instance": ("cpu", "load", "loop-lag", "gc-pause"),
-    "machine": ("cpu", "memory", "disk"),
-}
-
-
-def _condition(**given: Any) -> model.AlarmCondition:
-    _at_most_one(given, "above", "below")
-    bound = "above" if "above" in given else "below"
-    if bound not in given:
-        raise RuleSyntaxError("a condition needs 'above' or 'below'")
-    if given["metric"] not in (known := _METRICS_ON.get(given.get("on", ""), _METRICS)):
-        raise RuleSyntaxError(f"on: {given['on']} has only the metrics {', '.join(known)}", "on")
-    with inside(bound):
-        given[bound] = _METRICS[given["metric"]](given[bound])
-    return model.AlarmCondition(**given)
-
-
-_WHEN: Fields = {
-    "metric": ("metric", choice(*_METRICS)),
-    "above": ("above", text),
-    "below": ("below", text),
-    "of-at-least": ("of_at_least", whole(0)),
-    "on": ("on", choice("service", "instance", "machine")),
-}
+_ALARM_WHEN = record(alarm_conditions.condition, alarm_conditions.fields(_patterns), "metric")
 _ALARM: Fields = {
     **_COMMON,
-    "when": ("when", record(_condition, _WHEN, "metric")),
+    "when": ("when", _ALARM_WHEN),
     "for": ("for_s", pause),
     "clear-after": ("clear_after_s", pause),
     "level": ("level", choice("info", "warning", "critical")),
     "tell": ("tell", several(_line, may_be_empty=True)),
+    "remind": ("remind_s", alarm_conditions.reminder),
     "hint": ("hint", text),
 }
 

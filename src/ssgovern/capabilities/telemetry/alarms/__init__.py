@@ -12,5 +12,6 @@ from ssgovern.model.names import SYSTEM_NAMESPACE
 
 LEDGER = ServiceKey(SYSTEM_NAMESPACE, DEFAULT_GROUP, "ssg-alarms/ledger")
 SILENCES = LEDGER._replace(service="ssg-alarms/silences")
+NOTICES = LEDGER._replace(service="ssg-alarms/notices")
 ALARM_MARK, SWITCH_MARK = "/ssg-rules.alarm.", "/ssg-rules.switch."
 """The evaluator reads the configuration items whose names contain one of these strings."""

@@ -15,9 +15,11 @@ from ssgovern.capabilities.telemetry.alarms.ledger import (
     AlarmPhase,
     AlarmRecord,
     AlarmSilence,
+    Notice,
+    RecentChange,
     WatchedRule,
 )
-from ssgovern.model import DEFAULT_NAMESPACE
+from ssgovern.model import DEFAULT_NAMESPACE, ShardId
 
 COMMENT_CHARS_MAX = 200
 
@@ -62,6 +64,7 @@ class AlarmOverview(AlarmRecord):
     rules: list[WatchedRule]
     silences: list[AlarmSilence]
     receivers: list[str]
+    failures: dict[str, str] = Field(default={}, description="each receiver's latest error")
     problems: list[str] = Field(description="faults in evaluating alarms or sending messages")
 
 
@@ -78,3 +81,33 @@ class ReceiverTest(AlarmRecord):
     collector: str
     status: Literal["sent", "failed", "unknown"]
     error: str
+
+
+class NoticesAsk(AlarmRecord):
+    """A collector's request for the notices of some kinds."""
+
+    kinds: list[str] = Field(default=[])
+    since_ms: int = 0
+    shards: list[ShardId] = Field(default=[])
+    """Set when a node asks another node for the notices of these shards."""
+
+
+class NoticeList(AlarmRecord):
+    """Recent notices, and the address of the node's console."""
+
+    notices: list[Notice] = Field(default=[])
+    console_url: str = ""
+
+
+class ChangesAsk(AlarmRecord):
+    """A collector's request for the changes before an alarm of a service."""
+
+    namespace: Name
+    service: Name
+    at_ms: int
+
+
+class ChangeList(AlarmRecord):
+    """Changes, the newest first."""
+
+    changes: list[RecentChange] = Field(default=[])

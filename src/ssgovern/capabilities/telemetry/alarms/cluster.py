@@ -8,14 +8,17 @@ from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.capabilities.rules.language.model import AlarmRule, RuleDocument, SwitchRule, in_order
 from ssgovern.capabilities.rules.language.parsing import read_canonical
 from ssgovern.capabilities.rules.store import RuleStore
-from ssgovern.capabilities.telemetry.alarms import LEDGER, SILENCES
+from ssgovern.capabilities.telemetry.alarms import LEDGER, SILENCES, bodies
 from ssgovern.capabilities.telemetry.alarms.evaluator import Measurements
-from ssgovern.capabilities.telemetry.alarms.items import read_item, write_item
+from ssgovern.capabilities.telemetry.alarms.items import read_item, read_record, write_item
 from ssgovern.capabilities.telemetry.alarms.ledger import (
+    AlarmRecord,
     AlarmSilence,
+    Notice,
+    R,
+    RecentChange,
     StoredSilences,
     SwitchHold,
-    decode,
 )
 from ssgovern.capabilities.telemetry.alarms.measuring import AskCollectors, measure
 from ssgovern.capabilities.telemetry.alarms.watching import AlarmRules, PlacedSwitch, RuleKey
@@ -59,8 +62,7 @@ class RealAlarmCluster:
 
     async def silences(self) -> Sequence[AlarmSilence]:
         """Return the present silences."""
-        version, content = await read_item(self._registry, SILENCES)
-        return decode(StoredSilences, content).silences if version else ()
+        return (await read_record(self._registry, SILENCES, StoredSilences)).silences
 
     async def measure(self, rules: AlarmRules, starts_ms: Sequence[int]) -> Measurements:
         """Return the data that the rules need."""
@@ -68,6 +70,31 @@ class RealAlarmCluster:
 
     def _in(self, namespace: str) -> Registry:
         return in_namespace(self._registry, namespace)
+
+    # --- changes ---------------------------------------------------------------------------
+
+    async def notices(self, kinds: Sequence[str], since_ms: int) -> Sequence[Notice]:
+        """Return the notices of some kinds since a time, in all namespaces."""
+        wanted = bodies.NoticesAsk(kinds=list(kinds), since_ms=since_ms)
+        return (await self._ask_node("alarm_notices", wanted, bodies.NoticeList)).notices
+
+    async def console_url(self) -> str:
+        """Return the address of a node's console, or "" if the node has none."""
+        return (
+            await self._ask_node("alarm_notices", bodies.NoticesAsk(), bodies.NoticeList)
+        ).console_url
+
+    async def changes_before(self, namespace: str, service: str, at_ms: int) -> list[RecentChange]:
+        """Return the recent changes to a service and to the services that it calls."""
+        wanted = bodies.ChangesAsk(namespace=namespace, service=service, at_ms=at_ms)
+        return (await self._ask_node("alarm_changes", wanted, bodies.ChangeList)).changes
+
+    async def _ask_node(self, operation: str, wanted: AlarmRecord, kind: type[R]) -> R:
+        request = pb.AlarmsRequest(request_json=wanted.model_dump_json().encode())
+        response = await self._registry.capability("telemetry").ask(
+            operation, request, pb.TelemetryQueryResponse, repeatable=True
+        )
+        return kind.model_validate_json(response.answer_json)
 
     # --- rules -----------------------------------------------------------------------------
 

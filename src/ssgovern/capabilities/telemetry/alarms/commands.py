@@ -74,7 +74,8 @@ async def list_(target: Target, /, service: str) -> None:
         print_json(answer)
         return
     rows: list[list[str | Cell]] = []
-    for each in answer["alarms"]:
+    listed = [each for each in answer["alarms"] if each["is_open"] or each["phase"] != "no-data"]
+    for each in listed:
         facts, state = AlarmFacts.model_validate(each), each["phase"]
         state += ", was firing" * (state == "no-data" and each["is_open"])
         state += ", silenced" * each["silenced"]
@@ -84,7 +85,8 @@ async def list_(target: Target, /, service: str) -> None:
         print_table(("STATE", "ALARM", "WHERE", "LEVEL", "SINCE", "READING"), rows)
     if rules := answer["rules"]:
         fine = sum(each["ok"] for each in rules)
-        _note(f"{counted(len(rules), 'rule')}; {counted(fine, 'alarm')} ok")
+        idle = f", {count} without data" if (count := len(answer["alarms"]) - len(listed)) else ""
+        _note(f"{counted(len(rules), 'rule')}; {counted(fine, 'alarm')} ok{idle}")
     else:
         _note("no alarm rule is evaluated in this namespace: publish one, and run a collector")
     for each in answer["silences"]:
@@ -115,7 +117,9 @@ async def history(target: Target, /, service: str, limit: int) -> None:
             f"{each.receiver} {each.status}{each.error and f' ({each.error})'}"
             for each in event.messages
         )
-        change = Cell(event.change, _TONES.get(event.change, "dim"))
+        change = Cell(
+            "reminder" if event.is_reminder else event.change, _TONES.get(event.change, "dim")
+        )
         what = event.name, place_text(event), summary_text(event)
         rows.append([_time(event.time_ms), change, *what, messages])
     if rows:

@@ -10,17 +10,20 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Awaitable, Collection, Mapping, Sequence
 from typing import NamedTuple, Protocol
 
 from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.telemetry import limits
-from ssgovern.capabilities.telemetry.alarms import holding, outbox, watching
+from ssgovern.capabilities.telemetry.alarms import holding, noticing, outbox, watching
 from ssgovern.capabilities.telemetry.alarms.ledger import (
-    AlarmEvent,
+    EVERY,
     AlarmFacts,
     AlarmLedger,
     AlarmSilence,
+    Notice,
+    RecentChange,
+    Sendable,
     SwitchHold,
     decode,
     encode,
@@ -38,6 +41,10 @@ log = logging.getLogger("ssgovern.alarms")
 
 _STEP_MS = STEP_S * 1000
 _PROBLEMS_MAX = 20
+_EXPLAINED_MAX = 10
+"""In one round, the changes are looked up for this many services."""
+_OVERLAP_MS = 60_000
+"""Notices are asked for again this far back, because the nodes' clocks differ."""
 
 
 class Measurements(NamedTuple):
@@ -75,6 +82,12 @@ class AlarmCluster(Protocol):
     async def measure(self, rules: AlarmRules, starts_ms: Sequence[int]) -> Measurements:
         """Return the data that the rules need, for consecutive intervals."""
 
+    async def notices(self, kinds: Sequence[str], since_ms: int) -> Sequence[Notice]:
+        """Return the notices of some kinds since a time, in all namespaces."""
+
+    async def changes_before(self, namespace: str, service: str, at_ms: int) -> list[RecentChange]:
+        """Return the recent changes to a service and to the services that it calls."""
+
     async def set_switch(self, hold: SwitchHold, *, on: bool) -> str:
         """Turn a switch on or off, and return a description of the change, if any.
 
@@ -88,8 +101,8 @@ class AlarmChannels(Protocol):
     def receivers(self) -> ReceiverList:
         """Return the receivers that are defined now."""
 
-    async def send(self, name: str, events: Sequence[AlarmEvent]) -> SendResult:
-        """Make one attempt to deliver events."""
+    async def send(self, name: str, events: Sequence[Sendable]) -> SendResult:
+        """Make one attempt to deliver events and notices."""
 
 
 class AlarmEvaluator:
@@ -111,7 +124,7 @@ class AlarmEvaluator:
         self._writes = 0
         self._written = b""
         self._written_urgently: object = None
-        self._written_ms = self._refreshed_ms = 0
+        self._written_ms = self._refreshed_ms = self._noticed_ms = 0
         self._is_contiguous = False
         """Whether this collector has evaluated an interval since it took over the ledger."""
         self._results: tuple[str, dict[str, SendResult]] = "", {}
@@ -123,6 +136,7 @@ class AlarmEvaluator:
         self._known = ReceiverList({}, [])
         self._data_problems: Sequence[str] = ()
         self._refresh_problems: Sequence[str] = ()
+        self._change_problems: list[str] = []
 
     async def run(self) -> None:
         """Run rounds until cancelled. A failure ends only that round, not the collector."""
@@ -165,7 +179,7 @@ class AlarmEvaluator:
         if self._ledger is not None and version == self._version:
             return self._ledger
         self._ledger = None
-        if not version and not any(await self._cluster.rules()):
+        if not version and not any(self._known) and not any(await self._cluster.rules()):
             return None
         ledger = decode(AlarmLedger, content) if version else AlarmLedger()
         if ledger.evaluator not in ("", self._id):
@@ -175,7 +189,7 @@ class AlarmEvaluator:
         claimed_by, results = self._results
         self._settle(ledger, results if ledger.writer == claimed_by else {})
         ledger.evaluator, ledger.receivers = self._id, sorted(self._known.receivers)
-        self._version, self._is_contiguous = version, False
+        self._version, self._is_contiguous, self._noticed_ms = version, False, 0
         await self._write(ledger)
         log.info("this collector evaluates the alarms")
         return ledger
@@ -202,14 +216,49 @@ class AlarmEvaluator:
         if is_far:
             for alarm in ledger.alarms:
                 alarm.progress.streak_s = 0
+        last_id, measured = ledger.last_id, set[watching.RuleKey]()
         for start_ms in starts_ms:
-            watching.evaluate(ledger, rules, found.intervals[start_ms], start_ms + _STEP_MS)
+            data = found.intervals[start_ms]
+            measured = watching.evaluate(ledger, rules, data, start_ms + _STEP_MS)
+        watching.remind(ledger, rules)
         holding.update_holds(ledger, rules, now_ms)
-        listed = watching.watched_rules(ledger, rules, now_ms)
+        listed = watching.watched_rules(ledger, rules, measured)
         listed += holding.switches_without_alarm(rules)
         if len(listed) > limits.ALARMS_RULES_LISTED_MAX:
             listed.sort(key=lambda each: not each.problem)
         ledger.rules = listed[: limits.ALARMS_RULES_LISTED_MAX]
+        self._change_problems = []
+        await self._look_up(self._add_changes(ledger, last_id))
+        await self._look_up(self._add_notices(ledger, rules, now_ms))
+
+    async def _look_up(self, work: Awaitable[None]) -> None:
+        """Add to the messages. A failure or a delay must not hold back the alarms themselves."""
+        try:
+            async with asyncio.timeout(limits.ALARMS_LOOK_UP_S):
+                await work
+        except (SsGovernError, TimeoutError) as error:
+            why = error.message if isinstance(error, SsGovernError) else "the nodes are too slow"
+            self._change_problems = [f"cannot list the changes: {why}"]
+
+    async def _add_changes(self, ledger: AlarmLedger, last_id: int) -> None:
+        found: dict[tuple[str, str], list[RecentChange]] = {}
+        for event in ledger.events:
+            is_new = event.id > last_id and event.id == event.episode
+            if is_new and event.messages and event.service != EVERY:
+                place = event.namespace, event.service
+                if place not in found and len(found) < _EXPLAINED_MAX:
+                    found[place] = await self._cluster.changes_before(*place, event.time_ms)
+                event.recent_changes = found.get(place, [])
+
+    async def _add_notices(self, ledger: AlarmLedger, rules: AlarmRules, now_ms: int) -> None:
+        receivers = self._known.receivers
+        if kinds := noticing.wanted_kinds(receivers.values()):
+            since_ms = max(self._noticed_ms - _OVERLAP_MS, now_ms - limits.ALARMS_NOTICE_MS)
+            notices = await self._cluster.notices(kinds, since_ms)
+            if noticing.queue(ledger, notices, receivers, rules):
+                self._noticed_ms = now_ms
+            if len(notices) >= limits.ALARMS_NOTICES_MAX:
+                log.warning("of many changes at once, only %d are announced", len(notices))
 
     # --- acting ----------------------------------------------------------------------------
 
@@ -223,7 +272,7 @@ class AlarmEvaluator:
             self._results = self._next_writer(), dict.fromkeys(batches, unsent)
         await self._maybe_write(ledger)
 
-    async def _send(self, ledger: AlarmLedger, batches: Mapping[str, Sequence[AlarmEvent]]) -> None:
+    async def _send(self, ledger: AlarmLedger, batches: Mapping[str, Sequence[Sendable]]) -> None:
         results = self._results[1]
 
         async def attempt(name: str) -> None:
@@ -287,6 +336,7 @@ class AlarmEvaluator:
             *self._refresh_problems,
             *_limit_problems(ledger),
             *self._data_problems,
+            *self._change_problems,
         ][:_PROBLEMS_MAX]
         is_due = not 0 <= self._cluster.wall_ms() - self._written_ms < limits.ALARMS_CHECKPOINT_MS
         if _urgent_part(ledger) != self._written_urgently or (
@@ -304,6 +354,7 @@ class AlarmEvaluator:
         events_max = limits.ALARMS_EVENTS_MAX
         while True:
             outbox.trim(ledger, events_max)
+            noticing.shorten(ledger)
             content = encode(ledger.stored())
             if len(content) <= config_limits.CONFIG_CONTENT_BYTES_MAX or not events_max:
                 break
@@ -314,7 +365,8 @@ class AlarmEvaluator:
 
 
 def _urgent_part(ledger: AlarmLedger) -> object:
-    messages = [(each.status, each.attempts) for e in ledger.events for each in e.messages]
+    sendables: list[Sendable] = [*ledger.events, *ledger.notices]
+    messages = [(e.id, each.status, each.attempts) for e in sendables for each in e.messages]
     holds = [(each.rule_id, each.stage, each.calm_since_ms, each.problem) for each in ledger.holds]
     rules = [(each.service, each.name, each.problem) for each in ledger.rules]
     return ledger.last_id, messages, holds, rules, [*ledger.receivers, *ledger.problems]

@@ -5,9 +5,17 @@ Both collectors and nodes use this module.
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from typing import TypeVar
+
+from ssgovern.capabilities.telemetry.alarms.ledger import R, decode, encode
 from ssgovern.client.registry import Registry
-from ssgovern.errors import NotFoundError
+from ssgovern.errors import NotFoundError, RevisionConflictError
 from ssgovern.model import ServiceKey
+
+T = TypeVar("T")
+
+_WRITE_TRIES = 5
 
 
 async def read_item(registry: Registry, key: ServiceKey) -> tuple[int, bytes]:
@@ -27,3 +35,30 @@ async def write_item(registry: Registry, key: ServiceKey, content: bytes, if_ver
     """
     items = registry.configuration
     return (await items.publish(key.service, content, type="text", if_version=if_version)).version
+
+
+async def read_record(registry: Registry, key: ServiceKey, kind: type[R]) -> R:
+    """Return the record in an item, or an empty one if there is no item."""
+    version, content = await read_item(registry, key)
+    return decode(kind, content) if version else kind()
+
+
+async def change_record(
+    registry: Registry, key: ServiceKey, kind: type[R], change: Callable[[R], T]
+) -> T:
+    """Let `change` edit the record in an item, store it, and return the result of `change`.
+
+    After a concurrent write, `change` is called again with the newer record.
+    """
+    for tries_left in reversed(range(_WRITE_TRIES)):
+        version, content = await read_item(registry, key)
+        record = decode(kind, content) if version else kind()
+        result = change(record)
+        try:
+            await write_item(registry, key, encode(record), version)
+        except RevisionConflictError:
+            if not tries_left:
+                raise
+        else:
+            return result
+    raise AssertionError("the last try returns or raises")

@@ -1,8 +1,8 @@
-"""The stored state of alarms: two configuration items in the cluster's log. Pure.
+"""The stored state of alarms: three configuration items in the cluster's log. Pure.
 
-One item is the ledger, which the evaluator writes. The other holds the silences, which nodes write.
+One item is the ledger, which the evaluator writes. Nodes write the silences and the notices.
 To allow rolling upgrades, fields may be added but are never renamed, and unknown fields are
-ignored.
+ignored. A `Literal` gains no values, because an older node would reject the whole item.
 """
 
 from __future__ import annotations
@@ -20,6 +20,8 @@ AlarmPhase = Literal["ok", "pending", "firing", "clearing", "no-data"]
 AlarmChange = Literal["firing", "no-data", "resolved", "ended"]
 MessageStatus = Literal["waiting", "sending", "sent", "silenced", "failed", "unknown"]
 AlarmKey = tuple[str, str, str, str]
+Bilingual = tuple[str, str]
+"""A text in English and in Chinese."""
 
 
 class AlarmRecord(BaseModel):
@@ -37,11 +39,12 @@ class AlarmFacts(AlarmRecord):
     namespace: str
     service: str = Field(description="`*` for a machine that a rule for all services watches")
     name: str = Field(description="the rule's name")
-    subject: str = Field(default="", description="the instance or machine; empty for a service")
+    subject: str = Field(default="", description="empty for a whole service")
+    on: str = Field(default="", description="the subject is a route, version, instance or machine")
     level: Literal["info", "warning", "critical"] = "warning"
     metric: str = ""
     condition: str = Field(default="", description="such as `above 5%`")
-    value: float | None = Field(default=None, description="seconds, a share of 1, or a number")
+    value: float | None = Field(default=None, description="seconds, bytes, a share of 1 or a count")
     scale_out: int = Field(default=0, description="how many more instances are needed")
     hint: str = ""
 
@@ -72,13 +75,15 @@ class AlarmProgress(AlarmRecord):
 
 
 class TrackedAlarm(AlarmFacts):
-    """One rule applied to one service, instance or machine."""
+    """One rule applied to one service, or to one of its subjects."""
 
     progress: AlarmProgress = Field(default_factory=AlarmProgress)
     since_ms: int = 0
     """When the alarm entered its current phase."""
     episode: int = 0
     """While the alarm is open, the id of the `firing` event that opened it; otherwise 0."""
+    announced_ms: int = 0
+    """The time of the alarm's latest event."""
 
 
 class AlarmMessage(AlarmRecord):
@@ -93,6 +98,16 @@ class AlarmMessage(AlarmRecord):
     error: str = ""
 
 
+class RecentChange(AlarmRecord):
+    """A change shortly before an alarm, to its service or to a service that it calls."""
+
+    time_ms: int
+    service: str
+    text: Bilingual
+    path: str = Field(default="", description="the console's page with it and its way back")
+    undo_command: str = ""
+
+
 class AlarmEvent(AlarmFacts):
     """An entry of the history."""
 
@@ -102,7 +117,40 @@ class AlarmEvent(AlarmFacts):
     episode: int = Field(default=0, description="the id of the `firing` event that it belongs to")
     fired_ms: int = 0
     detail: str = ""
+    is_reminder: bool = Field(default=False, description="it repeats an earlier `firing` event")
+    is_test: bool = False
+    recent_changes: list[RecentChange] = Field(default=[], description="only in messages")
     messages: list[AlarmMessage] = []
+
+
+class Notice(AlarmRecord):
+    """A message that is not about an alarm. It is sent once for each `id`."""
+
+    id: str = Field(max_length=1_000)
+    kind: str
+    """`publishes`, `approvals` or `rollouts`: the word by which receivers subscribe."""
+    namespace: str
+    service: str = ""
+    time_ms: int
+    title: Bilingual
+    lines: list[Bilingual] = []
+    path: str = ""
+    """The console's page about it, starting with a slash."""
+
+
+class QueuedNotice(Notice):
+    """A notice and its deliveries."""
+
+    messages: list[AlarmMessage] = []
+
+
+class StoredNotices(AlarmRecord):
+    """The recent notices that nodes have posted."""
+
+    notices: list[Notice] = []
+
+
+Sendable = AlarmEvent | QueuedNotice
 
 
 class WatchedRule(AlarmRecord):
@@ -144,6 +192,9 @@ class AlarmLedger(AlarmRecord):
     alarms: list[TrackedAlarm] = []
     """The tracked alarms. Alarms in the phase `ok` are left out when the ledger is stored."""
     events: list[AlarmEvent] = []
+    notices: list[QueuedNotice] = []
+    forgotten_ms: int = 0
+    """The time of the newest notice that was dropped. Notices up to this time count as sent."""
     rules: list[WatchedRule] = []
     holds: list[SwitchHold] = []
     receivers: list[str] = []

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Awaitable, Callable, Collection, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from typing import Protocol, TypeVar
 
 from ssgovern.capabilities.rules.language.model import AlarmCondition
@@ -11,17 +11,21 @@ from ssgovern.capabilities.telemetry import queries
 from ssgovern.capabilities.telemetry.alarms import readings
 from ssgovern.capabilities.telemetry.alarms.evaluator import Measurements
 from ssgovern.capabilities.telemetry.alarms.machine import STEP_S
-from ssgovern.capabilities.telemetry.alarms.readings import IntervalData
+from ssgovern.capabilities.telemetry.alarms.parts import CallParts, PartsQuery
+from ssgovern.capabilities.telemetry.alarms.readings import IntervalData, SampleSender, Subject
 from ssgovern.capabilities.telemetry.alarms.watching import AlarmRules
-from ssgovern.capabilities.telemetry.answers import TelemetryAnswer
+from ssgovern.capabilities.telemetry.answers import CallFigures, LatestSample, TelemetryAnswer
+from ssgovern.capabilities.telemetry.quantities import readings_of
 from ssgovern.client.values import ServiceSummary
 from ssgovern.errors import SsGovernError
 
 A = TypeVar("A", bound=TelemetryAnswer)
 ListServices = Callable[[str], Awaitable[Sequence[ServiceSummary]]]
 
-_SERVICES_MAX, _SERIES_MAX, _POINTS_MAX = 1_000, 2_000, 1_000
-"""The most services, series and points that one query may ask for."""
+_GROUPS_MAX, _SERIES_MAX, _POINTS_MAX = 1_000, 2_000, 1_000
+"""The most groups of calls, senders or series, and points that one query may ask for."""
+_HELD_MS = 80_000
+"""A sample stands for its sender this long, because OpenTelemetry sends one a minute."""
 _PLACEMENT_MS = 120_000
 """A service counts as running on a machine for this long after its last sample."""
 
@@ -40,69 +44,114 @@ async def measure(
     conditions: dict[str, list[AlarmCondition]] = {}
     for (namespace, _, _), rule in rules.in_force(starts_ms[0]):
         conditions.setdefault(namespace, []).append(rule.when)
-    found = {start: {name: IntervalData() for name in conditions} for start in starts_ms}
+    found: dict[int, dict[str, IntervalData]] = {start: {} for start in starts_ms}
     problems: dict[str, None] = {}
     for namespace, needed in conditions.items():
-        intervals = {start: found[start][namespace] for start in starts_ms}
-        measurer = _NamespaceMeasurer(ask, namespace, intervals)
+        for start_ms in starts_ms:
+            found[start_ms][namespace] = IntervalData(start_ms + STEP_S * 1000)
         try:
             if any(each.metric == "instances" for each in needed):
-                measurer.add_instances(await services(namespace))
-            await measurer.add_telemetry(needed)
+                # The registry knows only the present, so this counts for the latest interval only.
+                found[starts_ms[-1]][namespace].instances = _available(await services(namespace))
+            for start_ms in starts_ms:
+                measurer = _IntervalMeasurer(ask, namespace, found[start_ms][namespace])
+                await measurer.add_calls([e for e in needed if e.metric in readings.OF_CALLS])
+                await measurer.add_samples(needed)
+                problems |= dict.fromkeys(measurer.problems)
         except SsGovernError as error:
-            measurer.problems.append(f"a query failed: {error.message}")
-        problems |= dict.fromkeys(measurer.problems)
+            problems[f"a query failed: {error.message}"] = None
     return Measurements(found, list(problems))
 
 
-class _NamespaceMeasurer:
-    def __init__(
-        self, ask: AskCollectors, namespace: str, intervals: dict[int, IntervalData]
-    ) -> None:
+def _available(services: Sequence[ServiceSummary]) -> Counter[str]:
+    available: Counter[str] = Counter()
+    for each in services:
+        available[each.service] += each.available
+    return available
+
+
+class _IntervalMeasurer:
+    def __init__(self, ask: AskCollectors, namespace: str, interval: IntervalData) -> None:
         self._ask = ask
         self._namespace = namespace
-        self._intervals = intervals
+        self._interval = interval
         self.problems: list[str] = []
 
-    def add_instances(self, services: Sequence[ServiceSummary]) -> None:
-        available: Counter[str] = Counter()
-        for each in services:
-            available[each.service] += each.available
-        # The registry knows only the current instances, so use them for the latest interval only.
-        self._intervals[max(self._intervals)].instances = available
+    async def add_calls(self, needed: Collection[AlarmCondition]) -> None:
+        interval = self._interval
+        for when in needed:
+            await self._add_window(when.on, STEP_S)
+            for window_s in readings.windows_s(when):
+                called = await self._add_window(when.on, window_s)
+                # A longer window is needed only if a subject has too few calls in this one.
+                least = min((max(e.calls for e in sides) for sides in called), default=0)
+                if least >= when.of_at_least:
+                    break
+        interval.is_complete = bool(needed) and not self.problems
+        window_s = max((readings.windows_s(each)[-1] for each in needed), default=0)
+        for name in dict.fromkeys(n for e in needed for n in readings.OF_RULES.get(e.metric, ())):
+            fields = {"name": name, "top": _SERIES_MAX, "points": _POINTS_MAX}
+            found = await self._query(queries.SampleSeriesQuery, 1000 * window_s, **fields)
+            interval.of_rules[name] = [each for each in found.series if each.name == name]
 
-    async def add_telemetry(self, needed: Collection[AlarmCondition]) -> None:
-        intervals = self._intervals
-        if any(each.metric in readings.OF_CALLS for each in needed):
+    async def _add_window(self, on: str, window_s: int) -> Iterable[Sequence[CallFigures]]:
+        """Read the calls of a window, unless that is done; return the sides of each subject."""
+        if (on, window_s) not in self._interval.calls:
+            found: dict[Subject, list[CallFigures]] = defaultdict(list)
+            kind = queries.BreakdownQuery if on == "service" else PartsQuery
             for side in ("callee", "caller"):
-                calls = await self._query(
-                    queries.CallSeriesQuery,
-                    by="service",
-                    side=side,
-                    top=_SERVICES_MAX,
-                    points=_POINTS_MAX,
-                )
-                readings.add_calls(intervals, calls.series, at_callers=side == "caller")
-            for each in intervals.values():
-                each.is_complete = not self.problems
-        for name in dict.fromkeys(name for each in needed for name in readings.sample_names(each)):
-            samples = await self._query(
-                queries.SampleSeriesQuery, name=name, top=_SERIES_MAX, points=_POINTS_MAX
-            )
-            readings.add_samples(intervals, (each for each in samples.series if each.name == name))
-        if any(map(readings.is_of_machines, needed)):
-            found = await self._query(queries.MachinesQuery, _PLACEMENT_MS, top=_SERIES_MAX)
-            machines = {each.machine: each.services for each in found.machines}
-            for each in intervals.values():
-                each.machines = machines
+                answer = await self._query(kind, 1000 * window_s, by=on, side=side, top=_GROUPS_MAX)
+                for each in answer.groups:
+                    found[each.name, ""].append(each)
+                for service, parts in (
+                    answer.of_services.items() if isinstance(answer, CallParts) else ()
+                ):
+                    for each in (each for each in parts if each.name):
+                        found[service, each.name].append(each)
+            self._interval.calls[on, window_s] = dict(found)
+        return self._interval.calls[on, window_s].values()
+
+    async def add_samples(self, needed: Collection[AlarmCondition]) -> None:
+        wanted = {
+            (name, readings.is_of_machines(when)): None
+            for when in needed
+            if (quantity := readings.quantity_of(when))
+            for source in quantity.sources
+            for name in source.names
+        }
+        machines: dict[str, list[LatestSample]] = defaultdict(list)
+        processes: dict[Subject, list[LatestSample]] = defaultdict(list)
+        for name, is_of_machines in wanted:
+            fields = {"name": name, "top": _SERIES_MAX}
+            if is_of_machines:
+                found = await self._query(queries.MachinesQuery, _PLACEMENT_MS, **fields)
+                for each in found.machines:
+                    machines[each.machine] += [e for e in each.samples if e.name == name]
+                    self._interval.placement[each.machine] = each.services
+            else:
+                for one in (await self._query(queries.RuntimesQuery, _HELD_MS, **fields)).runtimes:
+                    processes[one.service, one.instance] += [
+                        e for e in one.samples if e.name == name
+                    ]
+        self._interval.machines = {key: self._sender(each) for key, each in machines.items()}
+        self._interval.processes = {key: self._sender(each) for key, each in processes.items()}
+
+    def _sender(self, samples: Sequence[LatestSample]) -> SampleSender:
+        end_ms = self._interval.end_ms
+        held = [each for each in samples if each.time_ms >= end_ms - _HELD_MS]
+        return SampleSender(
+            readings_of((each.name, each.labels, each.value) for each in held),
+            {each.name for each in held if each.time_ms >= end_ms - STEP_S * 1000},
+        )
 
     async def _query(
-        self, kind: type[queries.TelemetryQuery[A]], earlier_ms: int = 0, **fields: object
+        self, kind: type[queries.TelemetryQuery[A]], window_ms: int, **fields: object
     ) -> A:
-        since, until = min(self._intervals) - earlier_ms, max(self._intervals) + STEP_S * 1000
+        since, until = self._interval.end_ms - window_ms, self._interval.end_ms
         scope = {"namespace": self._namespace, "since": str(since), "until": str(until)}
         answer = await self._ask(kind.model_validate(scope | fields))
         self.problems += [f"the data of collector {each.id} is missing" for each in answer.missing]
         if answer.more:
-            self.problems.append(f"only {fields['top']} {kind.kind} of a namespace are evaluated")
+            what = f"{fields['by']}s" if "by" in fields else kind.kind
+            self.problems.append(f"only {fields['top']} {what} of a namespace are evaluated")
         return answer

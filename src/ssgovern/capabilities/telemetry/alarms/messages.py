@@ -6,8 +6,10 @@ Chat messages are plain text, so that names and hints cannot become markup or me
 from __future__ import annotations
 
 import base64
+import hashlib
 import hmac
 import json
+import re
 from collections.abc import Sequence
 from datetime import UTC, datetime
 from email.message import EmailMessage
@@ -15,10 +17,16 @@ from email.policy import SMTP
 from typing import Any, NamedTuple
 from urllib.parse import urlencode, urlsplit
 
-from ssgovern.capabilities.telemetry.alarms.ledger import AlarmEvent
+from ssgovern.capabilities.telemetry.alarms.ledger import AlarmEvent, QueuedNotice, Sendable
 from ssgovern.capabilities.telemetry.alarms.outbox import SendResult
 from ssgovern.capabilities.telemetry.alarms.receivers import AlarmReceiver
-from ssgovern.capabilities.telemetry.alarms.wording import summary_text, title_text
+from ssgovern.capabilities.telemetry.alarms.wording import (
+    ALARMS_PATH,
+    alarm_path,
+    span_text,
+    summary_text,
+    title_text,
+)
 
 REFRESH_MS = 60_000
 """How often Alertmanager is sent the open alarms again."""
@@ -27,11 +35,17 @@ _ALERTS_PATH = "/api/v2/alerts"
 _MARK = "[ss-govern]"
 _TEXT_BYTES_MAX = {"wecom": 2_048, "dingtalk": 8_000, "feishu": 8_000}
 _BUSY_CODES = {
-    "dingtalk": (-1, 130101, 410100),
-    "wecom": (-1, 45009),
-    "feishu": (2200, 11232),
+    "dingtalk": (-1, 1111, 90030, 130101, 410100, 660026),
+    "wecom": (-1, 45009, 45033),
+    "feishu": (2200, 11232, 11233, 230020, 99991400),
 }
 """The codes with which each chat service asks for a later attempt."""
+_BUSY_WORDS = re.compile(
+    r"too (fast|many (req|mess|call))|freq|rate.?limit|over limit|busy|try again"
+    "|限流|频繁|频率|太快|繁忙",
+    re.IGNORECASE,
+)
+"""The services add codes without notice, and Feishu's 9499 also stands for a bad request."""
 _BUSY_STATUSES = (408, 429, 500, 502, 503)
 _SHOWN_CHARS_MAX = 200
 
@@ -44,24 +58,80 @@ class ReceiverRequest(NamedTuple):
     body: bytes
 
 
-def request_for(
-    receiver: AlarmReceiver, events: Sequence[AlarmEvent], now_ms: int
-) -> ReceiverRequest:
-    """Return the request that delivers events to any receiver but e-mail."""
+class MessageDraft(NamedTuple):
+    """What one message tells a receiver. Without `console_url` it has no links."""
+
+    receiver: AlarmReceiver
+    entries: Sequence[Sendable]
+    now_ms: int
+    console_url: str = ""
+
+    def link(self, path: str) -> str:
+        """Return the URL of a page of the console, or "" if there is none."""
+        return path and self.console_url and self.console_url + path
+
+    def link_of(self, entry: Sendable) -> str:
+        """Return the URL of the page about an event or a notice."""
+        if isinstance(entry, QueuedNotice):
+            return self.link(entry.path)
+        return self.link(ALARMS_PATH if entry.is_test else alarm_path(entry, entry.fired_ms))
+
+    def title(self, entry: Sendable) -> str:
+        """Return the title of an event or a notice."""
+        if isinstance(entry, QueuedNotice):
+            return entry.title[self.receiver.is_chinese]
+        return title_text(entry, self.receiver.is_chinese)
+
+    def details(self, entry: Sendable) -> list[str]:
+        """Return the lines of a notice, or the changes before an alarm with their ways back."""
+        is_chinese = self.receiver.is_chinese
+        if isinstance(entry, QueuedNotice):
+            return [each[is_chinese] for each in entry.lines]
+        lines = []
+        for change in entry.recent_changes:
+            span = span_text(entry.fired_ms - change.time_ms, is_chinese)
+            when = f"告警前 {span}" if is_chinese else f"{span} earlier"
+            what = ": ".join(filter(None, (change.service, change.text[is_chinese])))
+            undo = self.link(change.path) or change.undo_command
+            way_back = undo and f" | {'撤销' if is_chinese else 'undo'}: {undo}"
+            lines.append(f"{when}, {what}{way_back}")
+        return lines
+
+    def paragraphs(self, *, is_brief: bool = False) -> list[str]:
+        """Return a text for each entry: a headline, the details unless it is brief, and a link."""
+        found = []
+        for each in self.entries:
+            headline = f"{_MARK} {self.title(each)}"
+            if isinstance(each, AlarmEvent):
+                headline += f": {summary_text(each, self.receiver.is_chinese)}"
+            details = () if is_brief else (f"- {line}" for line in self.details(each))
+            lines = filter(None, (headline, *details, self.link_of(each)))
+            found.append("\n".join(map(_line, lines)))
+        return found
+
+
+def request_for(draft: MessageDraft) -> ReceiverRequest:
+    """Return the request that delivers a message to any receiver but e-mail."""
+    receiver, entries, now_ms, _ = draft
+    events = [each for each in entries if isinstance(each, AlarmEvent)]
     url, secret, now_s = urlsplit(receiver.url), receiver.secret, str(now_ms // 1000)
     document: Any
     if receiver.type == "webhook":
-        document = {"text": text_of(events), "events": list(map(_document_of, events))}
+        document = {
+            "text": "\n".join(draft.paragraphs()),
+            "events": [_document_of(draft, each) for each in events],
+            "notices": [_document_of(draft, e) for e in entries if isinstance(e, QueuedNotice)],
+        }
     elif receiver.type == "alertmanager":
         url = url._replace(path=url.path.rstrip("/").removesuffix(_ALERTS_PATH) + _ALERTS_PATH)
-        document = [_alert_of(each, now_ms) for each in events]
+        document = [_alert_of(draft, each) for each in events]
     elif receiver.type == "feishu":
-        document = {"msg_type": "text", "content": {"text": _chat_text(receiver, events)}}
+        document = {"msg_type": "text", "content": {"text": _chat_text(draft)}}
         if secret:
             # Feishu's signature is the HMAC of an empty message, keyed by the time and the secret.
             document |= {"timestamp": now_s, "sign": _signed(f"{now_s}\n{secret}", "")}
     else:
-        document = {"msgtype": "text", "text": {"content": _chat_text(receiver, events)}}
+        document = {"msgtype": "text", "text": {"content": _chat_text(draft)}}
         if secret:
             signed = urlencode(
                 {"timestamp": now_ms, "sign": _signed(secret, f"{now_ms}\n{secret}")}
@@ -88,50 +158,62 @@ def _line(text: str) -> str:
     return "".join(each if each.isprintable() else " " for each in text)
 
 
-def _lines(events: Sequence[AlarmEvent]) -> list[str]:
-    return [_line(f"{_MARK} {title_text(each)}: {summary_text(each)}") for each in events]
-
-
-def text_of(events: Sequence[AlarmEvent]) -> str:
-    """Return one line for each event."""
-    return "\n".join(_lines(events))
-
-
-def _chat_text(receiver: AlarmReceiver, events: Sequence[AlarmEvent]) -> str:
-    """Return the lines that fit into a chat message, followed by a count of the other events."""
-    room = _TEXT_BYTES_MAX[receiver.type] - 100
+def _chat_text(draft: MessageDraft) -> str:
+    """Return the entries that fit into a chat message, followed by a count of the others."""
+    everything = draft.link(ALARMS_PATH) or "`ss-govern alarms history`"
+    room = _TEXT_BYTES_MAX[draft.receiver.type] - len(everything.encode()) - 50
+    is_brief = len("\n".join(draft.paragraphs()).encode()) >= room
     shown: list[str] = []
-    for line in _lines(events):
+    for line in draft.paragraphs(is_brief=is_brief):
         # Replace `<`, because chat services treat `<at ...>` and `<@...>` as mentions of people,
         # even in plain text.
         encoded = line.replace("<", "\N{FULLWIDTH LESS-THAN SIGN}").encode()
         if shown and len(encoded) >= room:
-            shown.append(f"and {len(events) - len(shown)} more: see `ss-govern alarms history`")
+            shown.append(f"{_more(draft, len(shown))}: {everything}")
             break
         shown.append(encoded[:room].decode(errors="ignore"))
         room -= len(encoded) + 1
     return "\n".join(shown)
 
 
-def _document_of(event: AlarmEvent) -> dict[str, Any]:
-    return {**event.model_dump(exclude={"messages"}), "summary": summary_text(event)}
+def _more(draft: MessageDraft, shown: int) -> str:
+    rest = len(draft.entries) - shown
+    return f"另有 {rest} 条" if draft.receiver.is_chinese else f"and {rest} more"
 
 
-def _alert_of(event: AlarmEvent, now_ms: int) -> dict[str, Any]:
+def _document_of(draft: MessageDraft, entry: Sendable) -> dict[str, Any]:
+    fields = entry.model_dump(exclude={"messages", "path"}) | {"url": draft.link_of(entry)}
+    if isinstance(entry, QueuedNotice):
+        return fields | {"title": draft.title(entry), "lines": draft.details(entry)}
+    changes = [
+        {
+            **each.model_dump(include={"time_ms", "service", "undo_command"}),
+            "text": each.text[draft.receiver.is_chinese],
+            "url": draft.link(each.path),
+        }
+        for each in entry.recent_changes
+    ]
+    summary = summary_text(entry, draft.receiver.is_chinese)
+    return fields | {"summary": summary, "recent_changes": changes}
+
+
+def _alert_of(draft: MessageDraft, event: AlarmEvent) -> dict[str, Any]:
+    description = [summary_text(event, draft.receiver.is_chinese), *draft.details(event)]
     is_over = event.change in ("resolved", "ended")
     labels = {
         "alertname": event.name,
         "namespace": event.namespace,
         "service": event.service,
-        "instance": event.subject,
+        event.on if event.on in ("route", "version") else "instance": event.subject,
         "severity": event.level,
         "source": "ss-govern",
     }
     return {
         "labels": {name: value for name, value in labels.items() if value},
-        "annotations": {"summary": title_text(event), "description": summary_text(event)},
+        "annotations": {"summary": draft.title(event), "description": "\n".join(description)},
+        **({"generatorURL": draft.link_of(event)} if draft.console_url else {}),
         "startsAt": _time(event.fired_ms).isoformat(),
-        "endsAt": _time(event.time_ms if is_over else now_ms + _VALID_MS).isoformat(),
+        "endsAt": _time(event.time_ms if is_over else draft.now_ms + _VALID_MS).isoformat(),
     }
 
 
@@ -139,17 +221,19 @@ def _time(time_ms: int) -> datetime:
     return datetime.fromtimestamp(time_ms // 1000, UTC)
 
 
-def mail_for(receiver: AlarmReceiver, events: Sequence[AlarmEvent], now_ms: int) -> bytes:
-    """Return the e-mail that delivers events."""
-    mail, first = EmailMessage(SMTP), events[0]
-    more = f", and {len(events) - 1} more" if len(events) > 1 else ""
+def mail_for(draft: MessageDraft) -> bytes:
+    """Return the e-mail that delivers a message."""
+    receiver, entries, now_ms, _ = draft
+    mail, first = EmailMessage(SMTP), entries[0]
+    more = f", {_more(draft, 1)}" if len(entries) > 1 else ""
     # Insert a space into `=?`. The `email` package would decode `=?...?=` in a name as encoded
     # text, and so the name could put any character into the header.
-    mail["Subject"] = _line(f"{_MARK} {title_text(first)}{more}").replace("=?", "= ?")
+    mail["Subject"] = _line(f"{_MARK} {draft.title(first)}{more}").replace("=?", "= ?")
     mail["From"], mail["To"], mail["Date"] = receiver.sender, ", ".join(receiver.to), _time(now_ms)
-    mail["Message-ID"] = f"<{first.id}.{first.time_ms}@{receiver.sender.rpartition('@')[2]}>"
+    id_ = hashlib.sha256(str(first.id).encode()).hexdigest()[:16]
+    mail["Message-ID"] = f"<{id_}.{first.time_ms}@{receiver.sender.rpartition('@')[2]}>"
     mail["Auto-Submitted"] = "auto-generated"
-    mail.set_content(text_of(events), cte="quoted-printable")
+    mail.set_content("\n\n".join(draft.paragraphs()), cte="quoted-printable")
     return mail.as_bytes()
 
 
@@ -161,8 +245,8 @@ def result_of(receiver: AlarmReceiver, status: int, body: bytes) -> SendResult:
     shown = shown_text(receiver, body.decode(errors="replace"))
     error = f"status {status}: {shown}" if shown else f"status {status}"
     if receiver.type in _BUSY_CODES:
-        code = _code_in(body)
-        if code in _BUSY_CODES[receiver.type]:
+        code, words = _error_in(body)
+        if code in _BUSY_CODES[receiver.type] or (code and _BUSY_WORDS.search(words)):
             return SendResult("retry", error)
         if status // 100 == 2 and code != 0:
             return SendResult("failed", error)
@@ -175,12 +259,14 @@ def result_of(receiver: AlarmReceiver, status: int, body: bytes) -> SendResult:
     return SendResult("retry" if status in _BUSY_STATUSES else "failed", error)
 
 
-def _code_in(body: bytes) -> object:
+def _error_in(body: bytes) -> tuple[object, str]:
+    """Return the code and the message in the answer of a chat service."""
     try:
         answer = json.loads(body)
-        return next(answer[key] for key in ("errcode", "code", "StatusCode") if key in answer)
+        code = next(answer[k] for k in ("errcode", "code", "StatusCode", "status") if k in answer)
+        return code, str(answer.get("errmsg") or answer.get("msg"))
     except (ValueError, TypeError, StopIteration, RecursionError):
-        return None
+        return None, ""
 
 
 def shown_text(receiver: AlarmReceiver, text: str) -> str:

@@ -1,5 +1,5 @@
-"""The native protocol's operations for alarms. One lists the rule documents for the evaluator, and
-the others serve the command line.
+"""The native protocol's operations for alarms. Those that need the right to collect serve the
+evaluator, and the others serve the command line.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from pydantic import BaseModel, ValidationError
 from ssgovern import limits
 from ssgovern.api.native.capabilities import NativeOperation, NativeRequest
 from ssgovern.capabilities.telemetry.alarms import ALARM_MARK, LEDGER, SWITCH_MARK, bodies
-from ssgovern.capabilities.telemetry.alarms.ledger import AlarmSilence
+from ssgovern.capabilities.telemetry.alarms.ledger import AlarmSilence, Notice
 from ssgovern.capabilities.telemetry.alarms.serving import SILENCING, AlarmOperations
 from ssgovern.capabilities.telemetry.service import as_final
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
@@ -28,6 +28,7 @@ M = TypeVar("M", bound=BaseModel)
 _Call = NativeRequest[pb.AlarmsRequest]
 
 _CONFIG = "config"
+_COLLECTING = "telemetry-collect"
 _AFTER_ALL = "\U0010ffff"
 
 
@@ -107,14 +108,32 @@ def _operation(
 
         call.wait(answer, then=reply)
 
-    about = _about_everything if action == "admin" else None
+    about = _about_everything if action in ("admin", _COLLECTING) else None
     return NativeOperation(pb.AlarmsRequest, handle, action, about)
+
+
+async def _notices(_operations: AlarmOperations, call: _Call) -> bodies.NoticeList:
+    wanted, found = _parsed(bodies.NoticesAsk, call), list[Notice]()
+    if wanted.kinds:
+        # Imported late, so that a node without receivers does not load the rule language.
+        from ssgovern.capabilities.telemetry.alarms.gathering import notices
+
+        found = await notices(call.service, call.cluster_client, wanted)
+    return bodies.NoticeList(notices=found, console_url=call.service.console_url)
+
+
+async def _changes(_operations: AlarmOperations, call: _Call) -> bodies.ChangeList:
+    from ssgovern.capabilities.telemetry.alarms.gathering import changes_before
+
+    return await changes_before(call.service, call.cluster_client, _parsed(bodies.ChangesAsk, call))
 
 
 OPERATIONS: dict[str, NativeOperation[Any]] = {
     "alarm_documents": NativeOperation(
-        pb.AlarmDocumentsRequest, _documents, "telemetry-collect", _about_everything
+        pb.AlarmDocumentsRequest, _documents, _COLLECTING, _about_everything
     ),
+    "alarm_notices": _operation(_COLLECTING, _notices),
+    "alarm_changes": _operation(_COLLECTING, _changes),
     "alarms": _operation("read", lambda do, call: do.overview(_parsed(bodies.AlarmsQuery, call))),
     "alarm_history": _operation(
         "read", lambda do, call: do.history(_parsed(bodies.AlarmHistoryQuery, call))

@@ -4,7 +4,7 @@
 
 Invariants: a message is sent only after the ledger has stored it as `sending`; it returns to
 `waiting` only if it did not arrive, or if its receiver accepts repeats; each receiver gets its
-messages in order.
+events in order, and nothing while it has asked to wait.
 """
 
 from __future__ import annotations
@@ -18,9 +18,11 @@ from ssgovern.capabilities.telemetry.alarms.ledger import (
     AlarmLedger,
     AlarmMessage,
     AlarmSilence,
+    Sendable,
 )
 
 _PAUSE_MS_MIN, _PAUSE_MS_MAX = 10_000, 600_000
+_WAIT_S_MAX = 3_600
 
 
 class SendResult(NamedTuple):
@@ -31,6 +33,8 @@ class SendResult(NamedTuple):
 
     verdict: Literal["sent", "retry", "failed", "unknown"]
     error: str = ""
+    wait_s: float = 0.0
+    """How long the receiver has asked to wait."""
 
 
 _ORPHANED = SendResult("unknown", "the collector stopped while it was sending")
@@ -38,6 +42,11 @@ _ORPHANED = SendResult("unknown", "the collector stopped while it was sending")
 
 def _messages(ledger: AlarmLedger) -> Iterator[tuple[AlarmEvent, AlarmMessage]]:
     return ((event, message) for event in ledger.events for message in event.messages)
+
+
+def _with_notices(ledger: AlarmLedger) -> Iterator[tuple[Sendable, AlarmMessage]]:
+    yield from _messages(ledger)
+    yield from ((notice, message) for notice in ledger.notices for message in notice.messages)
 
 
 def apply_silences(ledger: AlarmLedger, silences: Sequence[AlarmSilence], now_ms: int) -> None:
@@ -59,21 +68,19 @@ def apply_silences(ledger: AlarmLedger, silences: Sequence[AlarmSilence], now_ms
             is_held = True
         else:
             is_held = any(each.covers(event, now_ms) for each in silences)
-        if is_held and event.change == "firing":
+        if is_held and event.change == "firing" and not event.is_reminder:
             held.add(episode)
         message.status = "silenced" if is_held else "waiting"
 
 
-def claim(ledger: AlarmLedger, now_ms: int) -> dict[str, list[AlarmEvent]]:
-    """Mark the messages that are due as `sending`; return their events by receiver."""
-    batches: dict[str, list[AlarmEvent]] = {}
-    pausing: set[str] = set()
-    for event, message in _messages(ledger):
+def claim(ledger: AlarmLedger, now_ms: int) -> dict[str, list[Sendable]]:
+    """Mark the messages that are due as `sending`; return their events and notices by receiver."""
+    batches: dict[str, list[Sendable]] = {}
+    waiting = [each for each in _with_notices(ledger) if each[1].status == "waiting"]
+    pausing = {message.receiver for _, message in waiting if now_ms < message.next_ms}
+    for event, message in waiting:
         name = message.receiver
-        if message.status != "waiting" or name in pausing:
-            continue
-        if now_ms < message.next_ms or len(batches.get(name, ())) == limits.ALARMS_BATCH_MAX:
-            pausing.add(name)
+        if name in pausing or len(batches.get(name, ())) == limits.ALARMS_BATCH_MAX:
             continue
         message.status = "sending"
         message.attempts += 1
@@ -89,12 +96,13 @@ def settle(
     `results` is keyed by receiver. A missing result means that the collector that was sending the
     message has died.
     """
-    for _, message in _messages(ledger):
+    for _, message in _with_notices(ledger):
         if message.status != "sending":
             continue
-        verdict, message.error = results.get(message.receiver, _ORPHANED)
+        verdict, message.error, wait_s = results.get(message.receiver, _ORPHANED)
         if verdict == "retry" or (verdict == "unknown" and message.receiver in repeatable):
             pause_ms = min(_PAUSE_MS_MAX, _PAUSE_MS_MIN << message.attempts - 1)
+            pause_ms = max(pause_ms, round(1000 * min(wait_s, _WAIT_S_MAX)))
             has_tries = message.attempts < limits.ALARMS_ATTEMPTS_MAX
             message.status = "waiting" if has_tries else "failed"
             message.next_ms = now_ms + pause_ms if has_tries else 0
@@ -114,6 +122,11 @@ def still_open(ledger: AlarmLedger, receiver: str) -> list[AlarmEvent]:
     ]
 
 
+def is_unsent(event: Sendable) -> bool:
+    """Whether a receiver is still to get an event or a notice."""
+    return any(each.status in ("waiting", "sending") for each in event.messages)
+
+
 def trim(ledger: AlarmLedger, events_max: int) -> None:
     """Drop old events from the ledger to keep it within `events_max`.
 
@@ -122,9 +135,7 @@ def trim(ledger: AlarmLedger, events_max: int) -> None:
     """
     open_episodes = {each.episode for each in ledger.alarms}
     droppable = sorted(
-        (any(each.status in ("waiting", "sending") for each in event.messages), event.id)
-        for event in ledger.events
-        if event.id not in open_episodes
+        (is_unsent(event), event.id) for event in ledger.events if event.id not in open_episodes
     )
     dropped = {id_ for _, id_ in droppable[: max(0, len(ledger.events) - events_max)]}
     ledger.events = [each for each in ledger.events if each.id not in dropped]

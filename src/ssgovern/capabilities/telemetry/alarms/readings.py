@@ -2,30 +2,39 @@
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import lru_cache
 from statistics import fmean
 from typing import NamedTuple
 
+from ssgovern.capabilities.rules.language.matching import compile_patterns
 from ssgovern.capabilities.rules.language.model import AlarmCondition
 from ssgovern.capabilities.telemetry.alarms.ledger import EVERY
 from ssgovern.capabilities.telemetry.alarms.machine import STEP_S
-from ssgovern.capabilities.telemetry.answers import CallPoint, CallsOverTime, SampleSeries
+from ssgovern.capabilities.telemetry.answers import CallFigures, SampleSeries
+from ssgovern.capabilities.telemetry.quantities import QUANTITIES, Quantity, Readings, labels_of
 
 OF_CALLS = ("rate", "error-ratio", "p50", "p95", "p99", "refused-ratio", "open-breakers")
-OF_PROCESSES: Mapping[str, Sequence[str]] = {
-    "cpu": ("process.cpu.utilization", "jvm.cpu.recent_utilization"),
-    "load": ("process.load",),
-    "loop-lag": ("cpython.eventloop.lag", "nodejs.eventloop.delay.max"),
-    "gc-pause": ("cpython.gc.pause.max",),
+OF_PROCESSES = {
+    "cpu": "core",
+    "load": "load",
+    "loop-lag": "lag",
+    "gc-pause": "longest_pause",
+    "gc-time": "gc",
+    "process-memory": "process_memory",
+    "heap": "heap",
 }
-OF_MACHINES: Mapping[str, Sequence[str]] = {
-    "cpu": ("container.cpu.utilization", "system.cpu.utilization"),
-    "memory": ("container.memory.utilization", "system.memory.utilization"),
-    "disk": ("system.filesystem.utilization",),
+OF_MACHINES = {
+    "cpu": "processor",
+    "memory": "memory",
+    "disk": "disk_space",
+    "disk-io": "disk",
+    "network": "network",
 }
-"""For each metric, the names that its samples can have, in order of preference."""
+"""For each metric, the key of its quantity."""
 OF_RULES: Mapping[str, Sequence[str]] = {
     "refused-ratio": ("process.calls.refused",),
     "open-breakers": ("process.breakers.open", "process.instances.ejected"),
@@ -33,28 +42,43 @@ OF_RULES: Mapping[str, Sequence[str]] = {
 ADDS_UP = ("cpu", "load")
 """The metrics that measure work shared among instances, and so fall when instances are added."""
 
+_WINDOW_S, _QUIET_WINDOW_S = 60, 300
+
 Subject = tuple[str, str]
-"""The subject of a reading: a service or `*`, and an instance or machine ("" for none)."""
+"""The subject of a reading: a service or `*`, and a route, version, instance, machine or ""."""
+Combine = Callable[[list[float]], float]
 
 
 class AlarmReading(NamedTuple):
-    """A metric's value in one interval.
+    """A metric's value over the window that ends with one interval.
 
-    If the value combines the samples of instances, `instances` is their number. Otherwise it is 0.
+    `newest` is the value of that interval alone, or None if the interval adds nothing. If the value
+    combines the samples of instances, `instances` is their number. Otherwise it is 0.
     """
 
     value: float
+    newest: float | None
     instances: int = 0
+
+
+class SampleSender(NamedTuple):
+    """The latest samples of a machine or a process, and the names of those from this interval."""
+
+    readings: Readings
+    fresh: Collection[str]
 
 
 @dataclass(slots=True)
 class IntervalData:
-    """The telemetry of one namespace in one interval."""
+    """The telemetry of one namespace, up to the end of one interval."""
 
-    at_callee: dict[str, CallPoint] = field(default_factory=dict)
-    at_callers: dict[str, CallPoint] = field(default_factory=dict)
-    samples: dict[str, list[tuple[SampleSeries, float]]] = field(default_factory=dict)
-    machines: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    end_ms: int = 0
+    calls: dict[tuple[str, int], dict[Subject, list[CallFigures]]] = field(default_factory=dict)
+    """For each `on` and window in seconds, the calls as the callee and as its callers saw them."""
+    of_rules: dict[str, list[SampleSeries]] = field(default_factory=dict)
+    processes: dict[Subject, SampleSender] = field(default_factory=dict)
+    machines: dict[str, SampleSender] = field(default_factory=dict)
+    placement: dict[str, Sequence[str]] = field(default_factory=dict)
     """The services on each machine."""
     instances: Mapping[str, int] | None = None
     """Available instances by service; None if the registry was not asked."""
@@ -62,22 +86,13 @@ class IntervalData:
     """Whether all collectors answered, so that a service without calls really had none."""
 
 
-def add_calls(
-    intervals: Mapping[int, IntervalData], series: Iterable[CallsOverTime], *, at_callers: bool
-) -> None:
-    """Put each point into the interval that starts at its time."""
-    for each in series:
-        for point in each.points:
-            if (interval := intervals.get(point.time_ms)) is not None:
-                (interval.at_callers if at_callers else interval.at_callee)[each.name] = point
-
-
-def add_samples(intervals: Mapping[int, IntervalData], series: Iterable[SampleSeries]) -> None:
-    """Put each sample into the interval that starts at its time."""
-    for each in series:
-        for time_ms, mean, _ in each.points:
-            if (interval := intervals.get(time_ms)) is not None:
-                interval.samples.setdefault(each.name, []).append((each, mean))
+def windows_s(when: AlarmCondition) -> Sequence[int]:
+    """Return the windows of a condition on calls. The first that has enough calls is read."""
+    if when.over_s:
+        return (-(-round(when.over_s) // STEP_S) * STEP_S,)
+    if when.metric in ("rate", "open-breakers"):
+        return (STEP_S,)
+    return (_WINDOW_S, _QUIET_WINDOW_S) if when.of_at_least > 1 else (_WINDOW_S,)
 
 
 def is_of_machines(when: AlarmCondition) -> bool:
@@ -85,18 +100,31 @@ def is_of_machines(when: AlarmCondition) -> bool:
     return when.metric in OF_MACHINES and (when.on == "machine" or when.metric not in OF_PROCESSES)
 
 
-def sample_names(when: AlarmCondition) -> Sequence[str]:
-    """Return the names of the samples that a condition reads."""
-    if is_of_machines(when):
-        return OF_MACHINES[when.metric]
-    return OF_PROCESSES.get(when.metric) or OF_RULES.get(when.metric, ())
+def quantity_of(when: AlarmCondition) -> Quantity | None:
+    """Return the quantity of machines or processes that a condition reads, if it reads one."""
+    return QUANTITIES.get(
+        (OF_MACHINES if is_of_machines(when) else OF_PROCESSES).get(when.metric, "")
+    )
 
 
 def is_zero_if_absent(when: AlarmCondition, interval: IntervalData) -> bool:
-    """Whether a service without a reading has the value 0, rather than no data."""
+    """Whether a subject without a reading has the value 0, rather than no data."""
     if when.metric == "instances":
         return interval.instances is not None
-    return when.metric == "rate" and interval.is_complete
+    # Versions and instances are retired on purpose.
+    return when.metric == "rate" and when.on in ("service", "route") and interval.is_complete
+
+
+_test_of = lru_cache(1024)(compile_patterns)
+
+
+def selects(when: AlarmCondition, subject: str) -> bool:
+    """Whether a condition's `only` selects a subject. A route may be named without its method."""
+    if not when.only:
+        return True
+    if when.on == "route" and not any(" " in each for each in when.only):
+        subject = re.sub("^[A-Z]+ ", "", subject)
+    return _test_of(when.only)(subject)
 
 
 def read(when: AlarmCondition, interval: IntervalData) -> dict[Subject, AlarmReading]:
@@ -105,97 +133,104 @@ def read(when: AlarmCondition, interval: IntervalData) -> dict[Subject, AlarmRea
     A machine's reading appears once under `*`, and once under each service that runs on it.
     """
     if when.metric == "instances":
-        return {
-            (name, ""): AlarmReading(count) for name, count in (interval.instances or {}).items()
-        }
-    if when.metric in OF_CALLS:
-        return {(name, ""): AlarmReading(value) for name, value in _of_calls(when, interval)}
-    if is_of_machines(when):
-        return _of_machines(when, interval)
-    return _of_processes(when, interval)
+        return {(k, ""): AlarmReading(n, n) for k, n in (interval.instances or {}).items()}
+    if (quantity := quantity_of(when)) is None:
+        found = _of_calls(when, interval)
+    else:
+        found = (_of_machines if is_of_machines(when) else _of_processes)(when, interval, quantity)
+    return {subject: each for subject, each in found.items() if selects(when, subject[1])}
 
 
-def _of_calls(when: AlarmCondition, interval: IntervalData) -> Iterator[tuple[str, float]]:
+def _of_calls(when: AlarmCondition, interval: IntervalData) -> dict[Subject, AlarmReading]:
+    newest = _over(when, interval, STEP_S, 1)
+    idle = 0.0 if is_zero_if_absent(when, interval) else None
+    values: dict[Subject, float] = {}
+    for window_s in reversed(windows_s(when)):
+        values |= _over(when, interval, window_s, max(when.of_at_least, 1))
+    return {each: AlarmReading(value, newest.get(each, idle)) for each, value in values.items()}
+
+
+def _over(
+    when: AlarmCondition, interval: IntervalData, window_s: int, calls_min: int
+) -> dict[Subject, float]:
+    """Return a metric of calls over one window, for the subjects that have enough calls."""
     by_rules: dict[str, float] = defaultdict(float)
+    since_ms = interval.end_ms - 1000 * window_s
     for name in OF_RULES.get(when.metric, ()):
-        for series, value in interval.samples.get(name, ()):
-            by_rules[_labels(series).get("service", "")] += value
-    for service in {**interval.at_callee, **interval.at_callers}:
-        sides = [
-            each[service] for each in (interval.at_callee, interval.at_callers) if service in each
-        ]
+        for series in interval.of_rules.get(name, ()):
+            total = sum(mean for time_ms, mean, _ in series.points if time_ms >= since_ms)
+            by_rules[labels_of(series.labels).get("service", "")] += total
+    values: dict[Subject, float] = {}
+    for subject, sides in interval.calls.get((when.on, window_s), {}).items():
         calls = max(each.calls for each in sides)
-        enough = [each for each in sides if each.calls >= max(when.of_at_least, 1)]
+        enough = [each for each in sides if each.calls >= calls_min]
         if when.metric == "rate":
-            yield service, calls / STEP_S
+            values[subject] = calls / window_s
         elif when.metric == "open-breakers":
-            yield service, by_rules[service]
+            values[subject] = by_rules[subject[0]]
         elif not enough:
             continue
         elif when.metric == "refused-ratio":
-            yield service, min(1.0, by_rules[service] * STEP_S / calls)
+            values[subject] = min(1.0, by_rules[subject[0]] * STEP_S / calls)
         elif when.metric == "error-ratio":
             # Use the higher of the callers' and the callee's error ratio, because each view is
             # incomplete: only callers see refused connections, and only the callee sees the calls
             # of all callers.
-            yield service, max(each.errors / each.calls for each in enough)
+            values[subject] = max(each.errors / each.calls for each in enough)
         else:
-            yield service, getattr(enough[0], f"{when.metric}_ms") / 1000
+            values[subject] = getattr(enough[0], f"{when.metric}_ms") / 1000
+    return values
 
 
-def _of_processes(when: AlarmCondition, interval: IntervalData) -> dict[Subject, AlarmReading]:
-    values: dict[Subject, float] = {}
-    for name in reversed(OF_PROCESSES.get(when.metric, ())):
-        found: dict[Subject, float] = defaultdict(float)
-        for series, value in interval.samples.get(name, ()):
-            # Add up the series, because OpenTelemetry reports user and system processor time
-            # separately.
-            found[series.service, series.instance] += value
-        values |= found
-    # The SDK names a process `INSTANCE#PID`. Drop the PID below, so that an alarm keeps its
-    # identity when the process restarts.
-    combine: Callable[[list[float]], float] = fmean if when.metric in ADDS_UP else max
-    processes: dict[Subject, list[float]] = defaultdict(list)
-    for (service, process), value in values.items():
-        processes[service, process.rpartition("#")[0] or process].append(value)
+def _sampled(quantity: Quantity, sender: SampleSender) -> AlarmReading | None:
+    source, value = quantity.source(sender.readings), quantity.value(sender.readings)
+    if source is None or value is None:
+        return None
+    return AlarmReading(value, value if source.names[0] in sender.fresh else None)
+
+
+def _combined(
+    readings: Iterable[tuple[Subject, AlarmReading]], combine: Combine
+) -> dict[Subject, AlarmReading]:
+    """Combine the readings of each subject. Senders report at different moments of a minute."""
+    grouped: dict[Subject, list[AlarmReading]] = defaultdict(list)
+    for subject, reading in readings:
+        grouped[subject].append(reading)
+    found = {}
+    for subject, some in grouped.items():
+        fresh = [each.newest for each in some if each.newest is not None]
+        value = combine([each.value for each in some])
+        found[subject] = AlarmReading(value, combine(fresh) if fresh else None, len(some))
+    return found
+
+
+def _of_processes(
+    when: AlarmCondition, interval: IntervalData, quantity: Quantity
+) -> dict[Subject, AlarmReading]:
+    combine: Combine = fmean if when.metric in ADDS_UP else max
+    # The SDK names a process `INSTANCE#PID`. Drop the PID, so that an alarm keeps its identity when
+    # the process restarts.
+    processes = (
+        ((service, process.rpartition("#")[0] or process), reading)
+        for (service, process), sender in interval.processes.items()
+        if (reading := _sampled(quantity, sender))
+    )
+    instances = _combined(processes, combine)
     if when.on == "instance":
-        return {subject: AlarmReading(combine(some)) for subject, some in processes.items()}
-    services: dict[str, list[float]] = defaultdict(list)
-    for (service, _), some in processes.items():
-        services[service].append(combine(some))
-    return {(name, ""): AlarmReading(combine(some), len(some)) for name, some in services.items()}
+        return {subject: each._replace(instances=0) for subject, each in instances.items()}
+    return _combined((((name, ""), each) for (name, _), each in instances.items()), combine)
 
 
-def _of_machines(when: AlarmCondition, interval: IntervalData) -> dict[Subject, AlarmReading]:
-    values: dict[str, float] = {}
-    combine: Callable[[list[float]], float] = fmean if when.metric == "cpu" else max
-    for name in reversed(OF_MACHINES[when.metric]):
-        found: dict[str, list[float]] = defaultdict(list)
-        for series, value in interval.samples.get(name, ()):
-            if (used := _used(series, value)) is not None:
-                found[series.machine].append(used)
-        values |= {machine: combine(some) for machine, some in found.items()}
-    readings: dict[Subject, AlarmReading] = {}
-    for machine, value in values.items():
-        services = interval.machines.get(machine, ())
-        if when.on == "machine":
-            readings |= {(each, machine): AlarmReading(value) for each in (EVERY, *services)}
-        else:
-            for each in services:
-                readings[each, ""] = max(
-                    AlarmReading(value), readings.get((each, ""), AlarmReading(0.0))
-                )
-    return readings
-
-
-def _used(series: SampleSeries, value: float) -> float | None:
-    """Return the fraction of a resource that is in use, or None if this series does not say.
-
-    OpenTelemetry sends one series for each state or mode, such as `used` or `idle`.
-    """
-    state = next((v for k, v in _labels(series).items() if k.endswith(("state", "cpu.mode"))), "")
-    return {"": value, "used": value, "idle": 1.0 - value}.get(state)
-
-
-def _labels(series: SampleSeries) -> dict[str, str]:
-    return dict(each.partition("=")[::2] for each in series.labels.split(",") if each)
+def _of_machines(
+    when: AlarmCondition, interval: IntervalData, quantity: Quantity
+) -> dict[Subject, AlarmReading]:
+    sampled = {name: _sampled(quantity, each) for name, each in interval.machines.items()}
+    placed = [
+        ((service, machine), reading)
+        for machine, reading in sampled.items()
+        if reading is not None
+        for service in (EVERY, *interval.placement.get(machine, ()))
+    ]
+    if when.on == "machine":
+        return dict(placed)
+    return _combined((((name, ""), each) for (name, _), each in placed if name != EVERY), max)

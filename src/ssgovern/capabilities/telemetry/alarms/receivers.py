@@ -15,13 +15,15 @@ from ssgovern.capabilities.telemetry import limits
 from ssgovern.model.hosts import is_loopback
 from ssgovern.text import decode_text, looks_like
 
-_ALWAYS = ("type", "url", "ca_file")
+NOTICE_KINDS = ("publishes", "approvals", "rollouts")
+_ALWAYS = ("type", "url", "ca_file", "language")
+_FOR_PEOPLE = ("repeat_if_unsure", "notices", "namespaces")
 _KEYS = {
-    "webhook": ("secret", "token", "user", "password", "repeat_if_unsure"),
-    "email": ("from", "to", "user", "password", "repeat_if_unsure"),
-    "dingtalk": ("secret", "repeat_if_unsure"),
-    "wecom": ("repeat_if_unsure",),
-    "feishu": ("secret", "repeat_if_unsure"),
+    "webhook": ("secret", "token", "user", "password", *_FOR_PEOPLE),
+    "email": ("from", "to", "user", "password", *_FOR_PEOPLE),
+    "dingtalk": ("secret", *_FOR_PEOPLE),
+    "wecom": _FOR_PEOPLE,
+    "feishu": ("secret", *_FOR_PEOPLE),
     "alertmanager": ("token", "user", "password"),
 }
 _TYPE_NAMES = {"mail": "email", "lark": "feishu"}
@@ -44,6 +46,11 @@ class AlarmReceiver:
     sender: str = ""
     to: tuple[str, ...] = ()
     repeat_if_unsure: bool = False
+    is_chinese: bool = False
+    notices: tuple[str, ...] | None = None
+    """The kinds of notices that it gets. None: rollouts of the services whose alarms it gets."""
+    namespaces: tuple[str, ...] = ()
+    """The namespaces whose notices it gets; empty means all."""
 
     def redacted(self, text: str) -> str:
         """Return the text of a server's reply, with this receiver's secrets hidden."""
@@ -101,18 +108,32 @@ def _receiver(table: object) -> AlarmReceiver:
         if key == "repeat_if_unsure":
             if not isinstance(value, bool):
                 raise ValueError("repeat_if_unsure must be true or false")
-        elif key != "to":
+        elif key in ("to", "notices", "namespaces"):
+            given[key] = _names(key, value)
+        else:
             if not (isinstance(value, str) and value.strip().isprintable()):
                 raise ValueError(f"{key} must be one line of text in quotes")
             given[key] = value if key == "password" else value.strip()
     if not given.get("token", "").isascii():
         raise ValueError("token must be ASCII")
+    if not set(given.get("notices", ())) <= set(NOTICE_KINDS):
+        raise ValueError(f"notices may contain only {', '.join(NOTICE_KINDS)}")
+    language = re.split("[-_]", given.pop("language", "en").lower())[0]
+    if language not in ("en", "zh"):
+        raise ValueError("language must be en or zh")
     _check_url(given.get("url", ""), _MAIL_SCHEMES if type_ == "email" else ("https", "http"))
     if type_ == "email":
         _read_mail_keys(given)
     if type_ == "alertmanager":
-        given["repeat_if_unsure"] = True
-    return AlarmReceiver(**{**given, "type": type_})
+        given |= {"repeat_if_unsure": True, "notices": ()}
+    return AlarmReceiver(**{**given, "type": type_}, is_chinese=language == "zh")
+
+
+def _names(key: str, value: object) -> tuple[str, ...]:
+    names = re.split("[,;]", value) if isinstance(value, str) else value
+    if not isinstance(names, list):
+        raise ValueError(f'{key} must be a list, such as ["a", "b"]')
+    return tuple(filter(None, (str(each).strip() for each in names)))
 
 
 def _check_url(text: str, schemes: tuple[str, ...]) -> None:
@@ -129,10 +150,7 @@ def _check_url(text: str, schemes: tuple[str, ...]) -> None:
 
 
 def _read_mail_keys(given: dict[str, Any]) -> None:
-    to = given.get("to", [])
-    to = re.split("[,;]", to) if isinstance(to, str) else to
-    to = [str(each).strip() for each in to] if isinstance(to, list) else []
-    given["sender"], given["to"] = given.pop("from", ""), tuple(filter(None, to))
+    given["sender"], given["to"] = given.pop("from", ""), given.get("to", ())
     if not given["to"] or not all(map(_ADDRESS.fullmatch, (given["sender"], *given["to"]))):
         raise ValueError("from and to must be plain addresses, such as ops@example.com")
     if not (given.get("user", "") + given.get("password", "")).isascii():

@@ -2,13 +2,23 @@
 
 from __future__ import annotations
 
+import asyncio
+import logging
+
 from ssgovern.capabilities.telemetry.alarms.bodies import ReceiverTest
 from ssgovern.capabilities.telemetry.alarms.cluster import RealAlarmCluster
 from ssgovern.capabilities.telemetry.alarms.evaluator import AlarmEvaluator
 from ssgovern.capabilities.telemetry.alarms.sending import AlarmSender
 from ssgovern.capabilities.telemetry.collector.federation import Federation
 from ssgovern.capabilities.telemetry.collector.membership import CollectorMembership
+from ssgovern.errors import SsGovernError
 from ssgovern.runtime import Runtime
+from ssgovern.runtime.tasks import TaskGroup
+
+log = logging.getLogger("ssgovern.alarms")
+
+_CONSOLE_S = 20.0
+"""How often the console's address is asked for: the node that gave it may have stopped."""
 
 
 class CollectorAlarms:
@@ -30,13 +40,23 @@ class CollectorAlarms:
         cluster = RealAlarmCluster(membership.registry, federation.ask, runtime.wall_ms)
         incarnation = runtime.random_bytes(8).hex()
         try:
-            await AlarmEvaluator(membership.own.id, incarnation, cluster, self._sender).run()
+            async with TaskGroup() as tasks:
+                tasks.create_task(self._follow_console(cluster), name="console address")
+                await AlarmEvaluator(membership.own.id, incarnation, cluster, self._sender).run()
         finally:
             self._sender.close()
 
+    async def _follow_console(self, cluster: RealAlarmCluster) -> None:
+        while True:
+            try:
+                self._sender.console_url = await cluster.console_url() or self._sender.console_url
+            except SsGovernError as error:
+                log.debug("messages keep the last known address of the console: %s", error)
+            await asyncio.sleep(_CONSOLE_S)
+
     async def test_json(self, receiver: bytes) -> bytes:
         """Send a test message to a receiver at a node's request; return the result as JSON."""
-        verdict, error = await self._sender.send_test(receiver.decode(errors="replace"))
+        verdict, error, _ = await self._sender.send_test(receiver.decode(errors="replace"))
         status = "failed" if verdict == "retry" else verdict
         result = ReceiverTest(collector=self._membership.own.id, status=status, error=error)
         return result.model_dump_json().encode()

@@ -19,9 +19,11 @@ from pathlib import Path
 from urllib.error import URLError
 from urllib.parse import urlsplit
 
+from ssgovern.capabilities.rules.sdk.retry_after import retry_after_s
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.alarms import messages
-from ssgovern.capabilities.telemetry.alarms.ledger import AlarmEvent
+from ssgovern.capabilities.telemetry.alarms.ledger import AlarmEvent, Sendable
+from ssgovern.capabilities.telemetry.alarms.messages import MessageDraft
 from ssgovern.capabilities.telemetry.alarms.outbox import SendResult
 from ssgovern.capabilities.telemetry.alarms.receivers import (
     AlarmReceiver,
@@ -32,6 +34,8 @@ from ssgovern.capabilities.telemetry.sdk.collectors import COLLECTORS
 from ssgovern.model.hosts import is_loopback
 
 _ANSWER_BYTES_MAX = 4 << 10
+_WAIT_HEADERS = ("retry-after", "x-ogw-ratelimit-reset")
+"""The second is Feishu's."""
 _MAIL_PORTS = {"smtp": 25, "smtp+starttls": 587, "smtps": 465}
 
 
@@ -48,6 +52,8 @@ class AlarmSender:
         self._wall_ms = wall_ms
         self._timeout_s = timeout_s
         self._known = ReceiverList({}, [])
+        self.console_url = ""
+        """Where links lead; empty if no node has a console."""
         self._threads = ThreadPoolExecutor(limits.ALARMS_RECEIVERS_MAX, "alarms")
 
     def close(self) -> None:
@@ -66,18 +72,19 @@ class AlarmSender:
             self._known = self._known._replace(problems=[f"cannot read {self._file}: {why}"])
         return self._known
 
-    async def send(self, name: str, events: Sequence[AlarmEvent]) -> SendResult:
-        """Make one attempt to deliver events."""
+    async def send(self, name: str, events: Sequence[Sendable]) -> SendResult:
+        """Make one attempt to deliver events and notices."""
         receiver = self._known.receivers.get(name)
         if receiver is None:
-            return SendResult("retry", "no such receiver in telemetry.receivers_file")
+            return SendResult("retry", "no such receiver")
+        draft = MessageDraft(receiver, events, self._wall_ms(), self.console_url)
         attempt = _send_mail if receiver.type == "email" else _post
         try:
             # Let the socket time out first. A failure to connect is then reported as `retry`,
             # whereas the time-out here could only report `unknown`.
             async with asyncio.timeout(2.5 * self._timeout_s):
                 return await asyncio.get_running_loop().run_in_executor(
-                    self._threads, attempt, receiver, events, self._wall_ms(), self._timeout_s
+                    self._threads, attempt, draft, self._timeout_s
                 )
         except TimeoutError:
             return SendResult("unknown", "the receiver did not finish its answer in time")
@@ -95,6 +102,7 @@ class AlarmSender:
             time_ms=now_ms,
             fired_ms=now_ms,
             change="firing",
+            is_test=True,
             level="info",
             namespace=COLLECTORS.namespace,
             service=COLLECTORS.service,
@@ -112,10 +120,8 @@ def _describe(receiver: AlarmReceiver, error: object) -> str:
     return messages.shown_text(receiver, str(error)) or type(error).__name__
 
 
-def _post(
-    receiver: AlarmReceiver, events: Sequence[AlarmEvent], now_ms: int, timeout_s: float
-) -> SendResult:
-    url, headers, body = messages.request_for(receiver, events, now_ms)
+def _post(draft: MessageDraft, timeout_s: float) -> SendResult:
+    receiver, (url, headers, body) = draft.receiver, messages.request_for(draft)
     # Unlike the default opener, this one neither follows redirects nor raises on an error status.
     opener = urllib.request.OpenerDirector()
     opener.add_handler(urllib.request.HTTPHandler())
@@ -129,7 +135,9 @@ def _post(
             return SendResult("retry", f"cannot load ca_file: {_describe(receiver, error)}")
     try:
         with opener.open(urllib.request.Request(url, body, headers), timeout=timeout_s) as answer:
-            return messages.result_of(receiver, answer.status, answer.read(_ANSWER_BYTES_MAX))
+            result = messages.result_of(receiver, answer.status, answer.read(_ANSWER_BYTES_MAX))
+            waits = (answer.headers.get(each, "") for each in _WAIT_HEADERS)
+            return result._replace(wait_s=max(retry_after_s(e, draft.now_ms / 1000) for e in waits))
     except URLError as error:
         # `URLError` is raised only before the whole request has been written, so the message has
         # not arrived and can be retried.
@@ -140,10 +148,8 @@ def _post(
         return SendResult("unknown", f"no answer: {_describe(receiver, error)}")
 
 
-def _send_mail(
-    receiver: AlarmReceiver, events: Sequence[AlarmEvent], now_ms: int, timeout_s: float
-) -> SendResult:
-    mail, has_begun = messages.mail_for(receiver, events, now_ms), False
+def _send_mail(draft: MessageDraft, timeout_s: float) -> SendResult:
+    receiver, mail, has_begun = draft.receiver, messages.mail_for(draft), False
     try:
         with closing(_mail_server(receiver, timeout_s)) as server:
             if urlsplit(receiver.url).scheme == "smtp+starttls":

@@ -7,22 +7,25 @@ caller has the required right; None means all services.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache
 
 from pydantic import ValidationError
 
 from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.capabilities.telemetry import limits
-from ssgovern.capabilities.telemetry.alarms import LEDGER, SILENCES, bodies
-from ssgovern.capabilities.telemetry.alarms.items import read_item, write_item
+from ssgovern.capabilities.telemetry.alarms import LEDGER, NOTICES, SILENCES, bodies
+from ssgovern.capabilities.telemetry.alarms.items import change_record, read_item, read_record
 from ssgovern.capabilities.telemetry.alarms.ledger import (
     EVERY,
     AlarmLedger,
     AlarmSilence,
+    Notice,
+    Sendable,
+    StoredNotices,
     StoredSilences,
+    TrackedAlarm,
     decode,
-    encode,
 )
 from ssgovern.capabilities.telemetry.exchange import TEST_RECEIVER_PATH
 from ssgovern.capabilities.telemetry.service import TelemetryService, visible_in
@@ -30,7 +33,6 @@ from ssgovern.errors import (
     LimitExceededError,
     NotFoundError,
     PermissionDeniedError,
-    RevisionConflictError,
     UnavailableError,
 )
 from ssgovern.model import DEFAULT_GROUP, Reach, ServiceKey, check_name
@@ -39,7 +41,6 @@ SILENCING = "write"
 """The right needed to silence an alarm."""
 _PHASES = ("firing", "clearing", "pending", "no-data")
 _LEVELS = ("critical", "warning", "info")
-_WRITE_TRIES = 5
 _FAILURES_MS = 3_600_000
 _NOBODY = "no collector evaluates the alarms now, so they may be out of date: start a collector"
 
@@ -63,18 +64,10 @@ class AlarmOperations:
         """Return the alarms that are not `ok`, the rules, the silences and the problems."""
         is_shown, ledger = self._filter(query), await self._ledger()
         now_ms = self._service.runtime.wall_ms()
-        silences = [e for e in (await self._silences())[1] if is_shown(e.namespace, e.service)]
-        alarms = [
-            bodies.ShownAlarm(
-                **each.model_dump(exclude={"progress", "episode"}),
-                phase=each.progress.phase,
-                is_open=each.progress.is_open,
-                silenced=any(silence.covers(each, now_ms) for silence in silences),
-            )
-            for each in ledger.alarms
-            if is_shown(each.namespace, each.service) and each.progress.phase != "ok"
-        ]
-        alarms.sort(key=lambda e: (not e.is_open, _PHASES.index(e.phase), _LEVELS.index(e.level)))
+        silences = [e for e in await self._silences() if is_shown(e.namespace, e.service)]
+        alarms = self._shown(
+            (e for e in ledger.alarms if is_shown(e.namespace, e.service)), silences
+        )
         evaluator = await self._evaluator(ledger)
         problems = [_NOBODY] if ledger.evaluator and not evaluator else [*ledger.problems]
         problems += [
@@ -82,28 +75,59 @@ class AlarmOperations:
             for each in ledger.holds
             if each.problem and is_shown(each.namespace, each.service)
         ]
+        sendables: list[Sendable] = [*ledger.events, *ledger.notices]
         latest = {
             message.receiver: message
-            for event in ledger.events
-            if is_shown(event.namespace, event.service) and now_ms - event.time_ms < _FAILURES_MS
+            for event in sorted(sendables, key=lambda each: each.time_ms)
+            if is_shown(event.namespace, event.service or EVERY)
+            and now_ms - event.time_ms < _FAILURES_MS
             for message in event.messages
             if message.attempts
         }
-        problems += [f"receiver {name!r}: {e.error}" for name, e in latest.items() if e.error]
+        failures = {name: each.error for name, each in latest.items() if each.error}
+        problems += [f"receiver {name!r}: {error}" for name, error in failures.items()]
         return bodies.AlarmOverview(
             evaluator=evaluator,
             alarms=alarms,
             rules=[each for each in ledger.rules if is_shown(each.namespace, each.service)],
             silences=silences,
             receivers=ledger.receivers,
+            failures=failures,
             problems=problems,
         )
+
+    async def firing(self, namespace: str = "") -> list[bodies.ShownAlarm]:
+        """Return the open alarms of a namespace, or of all for "", the most urgent first."""
+        found = [each for each in (await self._ledger()).alarms if each.progress.is_open]
+        names = {each.namespace for each in found if namespace in ("", each.namespace)}
+        filters = {name: self._filter(bodies.AlarmsQuery(namespace=name)) for name in names}
+        found = [e for e in found if e.namespace in names and filters[e.namespace](*e.key[:2])]
+        return self._shown(found, await self._silences()) if found else []
+
+    def _shown(
+        self, alarms: Iterable[TrackedAlarm], silences: Sequence[AlarmSilence]
+    ) -> list[bodies.ShownAlarm]:
+        now_ms = self._service.runtime.wall_ms()
+        shown = [
+            bodies.ShownAlarm(
+                **each.model_dump(exclude={"progress", "episode", "announced_ms"}),
+                phase=each.progress.phase,
+                is_open=each.progress.is_open,
+                silenced=any(silence.covers(each, now_ms) for silence in silences),
+            )
+            for each in alarms
+            if each.progress.phase != "ok"
+        ]
+        shown.sort(key=lambda e: (not e.is_open, _PHASES.index(e.phase), _LEVELS.index(e.level)))
+        return shown
 
     async def history(self, query: bodies.AlarmHistoryQuery) -> bodies.AlarmHistory:
         """Return the newest events, with the status of their messages."""
         is_shown, ledger = self._filter(query), await self._ledger()
         events = [each for each in ledger.events[::-1] if is_shown(each.namespace, each.service)]
-        return bodies.AlarmHistory(events=events[: query.limit], more=len(events) > query.limit)
+        # The changes name items and services that the caller may have no right to see.
+        shown = [each.model_copy(update={"recent_changes": []}) for each in events[: query.limit]]
+        return bodies.AlarmHistory(events=shown, more=len(events) > query.limit)
 
     def _filter(self, query: bodies.AlarmsQuery) -> Callable[[str, str], bool]:
         """Return a function that tells whether to show the caller the alarms of a service.
@@ -179,32 +203,39 @@ class AlarmOperations:
                 action=SILENCING,
             )
 
-    async def _silences(self) -> tuple[int, list[AlarmSilence]]:
-        """Return the version of the item that stores silences, and the unexpired silences."""
+    async def _silences(self) -> list[AlarmSilence]:
         registry = await self._cluster_client.registry(SILENCES.namespace)
-        version, content = await read_item(registry, SILENCES)
-        stored = decode(StoredSilences, content).silences if version else []
-        return version, [e for e in stored if e.until_ms > self._service.runtime.wall_ms()]
+        return self._unexpired(await read_record(registry, SILENCES, StoredSilences))
+
+    def _unexpired(self, stored: StoredSilences) -> list[AlarmSilence]:
+        return [each for each in stored.silences if each.until_ms > self._service.runtime.wall_ms()]
 
     async def _change_silences(
         self, change: Callable[[list[AlarmSilence]], AlarmSilence]
     ) -> AlarmSilence:
+        def edit(stored: StoredSilences) -> AlarmSilence:
+            stored.silences = self._unexpired(stored)
+            return change(stored.silences)
+
         registry = await self._cluster_client.registry(SILENCES.namespace)
-        for tries_left in reversed(range(_WRITE_TRIES)):
-            version, silences = await self._silences()
-            changed = change(silences)
-            try:
-                await write_item(
-                    registry, SILENCES, encode(StoredSilences(silences=silences)), version
-                )
-            except RevisionConflictError:
-                if not tries_left:
-                    raise
-            else:
-                return changed
-        raise AssertionError("the last try returns or raises")
+        return await change_record(registry, SILENCES, StoredSilences, edit)
 
     # --- receivers -------------------------------------------------------------------------
+
+    async def notify(self, notice: Notice) -> None:
+        """Store a notice for the evaluator to send. Raises SsGovernError; repeating is safe.
+
+        The notice is dropped if no collector runs within `limits.ALARMS_NOTICE_MS` of its time.
+        """
+
+        def add(stored: StoredNotices) -> None:
+            since_ms = self._service.runtime.wall_ms() - limits.ALARMS_NOTICE_MS
+            if all(each.id != notice.id for each in stored.notices):
+                recent = [each for each in stored.notices if each.time_ms > since_ms]
+                stored.notices = [*recent, notice][-limits.ALARMS_NOTICES_MAX :]
+
+        registry = await self._cluster_client.registry(NOTICES.namespace)
+        await change_record(registry, NOTICES, StoredNotices, add)
 
     async def test(self, receiver: str) -> bodies.ReceiverTest:
         """Ask a collector to send one test message to a receiver. The evaluator is preferred."""

@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from typing import NamedTuple
 
 from ssgovern.capabilities.rules.language.model import AlarmCondition, AlarmRule, SwitchRule
@@ -18,6 +19,7 @@ from ssgovern.capabilities.telemetry.alarms import machine, readings
 from ssgovern.capabilities.telemetry.alarms.ledger import (
     EVERY,
     AlarmChange,
+    AlarmEvent,
     AlarmKey,
     AlarmLedger,
     AlarmMessage,
@@ -25,7 +27,7 @@ from ssgovern.capabilities.telemetry.alarms.ledger import (
     WatchedRule,
 )
 from ssgovern.capabilities.telemetry.alarms.readings import AlarmReading, IntervalData, Subject
-from ssgovern.capabilities.telemetry.alarms.wording import amount_text
+from ssgovern.capabilities.telemetry.alarms.wording import amount_text, span_text
 
 _LOAD_WANTED, _OF_THRESHOLD = 0.6, 0.8
 """An alarm may advise adding instances. These set the load per instance that it aims for.
@@ -64,10 +66,15 @@ class AlarmRules(NamedTuple):
 
 def evaluate(
     ledger: AlarmLedger, rules: AlarmRules, data: Mapping[str, IntervalData], end_ms: int
-) -> None:
-    """Advance all alarms by the interval that ends at `end_ms`. `data` is by namespace."""
+) -> set[RuleKey]:
+    """Advance all alarms by the interval that ends at `end_ms`. `data` is by namespace.
+
+    Returns the rules that have something to measure.
+    """
     in_force = dict(rules.in_force(end_ms))
     found = _readings(rules, in_force, data)
+    measured = set(map(rules.key_of, found))
+    found = {key: each for key, each in found.items() if each.newest is not None}
     alarms = {each.key: each for each in ledger.alarms}
     # A rule that names one service gets an alarm even if that service has reported nothing.
     named = [(*key, "") for key, rule in in_force.items() if key[1] != EVERY and _is_whole(rule)]
@@ -79,7 +86,7 @@ def evaluate(
     for key, alarm in alarms.items():
         rule_key, progress, reading = rules.key_of(key), alarm.progress, found.get(key)
         rule = in_force.get(rule_key)
-        if rule is None or _is_whole(rule) == bool(alarm.subject):
+        if rule is None or not _fits(alarm, rule):
             _end(ledger, alarm, "its rule was removed, changed or turned off")
             continue
         progress.unseen_s = progress.unseen_s + machine.STEP_S if reading is None else 0
@@ -87,9 +94,19 @@ def evaluate(
             _end(ledger, alarm, "nothing was reported for an hour")
             continue
         if reading is None and readings.is_zero_if_absent(rule.when, data[alarm.namespace]):
-            reading = AlarmReading(0.0)
+            reading = AlarmReading(0.0, 0.0)
         room -= _advance(ledger, alarm, rule, reading, may_fire=room > 0) == "firing"
         ledger.alarms.append(alarm)
+        if progress.phase != "no-data":
+            measured.add(rule_key)
+    return measured
+
+
+def _fits(alarm: TrackedAlarm, rule: AlarmRule) -> bool:
+    """Whether a rule, which may have been edited, still applies to an alarm's subject."""
+    if _is_whole(rule) or not alarm.subject:
+        return _is_whole(rule) and not alarm.subject
+    return alarm.on in ("", rule.when.on) and readings.selects(rule.when, alarm.subject)
 
 
 def _is_whole(rule: AlarmRule) -> bool:
@@ -106,11 +123,11 @@ def _new_alarm(key: AlarmKey, now_ms: int) -> TrackedAlarm:
 def _readings(
     rules: AlarmRules, in_force: Mapping[RuleKey, AlarmRule], data: Mapping[str, IntervalData]
 ) -> dict[AlarmKey, AlarmReading]:
-    computed: dict[tuple[str, str, str, int], dict[Subject, AlarmReading]] = {}
+    computed: dict[tuple[str, AlarmCondition], dict[Subject, AlarmReading]] = {}
     found: dict[AlarmKey, AlarmReading] = {}
     for rule_key, rule in in_force.items():
         (namespace, wanted, name), when = rule_key, rule.when
-        alike = namespace, when.metric, when.on, when.of_at_least
+        alike = namespace, replace(when, above=None, below=None)
         if alike not in computed:
             computed[alike] = readings.read(when, data[namespace])
         is_for_each = wanted == EVERY and when.on != "machine"
@@ -131,14 +148,22 @@ def _advance(
 ) -> AlarmChange | None:
     when, before = rule.when, alarm.progress.phase
     is_met = None if reading is None else _is_met(when, reading.value)
-    for_s = rule.for_s if may_fire else math.inf
-    change = machine.advance(alarm.progress, is_met, for_s, rule.clear_after_s)
+    newest = None if reading is None else reading.newest
+    change = machine.advance(
+        alarm.progress,
+        is_met,
+        rule.for_s if may_fire else math.inf,
+        rule.clear_after_s,
+        is_fading=bool(is_met) and newest is not None and not _is_met(when, newest),
+        over_s=when.over_s,
+    )
     phase = alarm.progress.phase
     if phase != before:
         alarm.since_ms = ledger.through_ms
     if phase == "ok" and change is None:
         return None
     alarm.level, alarm.metric, alarm.hint = rule.level, when.metric, rule.hint[:_HINT_CHARS_MAX]
+    alarm.on = when.on if alarm.subject else ""
     word, bound = ("below", when.below or 0.0) if when.above is None else ("above", when.above)
     alarm.condition = f"{word} {amount_text(when.metric, bound)}"
     if reading is not None:
@@ -173,7 +198,7 @@ def _announce(
     change: AlarmChange,
     receivers: Iterable[str],
     detail: str = "",
-) -> None:
+) -> AlarmEvent:
     """Add an event for a change of an alarm.
 
     Later events of an episode go to the same receivers as its first event.
@@ -185,18 +210,51 @@ def _announce(
     event.episode, event.fired_ms = (first or event).id, (first or event).time_ms
     event.messages = [AlarmMessage(receiver=name) for name in dict.fromkeys(receivers)]
     alarm.episode = event.episode if change in ("firing", "no-data") else 0
+    alarm.announced_ms = event.time_ms
+    return event
 
 
-def watched_rules(ledger: AlarmLedger, rules: AlarmRules, now_ms: int) -> list[WatchedRule]:
-    """Describe each alarm rule in force. If a rule names an undefined receiver, point that out."""
+def remind(ledger: AlarmLedger, rules: AlarmRules) -> None:
+    """Announce the firing alarms again whose last event is older than their rule's `remind`.
+
+    The history keeps only the latest reminder of an episode.
+    """
+    for alarm in (each for each in ledger.alarms if each.progress.phase == "firing"):
+        remind_ms = rules.alarms[rules.key_of(alarm.key)].remind_s * 1000
+        if not 0 < remind_ms <= ledger.through_ms - (alarm.announced_ms or alarm.since_ms):
+            continue
+        episode = [each for each in ledger.events if each.episode == alarm.episode]
+        statuses = {message.status for each in episode for message in each.messages}
+        if statuses and statuses.isdisjoint(("waiting", "sending", "silenced")):
+            earlier = {each.id for each in episode if each.is_reminder}
+            ledger.events = [each for each in ledger.events if each.id not in earlier]
+            reminder = _announce(ledger, alarm, "firing", ())
+            reminder.is_reminder, reminder.recent_changes = True, episode[0].recent_changes
+
+
+def watched_rules(
+    ledger: AlarmLedger, rules: AlarmRules, measured: Collection[RuleKey]
+) -> list[WatchedRule]:
+    """Describe each alarm rule in force, with its unknown receivers or its lack of data."""
     fine = Counter(rules.key_of(e.key) for e in ledger.alarms if e.progress.phase == "ok")
     found = []
-    for key, rule in rules.in_force(now_ms):
+    for key, rule in rules.in_force(ledger.through_ms):
         unknown = ", ".join(each for each in rule.tell if each not in ledger.receivers)
-        problem = unknown and f"no such receiver in telemetry.receivers_file: {unknown[:200]}"
+        problem = unknown and f"no such receiver: {unknown[:200]}"
         found.append(
             WatchedRule(
-                namespace=key[0], service=key[1], name=key[2], ok=fine[key], problem=problem
+                namespace=key[0],
+                service=key[1],
+                name=key[2],
+                ok=fine[key],
+                problem=problem or ("" if key in measured else _lack(rule.when)),
             )
         )
     return found
+
+
+def _lack(when: AlarmCondition) -> str:
+    if when.metric not in readings.OF_CALLS:
+        return f"nothing to measure: nobody reports {when.metric}"
+    few = f"fewer than {when.of_at_least}" if when.of_at_least > 1 else "no"
+    return f"nothing to measure: {few} calls in {span_text(1000 * readings.windows_s(when)[-1])}"

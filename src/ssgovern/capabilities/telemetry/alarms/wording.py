@@ -1,11 +1,104 @@
-"""Describes alarms in one line, for messages and the command line. Pure."""
+"""Describes alarms in one line, for messages, the console and the command line. Pure."""
 
 from __future__ import annotations
 
-from ssgovern.capabilities.telemetry.alarms.ledger import EVERY, AlarmEvent, AlarmFacts
+import re
+from urllib.parse import urlencode
 
-_SHARES = ("error-ratio", "refused-ratio", "cpu", "memory", "disk", "load")
+from ssgovern.capabilities.telemetry.alarms.ledger import EVERY, AlarmEvent, AlarmFacts
+from ssgovern.model import DEFAULT_NAMESPACE
+
+ALARMS_PATH, ALARM_PATH = "/telemetry/alarms", "/telemetry/alarm"
+_AFTER_MS = 15 * 60_000
+
+_SHARES = ("error-ratio", "refused-ratio", "cpu", "memory", "disk", "load", "gc-time")
 _DURATIONS = ("p50", "p95", "p99", "loop-lag", "gc-pause")
+_BYTES = {"process-memory": "", "heap": "", "network": "/s", "disk-io": "/s"}
+
+_WORDS = {
+    "firing": "告警",
+    "resolved": "已恢复",
+    "no-data": "无数据",
+    "ended": "已结束",
+    "switch-on": "打开开关",
+    "switch-off": "释放开关",
+    "info": "提示",
+    "warning": "警告",
+    "critical": "严重",
+    "above": "高于",
+    "below": "低于",
+    "route": "路由",
+    "version": "版本",
+    "instance": "实例",
+    "machine": "机器",
+    "rate": "每秒调用数",
+    "error-ratio": "错误率",
+    "refused-ratio": "拒绝率",
+    "instances": "可用实例数",
+    "open-breakers": "熔断数",
+    "load": "并发负载",
+    "cpu": "CPU 使用率",
+    "memory": "内存使用率",
+    "disk": "磁盘使用率",
+    "network": "网络流量",
+    "disk-io": "磁盘读写",
+    "process-memory": "进程内存",
+    "heap": "堆内存",
+    "gc-time": "GC 时间占比",
+    "gc-pause": "GC 停顿",
+    "loop-lag": "事件循环延迟",
+}
+_SENTENCES = {
+    "this is a test message; nothing is wrong": "这是一条测试消息，一切正常",
+    "its rule was removed, changed or turned off": "其规则已被删除、修改或关闭",
+    "nothing was reported for an hour": "已有一小时没有上报",
+    "once proposal {} is approved, the switch {} is on": "提案 {} 获批后，开关 {} 将打开",
+    "once proposal {} is approved, the switch {} is off": "提案 {} 获批后，开关 {} 将关闭",
+    "the switch {} is on": "开关 {} 已打开",
+    "the switch {} is off": "开关 {} 已关闭",
+    "the switch {} stays on, because it was turned on by hand": "开关 {} 是手动打开的，保持打开",
+    "{}: cannot turn the switch on: {}": "{}：无法打开开关：{}",
+    "{}: cannot turn the switch off: {}": "{}：无法关闭开关：{}",
+    "no rule defines the alarm of this switch: {}": "没有规则定义此开关的告警：{}",
+    "no such receiver: {}": "没有此接收方：{}",
+    "no such receiver": "没有此接收方",
+    "nothing to measure: fewer than {} calls in {}": "没有可测量的数据：调用少于 {} 次（{} 内）",
+    "nothing to measure: no calls in {}": "没有可测量的数据：{} 内没有调用",
+    "nothing to measure: nobody reports {}": "没有可测量的数据：没有进程或机器上报 {}",
+    "no collector evaluates the alarms now, so they may be out of date: start a collector": (
+        "目前没有采集器对告警求值，状态可能已过时：请启动一个采集器"
+    ),
+    "the data of collector {} is missing": "缺少采集器 {} 的数据",
+    "a query failed: {}": "查询失败：{}",
+    "cannot list the changes: {}": "无法列出变更：{}",
+    "cannot repeat the open alarms to {}: {}": "无法向 {} 重发未恢复的告警：{}",
+    "cannot read {}: {}": "无法读取 {}：{}",
+    "cannot connect: {}": "无法连接：{}",
+    "no answer: {}": "没有应答：{}",
+    "status {}": "状态码 {}",
+    "receiver {}: {}": "接收方 {}：{}",
+    "only {} alarms are evaluated: narrow the rules for `*`": (
+        "只对 {} 个告警求值：请缩小 `*` 规则的范围"
+    ),
+    "only {} {} of a namespace are evaluated": "每个命名空间只对 {} 个对象（{}）求值",
+    "{} alarms are open: further ones stay pending": "已有 {} 个告警未恢复：更多告警保持待触发",
+    "only {} rules are listed; all are evaluated": "只列出 {} 条规则，但全部都会求值",
+    "alarms hold {} switches: further ones are not thrown": "告警已占用 {} 个开关：不再打开更多",
+}
+"""The ledger stores English sentences, as the HTTP API shows them. `{}` stands for any text."""
+
+
+def sentence_text(english: str, is_chinese: bool) -> str:
+    """Translate a stored sentence. One from another release or from a peer stays as it is."""
+    for shape, chinese in _SENTENCES.items() if is_chinese else ():
+        if found := re.fullmatch("(.+?)".join(map(re.escape, shape.split("{}"))), english):
+            return chinese.format(*found.groups())
+    return english
+
+
+def word_text(english: str, is_chinese: bool) -> str:
+    """Translate the name of a metric, a level, a change or a kind of subject."""
+    return _WORDS.get(english, english) if is_chinese else english
 
 
 def amount_text(metric: str, value: float) -> str:
@@ -14,33 +107,77 @@ def amount_text(metric: str, value: float) -> str:
         return f"{round(value * 100, 2):g}%"
     if metric in _DURATIONS:
         return f"{round(value, 2):g}s" if value >= 1 else f"{value * 1000:.4g}ms"
+    if metric in _BYTES:
+        power = min(max(int(value).bit_length() - 1, 0) // 10, 4)
+        unit = ("B", "KiB", "MiB", "GiB", "TiB")[power]
+        return f"{value / 1024**power:.4g}{unit}{_BYTES[metric]}"
     return f"{round(value, 2):g}{'/s' if metric == 'rate' else ''}"
 
 
-def place_text(alarm: AlarmFacts) -> str:
-    """Return the service that an alarm is about, followed by its instance or machine, if any."""
-    return " on ".join(each for each in (alarm.service, alarm.subject) if each not in ("", EVERY))
+def span_text(span_ms: float, is_chinese: bool = False) -> str:
+    """Format a length of time in its largest unit."""
+    seconds = max(span_ms / 1000, 0)
+    for unit_s, english, chinese in (
+        (86_400, "d", "天"),
+        (3_600, "h", "小时"),
+        (60, "min", "分钟"),
+    ):
+        if seconds >= unit_s:
+            return f"{round(seconds / unit_s, 1):g} {chinese if is_chinese else english}"
+    return f"{seconds:.0f} {'秒' if is_chinese else 's'}"
 
 
-def reading_text(alarm: AlarmFacts) -> str:
+def alarm_path(alarm: AlarmFacts, at_ms: int = 0) -> str:
+    """Return the address of an alarm's page, for the present or for the hour around a time."""
+    namespace = "" if alarm.namespace == DEFAULT_NAMESPACE else alarm.namespace
+    given = {"ns": namespace, "service": alarm.service, "name": alarm.name}
+    given |= {"subject": alarm.subject, "until": str(at_ms + _AFTER_MS) if at_ms else ""}
+    return f"{ALARM_PATH}?{urlencode({key: each for key, each in given.items() if each})}"
+
+
+def place_text(alarm: AlarmFacts, is_chinese: bool = False) -> str:
+    """Return the service that an alarm is about, followed by its subject, if any."""
+    if is_chinese:
+        joint = word_text(alarm.on or "instance", is_chinese)
+    else:
+        joint = alarm.on if alarm.on in ("route", "version") else "on"
+    names = (each for each in (alarm.service, alarm.subject) if each not in ("", EVERY))
+    return f" {joint} ".join(names)
+
+
+def reading_text(alarm: AlarmFacts, is_chinese: bool = False) -> str:
     """Describe the latest reading and the threshold."""
     if not alarm.metric:
         return ""
-    value = "unknown" if alarm.value is None else amount_text(alarm.metric, alarm.value)
+    value = "" if alarm.value is None else amount_text(alarm.metric, alarm.value)
+    if is_chinese:
+        metric, (side, _, bound) = (
+            word_text(alarm.metric, is_chinese),
+            alarm.condition.partition(" "),
+        )
+        more = f"；需扩容 {alarm.scale_out} 个实例" if alarm.scale_out else ""
+        return f"{metric} {value or '未知'}（{word_text(side, is_chinese)} {bound} 时触发）{more}"
     more = f"; scale out by {alarm.scale_out}" if alarm.scale_out else ""
-    return f"{alarm.metric} is {value} (fires {alarm.condition}){more}"
+    return f"{alarm.metric} is {value or 'unknown'} (fires {alarm.condition}){more}"
 
 
-def title_text(event: AlarmEvent) -> str:
+def title_text(event: AlarmEvent, is_chinese: bool = False) -> str:
     """Return an event's title: the change, such as FIRING, and the alarm's name and service."""
-    level = f" {event.level}" if event.change == "firing" else ""
-    return f"{event.change.upper()}{level}: {event.name}, {event.namespace}/{place_text(event)}"
+    if event.is_test:
+        return "测试" if is_chinese else "TEST"
+    change = word_text(event.change, is_chinese).upper()
+    if event.is_reminder:
+        span = span_text(event.time_ms - event.fired_ms, is_chinese)
+        change = f"告警已持续 {span}" if is_chinese else f"STILL FIRING after {span},"
+    level = f" {word_text(event.level, is_chinese)}" if event.change == "firing" else ""
+    return f"{change}{level}: {event.name}, {event.namespace}/{place_text(event, is_chinese)}"
 
 
-def summary_text(event: AlarmEvent) -> str:
+def summary_text(event: AlarmEvent, is_chinese: bool = False) -> str:
     """Return an event's summary: its `detail` or else the latest reading.
 
     If the alarm is firing, the hint from its rule is appended.
     """
+    said = sentence_text(event.detail, is_chinese) or reading_text(event, is_chinese)
     hint = event.hint if event.change == "firing" else ""
-    return ". ".join(filter(None, (event.detail or reading_text(event), hint)))
+    return ("。" if is_chinese else ". ").join(filter(None, (said, hint)))

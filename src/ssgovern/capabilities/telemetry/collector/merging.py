@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any, TypeVar, cast
 
 from ssgovern.capabilities.telemetry import answers, queries
+from ssgovern.capabilities.telemetry.alarms.parts import PartsQuery
 from ssgovern.capabilities.telemetry.collector import call_answers
 from ssgovern.capabilities.telemetry.collector.histograms import grouped
 from ssgovern.capabilities.telemetry.collector.partials import PartialAnswer
@@ -66,6 +67,17 @@ def _of_calls(query: queries.CallsQuery[Any], calls: call_answers.MergedCalls) -
         return call_answers.graph_fields(calls, query)
     if isinstance(query, queries.CallSeriesQuery):
         return call_answers.series_fields(calls, query)
+    if isinstance(query, PartsQuery):
+        parts = {
+            callee: call_answers.breakdown_fields(calls._replace(tallies=some), query)
+            for callee, some in grouped(calls.tallies, lambda each: each.callee).items()
+        }
+        more = any(each["more"] for each in parts.values())
+        return {
+            "groups": [],
+            "of_services": {k: v["groups"] for k, v in parts.items()},
+            "more": more,
+        }
     if isinstance(query, queries.BreakdownQuery):
         return call_answers.breakdown_fields(calls, query)
     assert isinstance(query, queries.ServiceCallsQuery), "there is no other query about calls"

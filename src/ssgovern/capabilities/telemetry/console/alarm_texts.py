@@ -42,14 +42,33 @@ _TEXTS: dict[str, tuple[str, str]] = {
     "calm": ("No alarm is firing", "没有正在触发的告警"),
     "no_rules": ("No alarm rule is evaluated here", "此命名空间没有正在求值的告警规则"),
     "no_rules_text": (
-        "Publish a rule like this one. A running collector evaluates it.",
-        "发布一条如下的规则，运行中的采集器会对其求值。",
+        "Begin with New alarm. A running collector evaluates a rule within 10 s.",
+        "请从“新建告警”开始。运行中的采集器会在 10 秒内对规则求值。",
     ),
     "no_events": ("No alarm has fired yet.", "尚无告警触发。"),
-    "no_receivers": (
-        "None. An operator defines them in the file telemetry.receivers_file.",
-        "无。接收方由运维人员在 telemetry.receivers_file 文件中定义。",
+    "add_receiver": ("Add a receiver", "添加接收方"),
+    "add_receiver_text": (
+        (
+            "Receivers hold secrets and make a collector call an address, so an operator writes"
+            " them into a file and names it at start-up. Later edits apply within seconds."
+        ),
+        (
+            "接收方含有密钥，并会让采集器访问某个地址，因此由运维人员写入文件并在启动时指定。"
+            "之后的修改数秒内生效。"
+        ),
     ),
+    "for_service": ("Service (*: all)", "服务（* 表示全部）"),
+    "changes": ("Changes to this service and those it calls", "此服务及其下游的变更"),
+    "no_changes": (
+        "None in this time or in the hour before it.",
+        "此时间段及其之前一小时内没有变更。",
+    ),
+    "all_changes": ("All changes", "全部变更"),
+    "edit": ("Edit the rule", "编辑规则"),
+    "machine_charts": ("Charts of the machine", "机器图表"),
+    "is_calm": ("Not firing", "未触发"),
+    "is_gone": ("No such rule now", "规则已不存在"),
+    "is_reminder": ("Still firing", "仍在触发"),
     "evaluator": ("Evaluated by the collector {id}.", "由采集器 {id} 求值。"),
     "is_firing": ("Firing", "触发中"),
     "is_clearing": ("Clearing", "恢复中"),

@@ -1,6 +1,8 @@
-"""The page of alarms: their states, silences, rules and history, and its actions."""
+"""The list of alarms with their rules, receivers, silences and history, and its actions."""
 
 from __future__ import annotations
+
+from collections import Counter
 
 from starlette.responses import Response
 
@@ -10,59 +12,60 @@ from ssgovern.api.http.console.site import Site, action_response
 from ssgovern.api.http.request import give_time, note_changed
 from ssgovern.capabilities.telemetry import limits as telemetry_limits
 from ssgovern.capabilities.telemetry.alarms import bodies
-from ssgovern.capabilities.telemetry.alarms.ledger import EVERY, AlarmFacts
+from ssgovern.capabilities.telemetry.alarms.ledger import EVERY
 from ssgovern.capabilities.telemetry.alarms.serving import SILENCING, AlarmOperations
-from ssgovern.capabilities.telemetry.alarms.wording import amount_text
+from ssgovern.capabilities.telemetry.console import one_alarm
 from ssgovern.capabilities.telemetry.console.addresses import HOME
+from ssgovern.capabilities.telemetry.console.alarm_words import AlarmWords
 from ssgovern.capabilities.telemetry.console.frame import PageVisit, TelemetryPage, reach_of
-from ssgovern.errors import InvalidArgumentError, PermissionDeniedError
-from ssgovern.model import Reach, check_name
+from ssgovern.capabilities.telemetry.console.one_alarm import may, operations_of
+from ssgovern.errors import InvalidArgumentError
+from ssgovern.model import check_name
 
-_SECTIONS = ("problems", "alarms", "silences", "history", "rules")
+_SECTIONS = ("problems", "alarms", "history", "rules", "receivers", "silences")
 _DURATIONS_MS = {"1h": 3_600_000, "6h": 21_600_000, "24h": 86_400_000, "7d": 604_800_000}
 _EVENTS_SHOWN = 50
 
 
 def add(site: Site) -> None:
     """Add the page and its actions to a console."""
-    page = TelemetryPage("alarms", "alarms", _SECTIONS, _fill)
+
+    def values(call: ConsoleCall) -> dict[str, object]:
+        return {"may_add": may(site, call, "config-publish")}
+
+    page = TelemetryPage("alarms", "alarms", _SECTIONS, _fill, values=values)
     actions = _AlarmActions(site)
     site.page(f"{HOME}/alarms", page.at(site))
+    site.page(f"{HOME}/alarm", one_alarm.PAGE.at(site))
     site.on("POST", f"/do{HOME}/silences/{{namespace}}", actions.silence)
     site.on("POST", f"/do{HOME}/silence/{{silence}}/end", actions.end_silence)
     site.on("POST", f"/do{HOME}/receivers/{{receiver}}/test", actions.test)
 
 
-def _operations(site: Site, reach: Reach | None) -> AlarmOperations:
-    return AlarmOperations(site.backend.services["telemetry"], site.backend.cluster_client, reach)
-
-
-def _value(alarm: AlarmFacts) -> str:
-    return "" if alarm.value is None else amount_text(alarm.metric, alarm.value)
-
-
 async def _fill(visit: PageVisit) -> None:
-    operations, namespace = _operations(visit.site, visit.reach()), visit.address.namespace
+    operations, namespace = operations_of(visit.site, visit.reach()), visit.address.namespace
     found = await operations.overview(bodies.AlarmsQuery(namespace=namespace))
     history = await operations.history(
         bodies.AlarmHistoryQuery(namespace=namespace, limit=_EVENTS_SHOWN)
     )
-    may_silence, may_test = (_may(visit, action) for action in (SILENCING, "admin"))
-    most = limits.CONSOLE_ROWS_MAX
-    alarms = await visit.rendered("alarm_rows", found.alarms[:most], _value, may_silence)
-    visit.show("problems", "alarm_problems", found, most)
-    visit.show("alarms", "alarm_table", found, alarms, max(0, len(found.alarms) - most))
+    may_silence, may_test = (may(visit.site, visit.call, each) for each in (SILENCING, "admin"))
+    words, most = AlarmWords(visit.call.renderer.language), limits.CONSOLE_ROWS_MAX
+    # An idle service is no news, so it is only counted beside its rule.
+    listed = [each for each in found.alarms if each.is_open or each.phase != "no-data"]
+    own = {(each.service, each.name) for each in found.rules}
+    states = Counter(
+        (e.service if (e.service, e.name) in own else EVERY, e.name, e.phase) for e in found.alarms
+    )
+    of_receivers = {f"receiver {name!r}: {error}" for name, error in found.failures.items()}
+    problems = [each for each in found.problems if each not in of_receivers]
+    rules = sorted(found.rules, key=lambda each: not each.problem)[:most]
+    rows = await visit.rendered("alarm_rows", listed[:most], words, may_silence)
+    visit.show("problems", "alarm_problems", problems, words)
+    visit.show("alarms", "alarm_table", found, rows, max(0, len(listed) - most))
+    visit.show("history", "alarm_history", history, words)
+    visit.show("rules", "alarm_rules", rules, states, found.evaluator, words)
+    visit.show("receivers", "alarm_receivers", found, words, may_test)
     visit.show("silences", "alarm_silences", found.silences, may_silence)
-    visit.show("history", "alarm_history", history, _value)
-    visit.show("rules", "alarm_rules", found, most, may_test)
-
-
-def _may(visit: PageVisit, action: str) -> bool:
-    try:
-        visit.reach(action)
-    except PermissionDeniedError:
-        return False
-    return True
 
 
 class _AlarmActions:
@@ -70,7 +73,7 @@ class _AlarmActions:
         self._site = site
 
     def _silencing(self, call: ConsoleCall) -> AlarmOperations:
-        return _operations(self._site, reach_of(self._site, call, SILENCING))
+        return operations_of(self._site, reach_of(self._site, call, SILENCING))
 
     async def silence(self, call: ConsoleCall) -> Response:
         """Add a silence, from the form or from the button of an alarm."""
@@ -103,7 +106,8 @@ class _AlarmActions:
         if self._site.access is not None:
             self._site.access.check_everywhere(call.who, "admin")
         give_time(call.scope, 4_000 * telemetry_limits.ALARMS_SEND_S)
-        result = await _operations(self._site, None).test(call.names["receiver"])
+        result = await operations_of(self._site, None).test(call.names["receiver"])
         outcome = call.renderer.say(f"telemetry_alarm_is_{result.status}")
-        sentence = ": ".join(filter(None, (call.names["receiver"], outcome, result.error)))
+        error = AlarmWords(call.renderer.language).sentence(result.error)
+        sentence = ": ".join(filter(None, (call.names["receiver"], outcome, error)))
         return action_response(sentence, failed=result.status != "sent")

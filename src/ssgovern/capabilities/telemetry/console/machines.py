@@ -14,7 +14,8 @@ from ssgovern.capabilities.telemetry.console import measures
 from ssgovern.capabilities.telemetry.console.addresses import TimeWindow
 from ssgovern.capabilities.telemetry.console.charts import LINES_MAX, LineChart, Points, TimeAxis
 from ssgovern.capabilities.telemetry.console.frame import PageVisit
-from ssgovern.capabilities.telemetry.console.measures import Measure, MeasureSource, Readings
+from ssgovern.capabilities.telemetry.console.measures import Measure
+from ssgovern.capabilities.telemetry.quantities import Readings, readings_of
 from ssgovern.capabilities.telemetry.queries import MachinesQuery, RuntimesQuery, SampleSeriesQuery
 
 TABLE_RANGES = ("15m", "1h")
@@ -97,7 +98,7 @@ def _rows(
     for sender in senders:
         time_ms = max((each.time_ms for each in sender.samples), default=0)
         recent = (each for each in sender.samples if time_ms - each.time_ms < _STALE_MS)
-        readings = measures.readings_of((each.name, each.labels, each.value) for each in recent)
+        readings = readings_of((each.name, each.labels, each.value) for each in recent)
         rows.append(SenderRow(sender, readings, time_ms, window.until_ms - time_ms >= _STALE_MS))
 
     def height(row: SenderRow) -> float:
@@ -118,36 +119,39 @@ async def _charts(
     charts, is_cut = [], len(rows) > LINES_MAX
     ranks = {getattr(row.sender, "instance", ""): rank for rank, row in enumerate(rows)}
     for measure in shown:
-        source = next(filter(None, (measure.source(row.readings) for row in rows)), None)
-        if source is None:
-            continue
-        query = SampleSeriesQuery(**scope, name=source.name, top=_SERIES_MAX, points=_POINTS)
-        found = await visit.ask(query)
-        is_cut |= found.more
-        lines = _lines([e for e in found.series if e.name == source.name], source, ranks)
-        axis = TimeAxis(window, _joined_ms(list(lines.values()), found.step_ms))
-        charts.append(axis.chart(measure.key, measure.unit, lines))
+        # Instances in different languages, or with different agents, have different sources.
+        sources = filter(None, (measure.quantity.source(row.readings) for row in rows))
+        series, step_ms = list[SampleSeries](), 0
+        for name in dict.fromkeys(name for each in sources for name in each.names):
+            query = SampleSeriesQuery(**scope, name=name, top=_SERIES_MAX, points=_POINTS)
+            found = await visit.ask(query)
+            series += [each for each in found.series if each.name == name]
+            step_ms, is_cut = found.step_ms, is_cut or found.more
+        if step_ms:
+            lines = _lines(series, measure, ranks)
+            axis = TimeAxis(window, _joined_ms(list(lines.values()), step_ms))
+            charts.append(axis.chart(measure.key, measure.unit, lines))
     return charts, is_cut
 
 
 def _lines(
-    series: Sequence[SampleSeries], source: MeasureSource, ranks: Mapping[str, int]
+    series: Sequence[SampleSeries], measure: Measure, ranks: Mapping[str, int]
 ) -> dict[str, Points]:
     """Return a chart's lines.
 
     A chart of instances has one line for each instance, in the same order in all charts. A chart of
-    a machine has the lines that `source` defines.
+    a machine has the lines that its source defines.
     """
-    steps: defaultdict[tuple[str, int], list[tuple[Mapping[str, str], float]]]
-    steps = defaultdict(list)
+    steps: defaultdict[tuple[str, int], list[tuple[str, str, float]]] = defaultdict(list)
     for each in series:
-        labels = measures.labels_of(each.labels)
         for time_ms, mean, _ in each.points:
-            steps[each.instance, time_ms].append((labels, mean))
+            steps[each.instance, time_ms].append((each.name, each.labels, mean))
     lines: dict[str, list[tuple[int, float]]] = {}
     for instance, time_ms in sorted(steps, key=lambda step: (ranks.get(step[0], len(ranks)), step)):
-        for line, value in source.lines(steps[instance, time_ms]).items():
-            lines.setdefault(instance or line, []).append((time_ms, value))
+        readings = readings_of(steps[instance, time_ms])
+        source = measure.quantity.source(readings)
+        for line, value in source.lines(readings).items() if source else ():
+            lines.setdefault(instance or line, []).append((time_ms, value * measure.scale))
     return dict(lines)
 
 

@@ -24,6 +24,8 @@ _OF_OLD_RUNTIMES = re.compile(r"runtime\.\w+\.")
 The second dot is required in order to exclude Envoy's `runtime.num_keys`, which is about feature
 flags and not about a language runtime.
 """
+_OLD_GC = "process.runtime.jvm.gc.duration"
+"""Early Java agents sent it in milliseconds, and later ones in seconds."""
 _VALUE_MAX = 1e100
 """The limit on a sample's value: far above any real one, but low enough that sums stay finite."""
 
@@ -58,7 +60,7 @@ def read_metrics(body: bytes, namespace: str, batch: TelemetryBatch) -> None:
         batch.check_groups(len(resource.scope_metrics))
         batch.check_groups(sum(len(scope.metrics) for scope in resource.scope_metrics))
         metrics = [
-            (metric.name, kind, getattr(metric, kind))
+            (metric.name, metric.unit, kind, getattr(metric, kind))
             for scope in resource.scope_metrics
             for metric in scope.metrics
             if (kind := metric.WhichOneof("data"))
@@ -66,10 +68,10 @@ def read_metrics(body: bytes, namespace: str, batch: TelemetryBatch) -> None:
         if not metrics:
             continue
         emitter, _ = emitter_of(resource.resource, namespace, batch.check_attributes)
-        count = sum(len(points.data_points) or 1 for _, _, points in metrics)
+        count = sum(len(points.data_points) or 1 for *_, points in metrics)
         if not batch.admits(emitter, "samples", count):
             continue
-        for name, kind, points in metrics:
+        for name, unit, kind, points in metrics:
             if not (name.startswith(_OF_MACHINES + _OF_RUNTIMES) or _OF_OLD_RUNTIMES.match(name)):
                 batch.lose(emitter, "samples", "ignored", len(points.data_points))
                 continue
@@ -78,8 +80,11 @@ def read_metrics(body: bytes, namespace: str, batch: TelemetryBatch) -> None:
                 labels = texts_of(point.attributes, batch.check_attributes)
                 time_ms = point.time_unix_nano // 10**6
                 for suffix, value, is_total in _values(kind, points, point):
+                    scaled = (
+                        value / 1000 if (name, suffix, unit) == (_OLD_GC, ".sum", "ms") else value
+                    )
                     add_sample(
-                        batch, emitter, name + suffix, labels, time_ms, value, is_total=is_total
+                        batch, emitter, name + suffix, labels, time_ms, scaled, is_total=is_total
                     )
 
 

@@ -17,6 +17,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+from ssgovern.capabilities.telemetry.quantities import VIRTUAL_DISKS, VIRTUAL_LINKS
 from ssgovern.capabilities.telemetry.sdk.messages import Measurement
 
 UNREADABLE = (OSError, ValueError, LookupError, ZeroDivisionError)
@@ -30,8 +31,6 @@ _UP_TO_CONTAINER_ID = re.compile(r".*[0-9a-f]{64}[^/]*")
 _NO_CONTAINER = re.compile(r"(\.service|/user\.slice|/init\.scope|/\.\.)(/|$)")
 """A unit of systemd, on the host or inside a container, or a cgroup outside the visible tree."""
 # Skip virtual devices: their traffic also passes through a real one, or stays on the machine.
-_VIRTUAL_DISKS = ("loop", "ram", "zram", "dm-", "md")
-_VIRTUAL_LINKS = ("lo", "veth", "docker", "br-", "cni", "cali", "flannel", "lxc", "virbr", "bond")
 
 
 def psutil_or_none() -> Any:
@@ -165,7 +164,7 @@ class MachineSampler:
     def _disks(self) -> Iterator[Measurement]:
         whole = {each.name for each in (self._root / "sys/block").iterdir()}
         rows = [line.split() for line in self._text("proc/diskstats").splitlines()]
-        rows = [row for row in rows if row[2] in whole and not row[2].startswith(_VIRTUAL_DISKS)]
+        rows = [row for row in rows if row[2] in whole and not row[2].startswith(VIRTUAL_DISKS)]
         for direction, column in (("read", 5), ("write", 9)):
             total_bytes = _SECTOR_BYTES * sum(int(row[column]) for row in rows)
             yield from self._growth("system.disk.io", total_bytes, direction=direction)
@@ -173,7 +172,7 @@ class MachineSampler:
     def _network(self) -> Iterator[Measurement]:
         lines = self._text("proc/net/dev").splitlines()[2:]
         rows = [line.replace(":", " ").split() for line in lines]
-        rows = [row for row in rows if not row[0].startswith(_VIRTUAL_LINKS)]
+        rows = [row for row in rows if not row[0].startswith(VIRTUAL_LINKS)]
         for direction, column in (("receive", 1), ("transmit", 9)):
             total_bytes = sum(int(row[column]) for row in rows)
             yield from self._growth("system.network.io", total_bytes, direction=direction)

@@ -14,12 +14,16 @@ import pytest
 
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.telemetry import limits
-from ssgovern.capabilities.telemetry.alarms import machine, outbox
+from ssgovern.capabilities.telemetry.alarms import machine, outbox, readings
 from ssgovern.capabilities.telemetry.alarms.evaluator import AlarmEvaluator, Measurements
 from ssgovern.capabilities.telemetry.alarms.ledger import (
     AlarmEvent,
     AlarmLedger,
     AlarmSilence,
+    Notice,
+    QueuedNotice,
+    RecentChange,
+    Sendable,
     SwitchHold,
     decode,
 )
@@ -27,12 +31,17 @@ from ssgovern.capabilities.telemetry.alarms.outbox import SendResult
 from ssgovern.capabilities.telemetry.alarms.readings import IntervalData
 from ssgovern.capabilities.telemetry.alarms.receivers import AlarmReceiver, ReceiverList
 from ssgovern.capabilities.telemetry.alarms.watching import AlarmRules, PlacedSwitch
-from ssgovern.capabilities.telemetry.answers import CallPoint
-from ssgovern.errors import OutcomeUnknownError, RevisionConflictError, SsGovernError
+from ssgovern.capabilities.telemetry.answers import CallFigures
+from ssgovern.errors import (
+    OutcomeUnknownError,
+    RevisionConflictError,
+    SsGovernError,
+    UnavailableError,
+)
 
 START_MS = 1_800_000_000_000
 RULE = (
-    "{name: errors, when: {metric: error-ratio, above: 5%}, for: 30s, "
+    "{name: errors, when: {metric: error-ratio, above: 5%, over: 10s}, for: 30s, "
     "clear-after: 20s, tell: [ops]}"
 )
 SWITCH = "{name: shed, auto: {alarm: errors, off-after: 30s}}"
@@ -60,6 +69,10 @@ class AlarmWorld:
         self.receiver = AlarmReceiver(type=type_, url="", repeat_if_unsure=repeats)
         self.results: list[SendResult] = []
         self.received: list[AlarmEvent] = []
+        self.calls = 100
+        self.posted: list[Notice] = []
+        self.noticed: list[str] = []
+        self.changes: list[RecentChange] | None = []
         self.switched: list[bool] = []
         self.absent: set[str] = set()
         self.fault: Callable[[str], Any] = lambda _point: asyncio.sleep(0)
@@ -142,11 +155,24 @@ class AlarmWorld:
 
     async def measure(self, rules: AlarmRules, starts_ms: Sequence[int]) -> Measurements:
         found = {each: {"prod": IntervalData()} for each in starts_ms}
+        windows_s = {10, *(s for e in rules.alarms.values() for s in readings.windows_s(e.when))}
         for start_ms, data in found.items():
-            if (letter := self.story[(start_ms - START_MS) // 10_000]) != " ":
-                fields: Any = {"calls": 100, "errors": 50 * (letter == "x")}
-                data["prod"].at_callee["orders"] = CallPoint.model_construct(**fields)
+            story = self.story[: (start_ms - START_MS) // 10_000 + 1]
+            for window_s in windows_s:
+                if letters := story[-window_s // 10 :].replace(" ", ""):
+                    calls, errors = (self.calls * n for n in (len(letters), letters.count("x")))
+                    fields: Any = {"calls": calls, "errors": errors}
+                    figures = CallFigures.model_construct(**fields)
+                    data["prod"].calls["service", window_s] = {("orders", ""): [figures]}
         return Measurements(found)
+
+    async def notices(self, kinds: Sequence[str], since_ms: int) -> Sequence[Notice]:
+        return [each for each in self.posted if each.kind in kinds]
+
+    async def changes_before(self, namespace: str, service: str, at_ms: int) -> list[RecentChange]:
+        if self.changes is None:
+            raise UnavailableError("down")
+        return self.changes
 
     async def set_switch(self, hold: SwitchHold, *, on: bool) -> str:
         self.switched.append(on)
@@ -155,11 +181,12 @@ class AlarmWorld:
     def receivers(self) -> ReceiverList:
         return ReceiverList({"ops": self.receiver}, [])
 
-    async def send(self, name: str, events: Sequence[AlarmEvent]) -> SendResult:
+    async def send(self, name: str, events: Sequence[Sendable]) -> SendResult:
         await self.fault("before send")
         result = self.results.pop(0) if self.results else SendResult("sent")
         if result.verdict in ("sent", "unknown"):
-            self.received += [each.model_copy() for each in events]
+            self.received += [each.model_copy() for each in events if isinstance(each, AlarmEvent)]
+            self.noticed += [each.id for each in events if isinstance(each, QueuedNotice)]
         await self.fault("after send")
         return result
 
@@ -170,6 +197,30 @@ def check_spikes() -> None:
     assert AlarmWorld().play(".xxx") == ["firing"]
     assert AlarmWorld().play(".xxx.x.x.x") == ["firing"]
     assert AlarmWorld().play(".xxx..xxx") == ["firing", "resolved", "firing"]
+
+
+def world_of(when: str = "", more: str = "") -> AlarmWorld:
+    """Return a world whose rule has the default window, `for` and `clear-after`."""
+    world = AlarmWorld()
+    text = f"{{name: errors, when: {{metric: error-ratio, above: 5%{when}}}, tell: ops{more}}}"
+    world.alarm_rules["prod", "*", "errors"] = rule_of("alarm", text)
+    return world
+
+
+def check_windows() -> None:
+    for spike in ("x", "xx", "xxxxx"):
+        assert world_of().play("." * 6 + spike + "." * 20) == [], "one spike"
+    assert world_of().play("." * 6 + "xxxx.x") == ["firing"], "a crash loop"
+    assert world_of().play("." * 6 + "x....x") == ["firing"], "a crash loop with short outages"
+    assert world_of(", over: 5m").play(("x" + " " * 17) * 2) == ["firing"], "a call in 3 minutes"
+    world = world_of()
+    assert world.play("x" * 6 + "." * 29) == ["firing"]
+    assert world.play(".") == ["firing", "resolved"], "the window does not add to `clear-after`"
+    quiet = world_of(", of-at-least: 20")
+    quiet.calls = 1
+    assert quiet.play("x" * 19) == []
+    assert quiet.ledger.rules[0].problem == "nothing to measure: fewer than 20 calls in 5 min"
+    assert (quiet.play("x" * 6), quiet.ledger.rules[0].problem) == (["firing"], "")
 
 
 def check_no_data() -> None:
@@ -242,17 +293,18 @@ async def walk(rng: random.Random) -> AlarmWorld:
     return world
 
 
-@pytest.mark.parametrize("check", [check_spikes, check_no_data, check_faults])
+@pytest.mark.parametrize("check", [check_spikes, check_windows, check_no_data, check_faults])
 def test_the_promises_hold(check: Callable[[], None]) -> None:
     """One spike does not fire, no data is a state of its own, and nothing is sent twice."""
     check()
 
 
 BUGS = [
+    (check_windows, machine, "advance", "if not is_fading and alarm", "if alarm"),
     (check_spikes, machine, "advance", "= 0 if is_met ==", "= alarm.streak_s if is_met =="),
     (check_spikes, machine, "advance", "clear_after_s if alarm.is_open", "0 if alarm.is_open"),
     (check_spikes, machine, "_without_reading", '"no-data", 0', '"no-data", alarm.streak_s'),
-    (check_no_data, machine, "advance", "return _without_reading(alarm)", "is_met = False"),
+    (check_no_data, machine, "advance", "return _without_reading(alarm, over_s)", "is_met = False"),
     (check_no_data, machine, "_without_reading", " or alarm.has_lost_data", ""),
     (check_faults, outbox, "settle", " and message.receiver in repeatable", ""),
     (check_faults, AlarmEvaluator, "run_round", "await self._claim(ledger, batches)", "pass"),
@@ -319,11 +371,11 @@ def test_a_long_streak_survives_its_evaluator() -> None:
 
 
 def test_a_calm_cluster_writes_nothing() -> None:
-    """Without rules there is no ledger, and while all is well it does not change."""
+    """Without rules the ledger only names the receivers, and while all is well it stays."""
     world = AlarmWorld()
     rules, world.alarm_rules = world.alarm_rules, {}
-    world.play("..")
-    assert world.version == 0
+    world.play("." * 10)
+    assert (world.version <= 2, world.ledger.receivers) == (True, ["ops"])
     world.alarm_rules = rules
     world.play(".....")
     version = world.version
@@ -400,3 +452,61 @@ def test_alertmanager_is_reminded_of_open_alarms() -> None:
     """It gets an open alarm again every minute, and no more after its end."""
     world = AlarmWorld("alertmanager", repeats=True)
     assert world.play("x" * 14 + "." * 20) == ["firing"] * 3 + ["resolved"]
+
+
+def test_a_firing_alarm_reminds() -> None:
+    """Reminders replace each other, wait for a silence, and do not hide the alarm's end."""
+    world = world_of(more=", remind: 2m, clear-after: 0s")
+    assert world.play("x" * 30) == ["firing"] * 3
+    assert [each.is_reminder for each in world.ledger.events] == [False, True]
+    world.silenced = [
+        AlarmSilence(id="1", namespace="prod", service="*", name="*", until_ms=2 * START_MS)
+    ]
+    assert world.play("x" * 30 + "." * 7) == [*["firing"] * 3, "resolved"]
+    assert world_of(more=", remind: 0").play("x" * 400) == ["firing"]
+    assert world_of().play("x" * 400) == ["firing"] * 2
+
+
+def test_a_receiver_is_left_alone_while_it_asks_to_wait() -> None:
+    """Neither the retry nor a later event or notice comes before `Retry-After` has passed."""
+    world = AlarmWorld()
+    world.results = [SendResult("retry", "status 429", 120)]
+    world.play("xxx")
+    world.posted = [notice("1")]
+    assert (world.play("." * 11), world.noticed) == ([], [])
+    assert (world.play("."), world.noticed) == (["firing", "resolved"], ["1"])
+
+
+def notice(id_: str, kind: str = "rollouts", namespace: str = "prod") -> Notice:
+    return Notice(
+        id=id_, kind=kind, namespace=namespace, time_ms=START_MS + int(id_), title=("a", "b")
+    )
+
+
+def test_a_notice_goes_once_to_those_who_want_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    """By default a receiver gets the rollouts where it gets alarms; no successor repeats one."""
+    monkeypatch.setattr(limits, "ALARMS_NOTICES_MAX", 2)
+    world = AlarmWorld()
+    world.posted = [notice("1"), notice("2", namespace="test"), notice("3", "publishes")]
+    world.play("...")
+    assert world.noticed == ["1"]
+    world.receiver = AlarmReceiver(
+        type="webhook", url="", notices=("publishes",), namespaces=("prod",)
+    )
+    world.posted += [notice(each, "publishes") for each in "4567"]
+    world.posted += [notice("8"), notice("9", "publishes", "test")]
+    world.play("....")
+    world.absent.add("a")
+    world.play("....")
+    assert (world.noticed, len(world.ledger.notices)) == (list("134567"), 2)
+
+
+def test_an_alarm_names_changes_but_does_not_depend_on_them() -> None:
+    """If the changes cannot be listed, the message is sent without them."""
+    world = AlarmWorld()
+    world.changes = [RecentChange(time_ms=1, service="orders", text=("a", "b"))]
+    world.play("xxx..")
+    assert [each.recent_changes for each in world.received] == [world.changes, []]
+    world.changes = None
+    assert world.play("xxx")[2:] == ["firing"]
+    assert world.ledger.problems == ["cannot list the changes: down"]

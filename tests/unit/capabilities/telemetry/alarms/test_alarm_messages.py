@@ -7,6 +7,7 @@ import base64
 import email
 import email.policy
 import hmac
+import json
 from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
@@ -20,7 +21,14 @@ from hypothesis import strategies as st
 from processes import free_port
 
 from ssgovern.capabilities.telemetry.alarms import messages
-from ssgovern.capabilities.telemetry.alarms.ledger import AlarmEvent, AlarmLedger, decode
+from ssgovern.capabilities.telemetry.alarms.ledger import (
+    AlarmEvent,
+    AlarmLedger,
+    QueuedNotice,
+    RecentChange,
+    decode,
+)
+from ssgovern.capabilities.telemetry.alarms.messages import MessageDraft
 from ssgovern.capabilities.telemetry.alarms.outbox import SendResult
 from ssgovern.capabilities.telemetry.alarms.receivers import AlarmReceiver, parse_receivers
 from ssgovern.capabilities.telemetry.alarms.sending import AlarmSender
@@ -44,6 +52,16 @@ EVENT = AlarmEvent(
 LINE = (
     "[ss-govern] FIRING warning: busy, prod/订单: cpu is 90% (fires above 75%); scale out by 2. ask"
 )
+CHANGE = RecentChange(
+    time_ms=NOW_MS - 120_000,
+    service="pay",
+    text=("app.yaml #2 published", "app.yaml #2 已发布"),
+    path="/config/a",
+    undo_command="ss-govern config restore app.yaml 1",
+)
+EXPLAINED = EVENT.model_copy(update={"recent_changes": [CHANGE], "hint": "", "service": "web"})
+CONSOLE = "https://console.example"
+PAGE = f"{CONSOLE}/telemetry/alarm?ns=prod&service=web&name=busy&until={NOW_MS + 900_000}"
 MAIL = {"type": "email", "from": "a@example.com", "to": "b@example.com, c@example.com"}
 
 
@@ -56,6 +74,11 @@ def send(place: Path, keys: dict[str, str], events: Any = (EVENT,)) -> SendResul
             return asyncio.run(sender.send("ops", events))
         finally:
             sender._threads.shutdown()
+
+
+def draft_of(type_: str, entries: Any, *, is_chinese: bool = False) -> MessageDraft:
+    receiver = AlarmReceiver(type=type_, url="", is_chinese=is_chinese)
+    return MessageDraft(receiver, entries, NOW_MS, CONSOLE)
 
 
 def signed(key: str, text: str) -> str:
@@ -102,7 +125,13 @@ def test_each_type_has_its_format_and_signature(tmp_path: Path) -> None:
     [
         ("dingtalk", 200, '{"errcode": 310000, "errmsg": "sign not match"}', "failed"),
         ("dingtalk", 200, '{"errcode": 410100}', "retry"),
+        ("dingtalk", 200, '{"errcode": 660026}', "retry"),
+        ("dingtalk", 200, '{"errcode": 1, "errmsg": "发送太快，已被限流"}', "retry"),
         ("wecom", 200, '{"errcode": 45009}', "retry"),
+        ("wecom", 200, '{"errcode": 45033}', "retry"),
+        ("feishu", 400, '{"code": 9499, "msg": "too many request"}', "retry"),
+        ("feishu", 400, '{"code": 9499, "msg": "Bad Request"}', "failed"),
+        ("feishu", 429, "", "retry"),
         ("wecom", 200, "<html>a proxy: /very-secret-key</html>", "failed"),
         ("feishu", 400, '{"code": 11232}', "retry"),
         ("feishu", 200, '{"code": 19021}', "failed"),
@@ -125,6 +154,51 @@ def test_answers_are_judged(
     assert "very-secret" not in result.error
 
 
+@pytest.mark.parametrize(
+    "header",
+    [
+        ("Retry-After", "90"),
+        ("Retry-After", "Fri, 15 Jan 2027 08:01:30 GMT"),
+        ("x-ogw-ratelimit-reset", "90"),
+    ],
+)
+def test_the_time_to_wait_is_read(tmp_path: Path, header: tuple[str, str]) -> None:
+    """It may be given in seconds, as a date, or in Feishu's own header."""
+    with receiving() as mock:
+        mock.answers, mock.headers = [(429, "")], [header]
+        result = send(tmp_path, {"type": "feishu", "url": f"http://{mock.address}"})
+    assert result == SendResult("retry", "status 429", 90)
+
+
+def test_a_message_leads_to_the_console_and_to_the_way_back() -> None:
+    """It links to the alarm's time and to each change, in either language."""
+    assert draft_of("wecom", [EXPLAINED]).paragraphs()[0].splitlines()[1:] == [
+        f"- 2 min earlier, pay: app.yaml #2 published | undo: {CONSOLE}/config/a",
+        PAGE,
+    ]
+    assert draft_of("wecom", [EXPLAINED], is_chinese=True).paragraphs()[0].splitlines() == [
+        "[ss-govern] 告警 警告: busy, prod/web: CPU 使用率 90%（高于 75% 时触发）；需扩容 2 个实例",
+        f"- 告警前 2 分钟, pay: app.yaml #2 已发布 | 撤销: {CONSOLE}/config/a",
+        PAGE,
+    ]
+    [unlinked] = draft_of("wecom", [EXPLAINED])._replace(console_url="").paragraphs()
+    assert unlinked.endswith(f"undo: {CHANGE.undo_command}")
+    [alert] = json.loads(messages.request_for(draft_of("alertmanager", [EXPLAINED])).body)
+    assert alert["generatorURL"] == PAGE
+
+
+def test_a_webhook_gets_notices_apart_from_events() -> None:
+    """A program that reads `events` sees nothing new among them."""
+    notice = QueuedNotice(
+        id="1", kind="rollouts", namespace="prod", time_ms=1, title=("done", "完成"), path="/r"
+    )
+    draft = draft_of("webhook", [EXPLAINED, notice], is_chinese=True)
+    document = json.loads(messages.request_for(draft).body)
+    assert [(e["id"], e["url"]) for e in document["events"]] == [(7, PAGE)]
+    assert [(e["title"], e["url"]) for e in document["notices"]] == [("完成", f"{CONSOLE}/r")]
+    assert document["text"].endswith(f"[ss-govern] 完成\n{CONSOLE}/r")
+
+
 def test_a_receiver_that_is_down_is_retried(tmp_path: Path) -> None:
     """A refused connection cannot have delivered anything."""
     address = f"127.0.0.1:{free_port()}"
@@ -144,7 +218,7 @@ def test_https_is_verified(tmp_path: Path) -> None:
 
 def test_a_storm_fits_into_one_chat_message() -> None:
     """WeCom accepts 2,048 bytes, so further events are only counted."""
-    request = messages.request_for(AlarmReceiver(type="wecom", url=""), [EVENT] * 100, NOW_MS)
+    request = messages.request_for(draft_of("wecom", [EXPLAINED] * 100))
     assert len(request.body) < 2_048
     shown = request.body.count(b"[ss-govern]")
     assert f"and {100 - shown} more".encode() in request.body
@@ -179,6 +253,9 @@ def test_the_file_is_read_as_editors_save_it(encoding: str) -> None:
 @pytest.mark.parametrize(
     ("table", "cause"),
     [
+        ('type = "wecom"\nlanguage = "fr"', "must be en or zh"),
+        ('type = "wecom"\nnotices = ["alarms"]', "may contain only publishes"),
+        ('type = "wecom"\nnotices = true', "must be a list"),
         ('type = "pager"', "type must be one of"),
         ('type = "wecom"\nurl = "ftp://127.0.0.1/hush"', "url must start with"),
         ('type = "wecom"\nurl = "http://127.0.0.1:hush"', "url must start with"),
@@ -228,4 +305,7 @@ def test_no_input_breaks_a_parser_or_a_mail(table: dict[str, str], raw: bytes, t
     receiver = AlarmReceiver(type="feishu", url="", sender="a@b", to=("c@d",))
     assert messages.result_of(receiver, 200, raw).verdict == "failed"
     event = EVENT.model_copy(update={"name": f"=?utf-8?q?=0ABcc:_x?={text}"})
-    assert email.message_from_bytes(messages.mail_for(receiver, [event], NOW_MS))["bcc"] is None
+    assert (
+        email.message_from_bytes(messages.mail_for(MessageDraft(receiver, [event], NOW_MS)))["bcc"]
+        is None
+    )

@@ -12,7 +12,7 @@ from web import Site
 
 from ssgovern import limits
 from ssgovern.capabilities.rules.checking.documents import check_text
-from ssgovern.capabilities.rules.language import parsing
+from ssgovern.capabilities.rules.language import alarm_conditions
 from ssgovern.capabilities.telemetry.alarms import watching
 from ssgovern.capabilities.telemetry.alarms.ledger import AlarmLedger
 from ssgovern.capabilities.telemetry.alarms.measuring import measure
@@ -51,15 +51,38 @@ def stores(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stores]:
         sample("system.filesystem.utilization", 0.9, mountpoint="/data"),
     ]
     of_opentelemetry = [
-        *(sample("process.cpu.utilization", 0.4, type=each) for each in ("user", "system")),
+        *(sample("process.cpu.time", 0.4, state=each) for each in ("user", "system", "wait")),
+        sample("process.cpu.utilization", 0.1),
+        *(sample("jvm.gc.duration.sum", 0.05), sample("jvm.gc.duration.count", 0.5)),
+        sample("jvm.memory.used", 3 << 30, type="heap"),
+        sample("jvm.memory.used", 1 << 30, type="non_heap"),
+        *(sample("system.network.io", 3e6, device="eth0", direction=each) for each in "rt"),
+        sample("system.disk.io", 2e6, device="sda", direction="read"),
         sample("system.cpu.utilization", 0.7, state="idle", cpu="0"),
         sample("system.cpu.utilization", 0.3, state="user", cpu="0"),
         sample("system.memory.utilization", 0.9, state="free"),
         sample("system.memory.utilization", 0.1, state="used"),
     ]
+    earlier = pb.ReportedSample(time_ms=AT_MS - 30_000, name="cpython.eventloop.lag", value=0.7)
+
+    def shop(route: str, status_class: int, after_ms: int = 0) -> Any:
+        fields: Any = {
+            "is_incoming": True,
+            "method": "GET",
+            "route": route,
+            "status_class": status_class,
+        }
+        fields["version"] = "v2" if status_class == 5 else "v1"
+        return calls("", [0.0001] * 2, AT_MS + after_ms, **fields)
+
     for body in (
         report("web", instance="w#1", machine="m3", calls=sent, samples=of_web),
         report("orders", instance="a#1", machine="m1", calls=[served], samples=first),
+        report(
+            "shop", instance="s1#1", version="v1", calls=[shop("/a", 2), shop("/b", 2, -40_000)]
+        ),
+        report("shop", instance="s2#1", version="v2", calls=[shop("/b", 5)]),
+        report("orders", instance="c", machine="m4", samples=[earlier]),
         report("orders", instance="b", machine="m2", samples=of_opentelemetry),
     ):
         found.send("report", body)
@@ -94,7 +117,15 @@ def fired(stores: Stores | None, service: str, when: str) -> dict[str, Any]:
 CASES = [
     ("*", "rate, above: 1", {"orders": (8, 0)}),
     ("gone", "rate, below: 1", {"gone": (0, 0)}),
-    ("*", "error-ratio, above: 5%", {"orders": (0.25, 0)}),
+    ("*", "error-ratio, above: 5%", {"orders": (0.25, 0), "shop": (1 / 3, 0)}),
+    ("shop", "error-ratio, above: 5%, over: 10s", {"shop": (0.5, 0)}),
+    ("shop", "rate, below: 1, over: 1m", {"shop": (0.1, 0)}),
+    ("shop", "error-ratio, above: 5%, on: route", {"shop GET /b": (0.5, 0)}),
+    ("shop", "error-ratio, above: 5%, on: route, only: /a", {}),
+    ("shop", "rate, above: 0, on: route, only: '!/a'", {"shop GET /b": (0.2, 0)}),
+    ("shop", "rate, above: 0, on: route, only: GET /a", {"shop GET /a": (0.2, 0)}),
+    ("*", "error-ratio, above: 50%, on: version", {"shop v2": (1, 0)}),
+    ("*", "error-ratio, above: 50%, on: instance", {"shop s2": (1, 0)}),
     ("*", "error-ratio, above: 5%, of-at-least: 81", {}),
     ("*", "refused-ratio, above: 5%", {"orders": (0.25, 0)}),
     ("*", "open-breakers, above: 0", {"orders": (3, 0)}),
@@ -107,8 +138,16 @@ CASES = [
     ("*", "cpu, above: 90%, on: instance", {"orders a": (1, 0)}),
     ("*", "cpu, above: 20%, on: machine", {"* m1": (0.95, 0), "* m2": (0.3, 0)}),
     ("orders", "load, above: 25%", {"orders": (0.5, 2)}),
-    ("*", "loop-lag, above: 100ms", {"orders": (0.3, 0)}),
+    ("*", "loop-lag, above: 100ms", {"orders": (0.7, 0)}),
+    ("*", "loop-lag, above: 500ms", {}),
     ("*", "gc-pause, above: 100ms, on: instance", {"orders a": (0.2, 0)}),
+    ("*", "gc-pause, below: 150ms, on: instance", {"orders b": (0.1, 0)}),
+    ("*", "gc-time, above: 1%", {"orders": (0.05, 0)}),
+    ("*", "cpu, above: 150%", {}),
+    ("*", "heap, above: 2GiB", {"orders": (3 << 30, 0)}),
+    ("*", "process-memory, above: 4GB, on: instance", {"orders b": (4 << 30, 0)}),
+    ("*", "network, above: 5MB/s, on: machine", {"* m2": (6e6, 0)}),
+    ("*", "disk-io, above: 1 MiB/s", {"orders": (2e6, 0)}),
     ("*", "memory, above: 5%", {"orders": (0.4, 0)}),
     ("orders", "disk, above: 85%, on: machine", {"orders m1": (0.9, 0)}),
     ("web", "disk, above: 85%, on: machine", {}),
@@ -123,9 +162,17 @@ def test_a_metric_has_its_value(stores: Stores, service: str, when: str, wanted:
 
 def test_every_metric_of_the_language_is_covered() -> None:
     """A new metric needs a reading, and a condition that could never be read is rejected."""
-    assert {when.partition(",")[0] for _, when, _ in CASES} == set(parsing._METRICS)
-    with pytest.raises(InvalidArgumentError, match="has only the metrics"):
-        fired(None, "*", "metric: p99, above: 1s, on: machine")
+    assert {when.partition(",")[0] for _, when, _ in CASES} == set(alarm_conditions.METRICS)
+    for when, fault in {
+        "p99, above: 1s, on: machine": "has only the metrics",
+        "p99, above: 1s, only: /a": "needs 'on'",
+        "p99, above: 1s, over: 1h": "from 10s to 30m",
+        "cpu, above: 1%, over: 1m": "applies only to",
+        "cpu, above: 150%, on: machine": "0% to 100%",
+        "heap, above: 5": "bytes with a unit",
+    }.items():
+        with pytest.raises(InvalidArgumentError, match=fault):
+            fired(None, "*", f"metric: {when}")
 
 
 def test_a_failed_query_is_not_a_rate_of_zero() -> None:

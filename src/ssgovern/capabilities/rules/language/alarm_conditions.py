@@ -1,0 +1,107 @@
+"""The grammar of an alarm's condition: its metrics, their units, and what each can be read on."""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+from ssgovern.capabilities.rules.language.model import AlarmCondition, Patterns
+from ssgovern.capabilities.rules.language.values import (
+    Fields,
+    Read,
+    RuleSyntaxError,
+    amount,
+    choice,
+    expected,
+    inside,
+    pause,
+    share,
+    text,
+    whole,
+)
+
+_NUMBER = r"([0-9]{1,15}(?:\.[0-9]{1,9})?) ?"
+_OVER_S_MIN, _OVER_S_MAX = 10, 1_800
+_REMIND_S_MIN = 60
+
+
+def _cores(value: object) -> float:
+    if found := re.fullmatch(f"{_NUMBER}%", text(value)):
+        return float(found[1]) / 100
+    raise expected("a share, such as 75%; 100% is one core", value)
+
+
+def _bytes(per: str) -> Read[float]:
+    def read(value: object) -> float:
+        found = re.fullmatch(f"{_NUMBER}(?:([kmgt])(?:(i)b?|b)|b)(?:{per})?", text(value).lower())
+        if found is None:
+            raise expected(f"bytes with a unit, such as 500MiB{per} or 2GB{per}", value)
+        power = " kmgt".index(found[2] or " ")
+        return float(found[1]) * float((1024 if found[3] else 1000) ** power)
+
+    return read
+
+
+METRICS: dict[str, Read[float]] = {
+    **dict.fromkeys(("error-ratio", "refused-ratio"), share),
+    **dict.fromkeys(("p50", "p95", "p99"), pause),
+    **dict.fromkeys(("rate", "instances", "open-breakers"), amount),
+    "cpu": _cores,
+    **dict.fromkeys(("memory", "disk", "load", "gc-time"), share),
+    **dict.fromkeys(("gc-pause", "loop-lag"), pause),
+    **dict.fromkeys(("process-memory", "heap"), _bytes("")),
+    **dict.fromkeys(("network", "disk-io"), _bytes("/s")),
+}
+"""Each metric, and the reader of its threshold."""
+
+_OF_CALLS = ("rate", "error-ratio", "p50", "p95", "p99")
+_OF_PROCESSES = ("cpu", "load", "loop-lag", "gc-pause", "gc-time", "process-memory", "heap")
+METRICS_ON = {
+    "service": tuple(METRICS),
+    "route": _OF_CALLS,
+    "version": _OF_CALLS,
+    "instance": (*_OF_CALLS, *_OF_PROCESSES),
+    "machine": ("cpu", "memory", "disk", "network", "disk-io"),
+}
+
+
+def fields(patterns: Read[Patterns]) -> Fields:
+    """Return the fields of `when`."""
+    return {
+        "metric": ("metric", choice(*METRICS)),
+        "above": ("above", text),
+        "below": ("below", text),
+        "of-at-least": ("of_at_least", whole(0)),
+        "over": ("over_s", pause),
+        "on": ("on", choice(*METRICS_ON)),
+        "only": ("only", patterns),
+    }
+
+
+def condition(**given: Any) -> AlarmCondition:
+    """Check the fields of `when` against each other."""
+    if "above" in given and "below" in given:
+        raise RuleSyntaxError("'above' and 'below' exclude each other: remove one")
+    bound = "above" if "above" in given else "below"
+    if bound not in given:
+        raise RuleSyntaxError("a condition needs 'above' or 'below'")
+    metric, on = given["metric"], given.get("on", "service")
+    if metric not in METRICS_ON[on]:
+        raise RuleSyntaxError(f"on: {on} has only the metrics {', '.join(METRICS_ON[on])}", "on")
+    if "only" in given and on == "service":
+        raise RuleSyntaxError("'only' needs 'on': route, version, instance or machine", "only")
+    if "over_s" in given and metric not in (known := (*_OF_CALLS, "refused-ratio")):
+        raise RuleSyntaxError(f"'over' applies only to {', '.join(known)}: use 'for'", "over")
+    if not _OVER_S_MIN <= given.get("over_s", _OVER_S_MIN) <= _OVER_S_MAX:
+        raise RuleSyntaxError("a window is from 10s to 30m long", "over")
+    with inside(bound):
+        read = share if (metric, on) == ("cpu", "machine") else METRICS[metric]
+        given[bound] = read(given[bound])
+    return AlarmCondition(**given)
+
+
+def reminder(value: object) -> float:
+    """Read the time between reminders; 0 means none."""
+    if 0 < (seconds := pause(value)) < _REMIND_S_MIN:
+        raise expected("at least 1m, or 0 for no reminders", value)
+    return seconds

@@ -1,0 +1,178 @@
+"""Gathers, on a node, what the evaluator's messages tell besides alarms: notices and changes.
+
+No rights are applied: the operator who defines a receiver decides what it is told. Invariant: no
+content of an item leaves this module.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from ssgovern.api.cluster_client import ClusterClient
+from ssgovern.capabilities.configuration.console.template_globals import config_url
+from ssgovern.capabilities.configuration.item import CONFIG, Item
+from ssgovern.capabilities.configuration.log import Items
+from ssgovern.capabilities.rules.language.items import DocumentName
+from ssgovern.capabilities.telemetry import limits
+from ssgovern.capabilities.telemetry.alarms import NOTICES, bodies
+from ssgovern.capabilities.telemetry.alarms.items import read_record
+from ssgovern.capabilities.telemetry.alarms.ledger import (
+    EVERY,
+    Bilingual,
+    Notice,
+    RecentChange,
+    StoredNotices,
+)
+from ssgovern.capabilities.telemetry.changes.bodies import ChangesQuery, SystemChange
+from ssgovern.capabilities.telemetry.changes.items import ItemScan, changes_here
+from ssgovern.capabilities.telemetry.changes.listing import ChangeRights, list_changes
+from ssgovern.capabilities.telemetry.service import TelemetryService
+from ssgovern.capabilities.telemetry.time_ranges import TIME_MS_MAX
+from ssgovern.client.operating.all_nodes import ask_nodes, split_errors
+from ssgovern.errors import UnavailableError
+from ssgovern.model import SHARDS, NodeId, ShardId
+from ssgovern.model.names import SYSTEM_NAMESPACE
+from ssgovern.service.placement import check_holds, mask_of
+from ssgovern.service.registry import RegistryService
+from ssgovern.wire.capability import request_to
+from ssgovern.wire.codec import key_from_wire
+from ssgovern.wire.frames import MessageType
+from ssgovern.wire.pb import telemetry_pb2 as pb
+
+_NODE_WAIT_MS = 2_000
+_COMMENT_CHARS_MAX = 200
+_LISTED_MAX = 50
+
+
+async def notices(
+    service: TelemetryService, cluster_client: ClusterClient, wanted: bodies.NoticesAsk
+) -> list[Notice]:
+    """Return the oldest notices that a request asks for."""
+    if wanted.shards:
+        found = await _of_shards(service.registry, wanted)
+    else:
+        registry = await cluster_client.registry(NOTICES.namespace)
+        # A notice may be posted long after its time, if the first attempts to post it failed.
+        since_ms = service.runtime.wall_ms() - limits.ALARMS_NOTICE_MS
+        posted = (await read_record(registry, NOTICES, StoredNotices)).notices
+        found = [each for each in posted if each.time_ms >= since_ms]
+        if {"publishes", "approvals"} & set(wanted.kinds):
+            found += await _of_all_nodes(cluster_client, wanted)
+    found = sorted((e for e in found if e.kind in wanted.kinds), key=lambda e: e.time_ms)
+    return found[: limits.ALARMS_NOTICES_MAX]
+
+
+async def _of_all_nodes(cluster_client: ClusterClient, wanted: bodies.NoticesAsk) -> list[Notice]:
+    by_node = await cluster_client.primaries_of(map(ShardId, range(SHARDS)))
+
+    async def ask(node: NodeId) -> bodies.NoticeList:
+        scan = wanted.model_copy(update={"shards": by_node[node]}).model_dump_json().encode()
+        answer = await cluster_client.ask(
+            node,
+            MessageType.CAPABILITY,
+            request_to("telemetry", "alarm_notices", pb.AlarmsRequest(request_json=scan)),
+            pb.TelemetryQueryResponse,
+            timeout_ms=_NODE_WAIT_MS,
+        )
+        return bodies.NoticeList.model_validate_json(answer.answer_json)
+
+    answers, errors = split_errors(await ask_nodes(by_node, ask))
+    for error in errors.values():
+        raise error
+    return [each for answer in answers.values() for each in answer.notices]
+
+
+async def _of_shards(registry: RegistryService, wanted: bodies.NoticesAsk) -> list[Notice]:
+    check_holds(registry.placement, mask_of(wanted.shards))
+    held = (registry.state_at(shard).parts.get(CONFIG) for shard in wanted.shards)
+    parts = [each for each in held if isinstance(each, Items)]
+    found = list(_proposals(parts, wanted.since_ms))
+    changed = {
+        item.key.namespace
+        for part in (parts if "publishes" in wanted.kinds else ())
+        for item in part.topics.values()
+        if isinstance(item, Item) and item.published_at_ms >= wanted.since_ms
+    }
+    times = {"since_ms": wanted.since_ms, "until_ms": TIME_MS_MAX}
+    for namespace in sorted(changed - {SYSTEM_NAMESPACE}):
+        scan = ItemScan(namespace=namespace, services=[], shards=wanted.shards, **times)
+        found += map(_publish, (await changes_here(registry, scan)).changes)
+    return found
+
+
+def _publish(change: SystemChange) -> Notice:
+    undo = change.undo_command
+    return Notice(
+        id=f"{change.id}@{change.time_ms}",
+        kind="publishes",
+        namespace=change.namespace,
+        service=change.service,
+        time_ms=change.time_ms,
+        title=(f"{change.namespace}: {change.text}", f"{change.namespace}：{change.text_zh}"),
+        lines=[
+            *_by(change.author, change.comment),
+            *[(f"undo: {undo}", f"撤销：{undo}")] * bool(undo),
+        ],
+        path=change.path,
+    )
+
+
+def _proposals(parts: Iterable[Items], since_ms: int) -> Iterator[Notice]:
+    for each in (e.published for part in parts for _, some in part.proposals for e in some):
+        key, version = key_from_wire(each.item), each.version
+        if version.published_at_ms >= since_ms:
+            document = DocumentName.from_item(key.service)
+            what = key.service if document is None else document.title
+            yield Notice(
+                id=f"proposal:{key}#{version.proposal}@{version.published_at_ms}",
+                kind="approvals",
+                namespace=key.namespace,
+                time_ms=version.published_at_ms,
+                title=(
+                    f"{key.namespace}: proposal {version.proposal} for {what} awaits approval",
+                    f"{key.namespace}：{what} 的提案 {version.proposal} 等待审批",
+                ),
+                lines=_by(version.author, version.comment),
+                path=f"{config_url(key)}#config-waiting",
+            )
+
+
+def _by(author: str, comment: str) -> list[Bilingual]:
+    text = ": ".join(filter(None, (author, comment[:_COMMENT_CHARS_MAX])))
+    return [(text, text)] if text else []
+
+
+async def changes_before(
+    service: TelemetryService, cluster_client: ClusterClient, wanted: bodies.ChangesAsk
+) -> bodies.ChangeList:
+    """Return the latest changes to a service and its callees. Raises UnavailableError."""
+    query = ChangesQuery(
+        namespace=wanted.namespace,
+        service=wanted.service,
+        callees=True,
+        since=str(wanted.at_ms - limits.ALARMS_CHANGES_MS),
+        until=str(wanted.at_ms),
+        limit=_LISTED_MAX,
+    )
+    found = await list_changes(service, cluster_client, query, ChangeRights())
+    if found.missing and not found.changes:
+        raise UnavailableError(found.missing[0])
+    suspects = list(filter(is_suspect, found.changes))[: limits.ALARMS_CHANGES_MAX]
+    return bodies.ChangeList(changes=list(map(_recent, suspects)))
+
+
+def is_suspect(change: SystemChange) -> bool:
+    """Whether a change can have caused an incident, which a change of alarm rules cannot."""
+    document = DocumentName.from_item(change.item)
+    return document is None or document.kind != "alarm"
+
+
+def _recent(change: SystemChange) -> RecentChange:
+    note = "".join(f" ({text})" for text, _ in _by(change.author, change.comment))
+    return RecentChange(
+        time_ms=change.time_ms,
+        service="" if change.service == EVERY else change.service,
+        text=(change.text + note, change.text_zh + note),
+        path=change.path,
+        undo_command=change.undo_command,
+    )

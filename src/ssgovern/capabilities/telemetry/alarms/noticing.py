@@ -1,0 +1,76 @@
+"""Decides which receivers get a notice, and keeps each notice from being sent twice. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from ssgovern.capabilities.telemetry import limits
+from ssgovern.capabilities.telemetry.alarms.ledger import (
+    EVERY,
+    AlarmLedger,
+    AlarmMessage,
+    Notice,
+    QueuedNotice,
+)
+from ssgovern.capabilities.telemetry.alarms.outbox import is_unsent
+from ssgovern.capabilities.telemetry.alarms.receivers import AlarmReceiver
+from ssgovern.capabilities.telemetry.alarms.watching import AlarmRules
+
+_BY_DEFAULT = ("rollouts",)
+
+
+def wanted_kinds(receivers: Iterable[AlarmReceiver]) -> list[str]:
+    """Return the kinds of notices that any of the receivers may get."""
+    return sorted({k for e in receivers for k in (_BY_DEFAULT if e.notices is None else e.notices)})
+
+
+def queue(
+    ledger: AlarmLedger,
+    notices: Iterable[Notice],
+    receivers: Mapping[str, AlarmReceiver],
+    rules: AlarmRules,
+) -> bool:
+    """Add the new notices to the ledger, oldest first. Return whether there was room for all."""
+    known = {each.id for each in ledger.notices}
+    for notice in sorted(notices, key=lambda each: each.time_ms):
+        if notice.id in known or notice.time_ms <= ledger.forgotten_ms:
+            continue
+        known.add(notice.id)
+        if not (names := _recipients(notice, receivers, rules)):
+            continue
+        if len(ledger.notices) >= limits.ALARMS_NOTICES_MAX:
+            oldest = min(ledger.notices, key=lambda each: (is_unsent(each), each.time_ms))
+            if is_unsent(oldest):
+                return False
+            ledger.notices.remove(oldest)
+            ledger.forgotten_ms = max(ledger.forgotten_ms, oldest.time_ms)
+        messages = [AlarmMessage(receiver=each) for each in names]
+        ledger.notices.append(QueuedNotice(**dict(notice), messages=messages))
+    return True
+
+
+def _recipients(
+    notice: Notice, receivers: Mapping[str, AlarmReceiver], rules: AlarmRules
+) -> list[str]:
+    on_call = {
+        name
+        for (namespace, service, _), rule in rules.in_force(notice.time_ms)
+        if namespace == notice.namespace and service in (EVERY, notice.service)
+        for name in rule.tell
+    }
+
+    def gets(name: str, receiver: AlarmReceiver) -> bool:
+        if receiver.namespaces and notice.namespace not in receiver.namespaces:
+            return False
+        if receiver.notices is None:
+            return notice.kind in _BY_DEFAULT and name in on_call
+        return notice.kind in receiver.notices
+
+    return [name for name, each in receivers.items() if gets(name, each)]
+
+
+def shorten(ledger: AlarmLedger) -> None:
+    """Drop the texts that only messages need, once these are sent, to keep the ledger small."""
+    for notice in ledger.notices:
+        if not is_unsent(notice):
+            notice.title, notice.lines, notice.path = ("", ""), [], ""

@@ -1,0 +1,40 @@
+"""The words and addresses of alarms, for templates. Pure."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from ssgovern.capabilities.rules.console.routes import rules_url
+from ssgovern.capabilities.telemetry.alarms import wording
+from ssgovern.capabilities.telemetry.alarms.ledger import AlarmFacts, Bilingual
+from ssgovern.model import DEFAULT_GROUP, ServiceKey
+
+
+class AlarmWords(NamedTuple):
+    """Describes alarms in one of the console's languages."""
+
+    language: str
+
+    def __call__(self, alarm: AlarmFacts) -> str:
+        """Format an alarm's latest value."""
+        return "" if alarm.value is None else wording.amount_text(alarm.metric, alarm.value)
+
+    def word(self, english: str) -> str:
+        """Translate the name of a metric or of a kind of subject."""
+        return wording.word_text(english, self.language != "en")
+
+    def sentence(self, english: str) -> str:
+        """Translate a stored problem or detail."""
+        return wording.sentence_text(english, self.language != "en")
+
+    def pick(self, text: Bilingual) -> str:
+        """Return this language's form of a text."""
+        return text[self.language != "en"]
+
+    def page(self, alarm: AlarmFacts, at_ms: int = 0) -> str:
+        """Return the address of an alarm's page."""
+        return wording.alarm_path(alarm, at_ms)
+
+    def rules(self, namespace: str, service: str) -> str:
+        """Return the address of the rules of a service, or of `*`."""
+        return rules_url(ServiceKey(namespace, DEFAULT_GROUP, service))

@@ -1,0 +1,126 @@
+"""An alarm's own page: its state, the changes before it, its chart and its history."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from ssgovern.api.http.console.calls import ConsoleCall
+from ssgovern.api.http.console.site import Site
+from ssgovern.capabilities.telemetry import limits
+from ssgovern.capabilities.telemetry.alarms import bodies
+from ssgovern.capabilities.telemetry.alarms.ledger import EVERY, AlarmFacts
+from ssgovern.capabilities.telemetry.alarms.serving import SILENCING, AlarmOperations
+from ssgovern.capabilities.telemetry.answers import CallPoint
+from ssgovern.capabilities.telemetry.console import formats
+from ssgovern.capabilities.telemetry.console.addresses import TimeWindow
+from ssgovern.capabilities.telemetry.console.alarm_words import AlarmWords
+from ssgovern.capabilities.telemetry.console.changes import changes_in, marks_of
+from ssgovern.capabilities.telemetry.console.charts import (
+    MARKS_MAX,
+    ChartMark,
+    ChartUnit,
+    LineChart,
+    TimeAxis,
+)
+from ssgovern.capabilities.telemetry.console.frame import PageVisit, TelemetryPage, reach_of
+from ssgovern.capabilities.telemetry.queries import CallSeriesQuery
+from ssgovern.errors import PermissionDeniedError, SsGovernError
+from ssgovern.model import Reach
+
+_EVENTS_SHOWN = 20
+_GROUPS_MAX = 100
+
+
+def operations_of(site: Site, reach: Reach | None) -> AlarmOperations:
+    """Return the operations on the alarms of the services within a reach."""
+    return AlarmOperations(site.backend.services["telemetry"], site.backend.cluster_client, reach)
+
+
+def may(site: Site, call: ConsoleCall, action: str) -> bool:
+    """Whether a visitor has a right for any service."""
+    try:
+        reach_of(site, call, action)
+    except PermissionDeniedError:
+        return False
+    return True
+
+
+async def _fill(visit: PageVisit) -> None:
+    at, window = visit.address, visit.window()
+    words = AlarmWords(visit.call.renderer.language)
+    names: dict[str, Any] = {name: at.text(name) for name in ("name", "subject")}
+    named = AlarmFacts(namespace=at.namespace, service=at.text("service") or EVERY, **names)
+    operations, scope = (
+        operations_of(visit.site, visit.reach()),
+        named.model_dump(include={"namespace", "service"}),
+    )
+    found = await operations.overview(bodies.AlarmsQuery(**scope))
+    history = await operations.history(
+        bodies.AlarmHistoryQuery(**scope, limit=limits.ALARMS_EVENTS_MAX)
+    )
+    events = [each for each in history.events if each.key == named.key]
+    present = next((each for each in found.alarms if each.key == named.key), None)
+    rules = [e for e in found.rules if e.name == named.name and e.service in (named.service, EVERY)]
+    rule = max(rules, key=lambda each: each.service != EVERY, default=None)
+    alarm = present or (events[0] if events else named)
+    may_silence = may(visit.site, visit.call, SILENCING)
+    visit.show("facts", "alarm_facts", alarm, present, rule, words, may_silence)
+    shown = bodies.AlarmHistory(events=events[:_EVENTS_SHOWN], more=len(events) > _EVENTS_SHOWN)
+    visit.show("history", "alarm_history", shown, words)
+    if alarm.service == EVERY:
+        return
+    marks = await _show_changes(visit, alarm, window)
+    try:
+        visit.show("chart", "alarm_charts", await _charts(visit, alarm, window, marks), "")
+    except SsGovernError as error:
+        visit.show("chart", "alarm_charts", (), visit.call.renderer.fault(error))
+
+
+async def _show_changes(visit: PageVisit, alarm: AlarmFacts, window: TimeWindow) -> list[ChartMark]:
+    """List the changes in the page's range and shortly before it; return the charts' marks."""
+    # Imported here, so that a node does not have to load the rule language at startup.
+    from ssgovern.capabilities.telemetry.alarms.gathering import is_suspect
+
+    earlier = window._replace(since_ms=window.since_ms - limits.ALARMS_CHANGES_MS)
+    found = await changes_in(visit, earlier, alarm.service, MARKS_MAX, callees=True)
+    found = found.model_copy(update={"changes": list(filter(is_suspect, found.changes))})
+    may_undo = may(visit.site, visit.call, "config-publish")
+    rows = await visit.rendered("change_rows", found.changes, may_undo)
+    visit.show("changes", "alarm_changes", found, rows)
+    return [each for each in marks_of(visit, found) if each.time_ms >= window.since_ms]
+
+
+async def _charts(
+    visit: PageVisit, alarm: AlarmFacts, window: TimeWindow, marks: Sequence[ChartMark]
+) -> list[LineChart]:
+    """Draw the calls of an alarm's subject, the alarm's own metric first."""
+    by = alarm.on if alarm.on in ("route", "version", "instance") else ""
+    wanted: dict[str, Any] = {"service": alarm.service, "by": by, "top": _GROUPS_MAX}
+    found = await visit.ask(CallSeriesQuery(**visit.scope(window) | wanted))
+    name = alarm.subject if by else ""
+    points = [point for each in found.series if each.name == name for point in each.points]
+    percentile = alarm.metric if alarm.metric in ("p50", "p95") else "p99"
+    drawn: list[tuple[str, str, ChartUnit, Callable[[CallPoint], float]]] = [
+        ("errors", "error-ratio", formats.SHARES, lambda each: each.errors / (each.calls or 1)),
+        ("latency", percentile, formats.DURATIONS, lambda e: getattr(e, f"{percentile}_ms")),
+        ("rate", "rate", formats.RATES, lambda each: each.rate),
+    ]
+    drawn.sort(key=lambda each: each[1] != alarm.metric)
+    axis = TimeAxis(window, found.step_ms, marks)
+    return [
+        axis.chart(
+            title, unit, {metric * (title == "latency"): [(e.time_ms, value(e)) for e in points]}
+        )
+        for title, metric, unit, value in drawn
+        if points
+    ]
+
+
+PAGE = TelemetryPage(
+    "alarm",
+    "alarms",
+    ("facts", "changes", "chart", "history"),
+    _fill,
+    ("1h", "15m", "6h", "24h", "7d"),
+)
