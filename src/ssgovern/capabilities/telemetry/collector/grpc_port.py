@@ -7,6 +7,7 @@ import logging
 from collections.abc import AsyncIterator, Sequence
 from functools import partial
 from pathlib import Path
+from urllib.parse import unquote
 
 import grpc
 
@@ -99,7 +100,10 @@ class OtlpGrpcPort:
                 body = await _message_of(context)
                 reserve(len(body))
                 namespace = headers.get(NAMESPACE_HEADER) or DEFAULT_NAMESPACE
-                delivery = TelemetryDelivery(signal, body, namespace, writable)
+                # The peer is `ipv4:HOST:PORT`, or `ipv6:[HOST]:PORT` with escaped brackets.
+                host = unquote(context.peer()).partition(":")[2].rpartition(":")[0]
+                sender = host.strip("[]")
+                delivery = TelemetryDelivery(signal, body, namespace, writable, sender=sender)
                 return response_of(signal, await self._intake.store(delivery)).SerializeToString()
         except SsGovernError as error:
             await context.abort(_CODES[statuses_of(error)[1]], error.message)

@@ -88,7 +88,8 @@ class CollectorApp:
         # slash.
         path = "/" + "/".join(filter(None, scope["path"].split("/")))
         try:
-            response = await self._answer(scope["method"], path, headers, receive)
+            sender = (scope.get("client") or ("",))[0]
+            response = await self._answer(scope["method"], path, headers, receive, sender)
         except ListenerLeft:
             return
         except SsGovernError as error:
@@ -106,7 +107,7 @@ class CollectorApp:
         await send({"type": "http.response.body", "body": response.body})
 
     async def _answer(
-        self, method: str, path: str, headers: Mapping[str, str], receive: Receive
+        self, method: str, path: str, headers: Mapping[str, str], receive: Receive, sender: str
     ) -> Response:
         if method != "POST" or not (path in _SIGNALS or path in self._queries):
             raise NotFoundError(_PATHS)
@@ -131,6 +132,7 @@ class CollectorApp:
                 writable,
                 is_json=is_json,
                 is_compressed=encoding in ("gzip", "deflate"),
+                sender=sender,
             )
             response = response_of(signal, await self._intake.store(delivery))
         if is_json:

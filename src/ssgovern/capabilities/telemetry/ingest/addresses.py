@@ -10,9 +10,11 @@ that is valid for one caller only.
 
 from __future__ import annotations
 
+import socket
 from typing import Generic, TypeVar
 
 from ssgovern.capabilities.telemetry import limits
+from ssgovern.model.hosts import is_loopback
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -60,14 +62,32 @@ class AddressBook:
         self._services: RecentTable[AddressPlace, tuple[str, int]] = RecentTable(most)
         self._clients: RecentTable[int, AddressPlace] = RecentTable(most)
         self._servers: RecentTable[int, tuple[str, str]] = RecentTable(most)
+        self._machines: RecentTable[str, str] = RecentTable(most)
+        """The machine that senders at an address have named; "" if they have named several."""
         self.spawning: RecentTable[AddressPlace, int] = RecentTable(most)
         """When an Envoy proxy last sent a client span, for each of its upstream clusters."""
+        self.consuming: RecentTable[tuple[str, str, str], int] = RecentTable(most)
+        """When a service last sent a span of its work on a message, for each of its brokers."""
         self.learned: dict[AddressPlace, str] = {}
         """The addresses whose service has just been found out, each with that service's name.
 
         Calls that arrived earlier were stored with the address as their callee. An entry stays here
         until the store has replaced the address with the service's name in those calls.
         """
+
+    def machine_at(self, sender: str, named: str) -> str:
+        """Return the machine of a process that sends from the address `sender`.
+
+        If the process has not `named` one, it is the machine that its neighbours name.
+        """
+        if not sender:
+            return named
+        # Processes reach a collector on their own machine by IPv4 or by IPv6.
+        place = socket.gethostname() if is_loopback(sender) else sender
+        known = self._machines.get(place)
+        if named and known != named:
+            self._machines.put(place, named if known is None else "")
+        return named or known or place
 
     def on_client_span(self, span: int, place: AddressPlace, now_ms: int) -> str:
         """Note a client span, and return the name of the service that it called.

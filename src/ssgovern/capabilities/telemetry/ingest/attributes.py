@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Callable, Iterable, Mapping, MutableSequence
 
 from opentelemetry.proto.common.v1.common_pb2 import AnyValue, KeyValue
@@ -10,8 +11,18 @@ from opentelemetry.proto.resource.v1.resource_pb2 import Resource
 from opentelemetry.proto.trace.v1.trace_pb2 import Span
 
 from ssgovern.capabilities.telemetry import limits
-from ssgovern.capabilities.telemetry.ingest.batch import Emitter, service_name, short
+from ssgovern.capabilities.telemetry.ingest.batch import (
+    Emitter,
+    TelemetryBatch,
+    service_name,
+    short,
+)
 from ssgovern.capabilities.telemetry.log_text import cut
+from ssgovern.model import DEFAULT_NAMESPACE
+
+_PRODUCTION = ("production", "prod", "prd")
+_NOT_IN_NAMES = re.compile(r"[^\w.-]+")
+_LINKS_MAX = 32
 
 CheckCount = Callable[[int], None]
 """Counts the members of an array or map before they are read, and raises if there are too many."""
@@ -96,7 +107,11 @@ def cut_span(encoded: bytes, check: CheckCount) -> bytes:
     span.name, span.trace_state = short(span.name), short(span.trace_state)
     span.parent_span_id = span.parent_span_id[:8]
     span.status.message = short(span.status.message)
+    links = [
+        Span.Link(trace_id=e.trace_id[:16], span_id=e.span_id[:8]) for e in span.links[:_LINKS_MAX]
+    ]
     del span.links[:]
+    span.links.extend(links)
     room_bytes = limits.TELEMETRY_RECORD_BYTES_MAX - 4096
     # Leave room for events, which hold the stack trace.
     saved_bytes = min(sum(each.ByteSize() + 32 for each in span.events), room_bytes // 2)
@@ -111,11 +126,13 @@ def cut_span(encoded: bytes, check: CheckCount) -> bytes:
     return span.SerializeToString()
 
 
-def emitter_of(resource: Resource, namespace: str, check: CheckCount) -> tuple[Emitter, str]:
+def emitter_of(resource: Resource, namespace: str, batch: TelemetryBatch) -> tuple[Emitter, str]:
     """Return the process that sent some telemetry, and its lane, from an OTLP resource.
 
-    The process belongs to `namespace`, unless the resource's attributes name another namespace.
+    The process belongs to the namespace that its attributes name, or else to `namespace`. If that
+    is the default, an environment other than production gets a namespace of its own.
     """
+    check = batch.check_attributes
     check(len(resource.attributes))
     texts = texts_of(resource.attributes, check)
 
@@ -124,14 +141,21 @@ def emitter_of(resource: Resource, namespace: str, check: CheckCount) -> tuple[E
 
     if resource.ByteSize() > limits.TELEMETRY_RECORD_BYTES_MAX:
         resource = Resource(attributes=attributes_of(cut_texts(texts)))
-    machine = first("host.name", "k8s.pod.name", "host.id", "container.id")
+    service = service_name(first("service.name")) or "unknown_service"
+    environment = first("deployment.environment.name", "deployment.environment")
+    if namespace == DEFAULT_NAMESPACE and environment.lower() not in ("", *_PRODUCTION):
+        own = _NOT_IN_NAMES.sub("-", service_name(environment))
+        # A token that is limited to the default namespace must keep working.
+        namespace = own if batch.may_write(own, service) else namespace
+    machine = short(first("host.name", "k8s.pod.name", "host.id", "container.id"))
+    machine = batch.machine_of(machine)
     process = ":".join(filter(None, (machine, first("process.pid"))))
     emitter = Emitter(
         first("ssg.namespace") or namespace,
-        service_name(first("service.name")) or "unknown_service",
+        service,
         short(first("service.instance.id") or process),
         short(first("service.version")),
-        short(machine),
+        machine,
         resource.SerializeToString(),
     )
     return emitter, short(first("ssg.lane"))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import struct
 from collections import Counter
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from enum import IntEnum
 from typing import NamedTuple
@@ -131,6 +132,8 @@ class TelemetryBatch:
 
     now_ms: int
     writable: Reach | None = None
+    machine_of: Callable[[str], str] = str
+    """Returns the sender's machine, given the name in its resource, which may be empty."""
     receipt: tuple[bytes, int] | None = None
     """Identifies the request, so that the collector notices if it is sent again.
 
@@ -194,6 +197,11 @@ class TelemetryBatch:
                 limit=most,
             )
 
+    def may_write(self, namespace: str, service: str) -> bool:
+        """Whether the sender may send telemetry for a service."""
+        key = ServiceKey(namespace, DEFAULT_GROUP, service)
+        return self.writable is None or self.writable.matches(key)
+
     def admits(self, emitter: Emitter, what: str, count: int) -> bool:
         """Whether items of an emitter may be stored. If not, they are counted as lost.
 
@@ -207,8 +215,7 @@ class TelemetryBatch:
         except SsGovernError:
             self.losses[LossName("", "", what, "invalid")] += count
             return False
-        key = ServiceKey(emitter.namespace, DEFAULT_GROUP, emitter.service)
-        if self.writable is None or self.writable.matches(key):
+        if self.may_write(emitter.namespace, emitter.service):
             return True
         # Count the loss under an empty namespace and service, because the sender has no right to
         # store anything under the names that it gave.

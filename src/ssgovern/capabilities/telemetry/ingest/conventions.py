@@ -23,7 +23,10 @@ SERVER, CLIENT, PRODUCER, CONSUMER = 2, 3, 4, 5
 
 _PEER = ("service.peer.name", "peer.service")
 _CLUSTER = ("upstream_cluster.name", "upstream_cluster")
-_SYSTEM = ("db.system.name", "db.system", "messaging.system")
+_DATABASE = ("db.system.name", "db.system")
+_BROKER, _TASK = "messaging.system", "celery.task_name"
+_MESSAGING = ("messaging.operation.type", "messaging.operation", "messaging.operation.name")
+_WAITS = ("receive", "poll", "settle")
 _HOST = ("server.address", "net.peer.name", "network.peer.address", "net.peer.ip")
 _PORT = ("server.port", "net.peer.port", "network.peer.port")
 _METHOD = ("http.request.method", "http.method", "db.operation.name", "db.operation")
@@ -35,7 +38,7 @@ INCOMING_KEYS = (
     *(*_METHOD, *_ROUTE, *_STATUS, *_RPC_STATUS, *_CLUSTER),
     *("rpc.service", "rpc.method", "ssg.lane"),
 )
-OUTGOING_KEYS = (*INCOMING_KEYS, *_PEER, *_SYSTEM, *_HOST, *_PORT)
+OUTGOING_KEYS = (*INCOMING_KEYS, *_PEER, *_DATABASE, _BROKER, _TASK, *_MESSAGING, *_HOST, *_PORT)
 """The span attributes that `call_of` reads.
 
 Few distinct values occur in them, which is why `call_of` can cache its results.
@@ -75,6 +78,9 @@ class SpanCall(NamedTuple):
     lane: str
     cluster: str
     """The upstream cluster to which Envoy passed the call."""
+    is_database: bool
+    is_wait: bool
+    """Whether a consumer's span would cover its wait for messages, not its work on them."""
 
 
 def call_of(naming: bytes) -> SpanCall:
@@ -92,21 +98,25 @@ def _call_of(naming: bytes) -> SpanCall:
     def first(keys: tuple[str, ...]) -> str:
         return short(next((texts[key] for key in keys if texts.get(key)), ""))
 
-    host, port, system = first(_HOST), first(_PORT), first(_SYSTEM)
+    host, port, system, task = first(_HOST), first(_PORT), first(_DATABASE), first((_TASK,))
+    # A broker's name has no address, because its producers and consumers know different ones.
+    broker = "celery" if task else first((_BROKER,))
     cluster = first(_CLUSTER)
     address = _address(host, int(port) if port.isdecimal() else None)
-    peer = first(_PEER) or (system and "@".join(filter(None, (system, address))))
+    peer = first(_PEER) or (system and "@".join(filter(None, (system, address)))) or broker
     rpc = "/".join(filter(None, (first(("rpc.service",)), first(("rpc.method",)))))
     return SpanCall(
         service_name(peer),
         address,
-        short(f"/{rpc}") if rpc else first(_ROUTE),
+        short(f"/{rpc}") if rpc else task or first(_ROUTE),
         "" if rpc else first(_METHOD),
         _status_class(first(_STATUS), first(_RPC_STATUS)),
         first(("ssg.lane",)),
         # Ignore an Envoy cluster whose name starts with `inbound|`. It means that Istio's sidecar
         # passed the call to the service beside it, which is not a call between two services.
         "" if cluster.startswith("inbound|") else service_name(cluster),
+        bool(system),
+        first(_MESSAGING) in _WAITS,
     )
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import zlib
+from functools import partial
 from typing import Any, Literal, NamedTuple
 
 from google.protobuf.message import Message
@@ -60,6 +61,8 @@ class TelemetryDelivery(NamedTuple):
     """The services that the sender may write; None means all."""
     is_json: bool = False
     is_compressed: bool = False
+    sender: str = ""
+    """The IP address from which it came."""
 
 
 def plain_body(delivery: TelemetryDelivery) -> bytes:
@@ -90,7 +93,7 @@ def batch_of(
     write none of it.
     """
     check_name("namespace", delivery.namespace)
-    batch = TelemetryBatch(now_ms, delivery.writable)
+    batch = TelemetryBatch(now_ms, delivery.writable, partial(book.machine_at, delivery.sender))
     match delivery.signal:
         case "traces":
             read_spans(body, delivery.namespace, batch, book)

@@ -99,7 +99,7 @@ def read_logs(body: bytes, namespace: str, batch: TelemetryBatch) -> None:
         count = sum(len(scope.log_records) for scope in resource.scope_logs)
         if not count:
             continue
-        emitter, lane = emitter_of(resource.resource, namespace, batch.check_attributes)
+        emitter, lane = emitter_of(resource.resource, namespace, batch)
         if not batch.admits(emitter, "logs", count):
             continue
         emitter_id = batch.note_emitter(emitter)

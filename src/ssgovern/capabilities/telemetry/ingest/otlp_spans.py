@@ -7,7 +7,8 @@ its call are decoded.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Sequence
+import re
+from collections.abc import Callable, Iterator, Sequence
 
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 from opentelemetry.proto.trace.v1.trace_pb2 import ResourceSpans
@@ -16,11 +17,13 @@ from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.ingest.addresses import AddressBook
 from ssgovern.capabilities.telemetry.ingest.attributes import cut_span, emitter_of
 from ssgovern.capabilities.telemetry.ingest.batch import (
+    CELL_MIN,
     CallHistogram,
     CallKey,
     CallView,
     Emitter,
     TelemetryBatch,
+    service_name,
 )
 from ssgovern.capabilities.telemetry.ingest.conventions import (
     CLIENT,
@@ -32,6 +35,7 @@ from ssgovern.capabilities.telemetry.ingest.conventions import (
 )
 from ssgovern.capabilities.telemetry.ingest.span_groups import CallTraits, SpanGroup, group_spans
 from ssgovern.capabilities.telemetry.ingest.span_table import SPAN, column_of
+from ssgovern.capabilities.telemetry.peers import EMBEDDED, WAITING
 from ssgovern.wire.codec import decode
 from ssgovern.wire.pb.otlp_views_pb2 import EncodedSpansView
 
@@ -45,7 +49,13 @@ The sample is the first span of each kind of call, and one in eight of the other
 depends on the id of the call's client span, so the same calls are sampled from the caller's spans
 and from the callee's spans.
 """
-_SPAWNING_MS = 60_000
+_SPAWNING_MS, _CONSUMING_MS = 60_000, 3_600_000
+_THRESHOLD = re.compile(r"(?:^|,) *ot=(?:[^,]*;)?th:([0-9a-f]{1,14})(?:$|[;,])").search
+"""Finds, in a span's `tracestate`, the share of traces that its sampler rejects."""
+_WEIGHT_MAX = 1e6
+_SQL_VERBS = ("select", "insert", "update", "delete", "with", "begin", "commit", "rollback")
+_POLL = "recv"
+"""The name of the empty span that Python's confluent-kafka instrumentation adds to each message."""
 _GO_HTTP = "go.opentelemetry.io/contrib/instrumentation/net/http/otelhttp"
 """The name of Go's HTTP instrumentation, the one library whose span names supply routes.
 
@@ -67,11 +77,12 @@ def read_spans(body: bytes, namespace: str, batch: TelemetryBatch, book: Address
     digest.update(body)
     batch.receipt = digest.digest()[:16], 0
     views = decode(EncodedSpansView, body).resources
+    has_thresholds = b"ot=" in body
     for resource, view in zip(whole.resource_spans, views, strict=True):
         count = sum(len(scope.spans) for scope in view.scopes)
         if not count:
             continue
-        emitter, lane = emitter_of(resource.resource, namespace, batch.check_attributes)
+        emitter, lane = emitter_of(resource.resource, namespace, batch)
         if batch.admits(emitter, "spans", count):
             # Check the number of attributes only if the request is large. An attribute takes at
             # least two bytes, so a smaller request cannot have too many of them.
@@ -80,7 +91,29 @@ def read_spans(body: bytes, namespace: str, batch: TelemetryBatch, book: Address
             # Use `[:]`, because slicing is several times as fast as protobuf's iterator.
             encodings = [each for scope in view.scopes for each in scope.spans[:]]
             names_routes = any(each.scope.name == _GO_HTTP for each in resource.scope_spans)
-            _EmitterSpans(emitter, lane, batch, book, encodings).add_all(names_routes=names_routes)
+            by_weight = _by_weight(resource, encodings) if has_thresholds else {1.0: encodings}
+            for weight, some in by_weight.items():
+                spans = _EmitterSpans(emitter, lane, batch, book, some, weight)
+                spans.add_all(names_routes=names_routes)
+
+
+def _by_weight(resource: ResourceSpans, encodings: list[bytes]) -> dict[float, list[bytes]]:
+    """Group spans by the number of calls that each stands for, according to its sampler."""
+    states = [span.trace_state for scope in resource.scope_spans for span in scope.spans[:]]
+    groups: dict[float, list[bytes]] = {}
+    for state, each in zip(states, encodings, strict=True):
+        found = _THRESHOLD(state[:512])
+        rejected = int(found[1], 16) / 16 ** len(found[1]) if found else 0.0
+        groups.setdefault(1 / max(1 - rejected, 1 / _WEIGHT_MAX), []).append(each)
+    return groups
+
+
+def _scale(histogram: CallHistogram, weight: float) -> None:
+    """Multiply counts, carrying each remainder to the next, so that the total is right."""
+    carried = 0.0
+    for slot, count in histogram.items():
+        histogram[slot] = round(carried := carried + count * weight)
+        carried -= histogram[slot]
 
 
 def _check_attributes(resource: ResourceSpans, batch: TelemetryBatch) -> None:
@@ -89,6 +122,19 @@ def _check_attributes(resource: ResourceSpans, batch: TelemetryBatch) -> None:
             batch.check_attributes(len(span.attributes) + len(span.events))
             for event in span.events:
                 batch.check_attributes(len(event.attributes))
+
+
+def _path_in(name: str) -> str:
+    """Return the route in a span's name: `GET /orders/{id}` gives `/orders/{id}`."""
+    _, slash, rest = name.partition(" /")
+    return f"/{rest}" if slash else ""
+
+
+def _first_word(name: str) -> str:
+    """Return the operation in the name of a database's span, which may be a whole statement."""
+    word = next(iter(name.split(maxsplit=1)), "")
+    # Other words may be the names of databases, tables or keys.
+    return word.upper() if word.isupper() or word.lower() in _SQL_VERBS else ""
 
 
 class _EmitterSpans:
@@ -101,11 +147,12 @@ class _EmitterSpans:
         batch: TelemetryBatch,
         book: AddressBook,
         encodings: list[bytes],
+        weight: float,
     ) -> None:
         self._emitter, self._emitter_id = emitter, batch.note_emitter(emitter)
         self._own = emitter.namespace, emitter.service
         self._default_lane, self._batch, self._book = default_lane, batch, book
-        self._encodings = encodings
+        self._encodings, self._weight = encodings, weight
         self._unjoined = 0 if len(encodings) <= _ALL_JOINED_MAX else _UNJOINED_BITS
         self._has_large = max(map(len, encodings)) > limits.TELEMETRY_RECORD_BYTES_MAX
         self._proxied: list[tuple[Sequence[int], str, CallKey, CallHistogram]] = []
@@ -122,38 +169,56 @@ class _EmitterSpans:
         groups, invalid, corrected = self._grouped(self._encodings)
         self._batch.lose(self._emitter, "spans", "invalid", invalid)
         self._batch.lose(self._emitter, "spans", "clock", corrected)
+        waits = []
         for traits, group in groups.items():
-            kind = traits[0]
-            if kind in (CLIENT, PRODUCER):
+            kind, call = traits[0], call_of(traits[2])
+            # RabbitMQ pushes messages, so its consumers' spans cover work whatever they are called.
+            is_pushed = kind == CONSUMER and call.peer == "rabbitmq"
+            if kind in (CLIENT, CONSUMER) and call.is_wait and not is_pushed:
+                waits.append((traits, group))
+            elif kind == CLIENT and call.is_database and not (call.route or call.method):
+                for route, some in self._split(traits, group, _first_word):
+                    self._add_outgoing(traits, some, named_route=route)
+            elif kind in (CLIENT, PRODUCER):
                 self._add_outgoing(traits, group)
-            elif kind == SERVER and names_routes and not call_of(traits[2]).route:
-                self._split_by_name(traits, group)
+            elif kind == SERVER and names_routes and not call.route:
+                for route, some in self._split(traits, group, _path_in):
+                    self._add_incoming(traits, some, route)
+            elif kind == CONSUMER and not traits[2] and set(group[1]) == {_POLL}:
+                self._store(traits, group, "", WAITING, self._default_lane)
             elif kind in (SERVER, CONSUMER):
                 self._add_incoming(traits, group)
             else:
                 self._store(traits, group, "", "", self._default_lane)
+        for traits, group in waits:
+            self._add_waits(traits, group)
         self._count_proxied()
 
     def _grouped(self, encodings: list[bytes]) -> tuple[dict[CallTraits, SpanGroup], int, int]:
         plausible, now_us = self._batch.plausible_us, self._batch.now_ms * 1000
-        return group_spans(encodings, plausible.start, now_us, plausible.stop, self._unjoined)
+        found = group_spans(encodings, plausible.start, now_us, plausible.stop, self._unjoined)
+        for group in found[0].values() if self._weight != 1.0 else ():
+            _scale(group[3], self._weight)
+        return found
 
-    def _split_by_name(self, traits: CallTraits, group: SpanGroup) -> None:
-        """Split a group of server spans by route, and add each of the resulting groups.
-
-        The route is taken from the span's name: `GET /orders/{id}` has the route `/orders/{id}`.
-        """
+    def _split(
+        self, traits: CallTraits, group: SpanGroup, route_of: Callable[[str], str]
+    ) -> Iterator[tuple[str, SpanGroup]]:
+        """Split a group by the route that each span's name gives."""
         _, names, encodings, _, _ = group
+        routes = {name: route_of(name) for name in set(names)}
+        if len(set(routes.values())) == 1:
+            yield routes[names[0]], group
+            return
         by_route: dict[str, list[bytes]] = {}
         for name, each in zip(names, encodings, strict=True):
-            _, slash, rest = name.partition(" /")
-            by_route.setdefault(f"/{rest}" if slash else "", []).append(each)
+            by_route.setdefault(routes[name], []).append(each)
         for route, some in by_route.items():
-            self._add_incoming(traits, self._grouped(some)[0][traits], route)
+            yield route, self._grouped(some)[0][traits]
 
     def _add_incoming(self, traits: CallTraits, group: SpanGroup, named_route: str = "") -> None:
         kind, failed, naming = traits
-        peer, _, route, method, status_class, lane, cluster = call_of(naming)
+        peer, _, route, method, status_class, lane, cluster, _, _ = call_of(naming)
         route = route or named_route
         numbers, _, _, histogram, joined = group
         own, lane, version = self._own, lane or self._default_lane, self._emitter.version
@@ -164,17 +229,48 @@ class _EmitterSpans:
                 self._book.on_server_span(parent, own, self._batch.now_ms)
             if cluster:
                 self._proxied.append((column_of(numbers, SPAN), cluster, name, histogram.copy()))
+        else:
+            self._book.consuming.put((*own, peer), self._batch.now_ms)
         self._batch.add_attempts(name, self._emitter.instance, histogram)
         self._batch.add_calls(name, histogram)
         self._store(traits, group, peer, route, lane)
 
+    def _add_waits(self, traits: CallTraits, group: SpanGroup) -> None:
+        """Add spans that waited for messages. Their duration is no latency.
+
+        They count as calls only if they failed, or if nothing else shows the service's messages.
+        """
+        (_, failed, naming), own, batch = traits, self._own, self._batch
+        call = call_of(naming)
+        lane = call.lane or self._default_lane
+        if (
+            failed
+            or batch.now_ms - (self._book.consuming.get((*own, call.peer)) or 0) >= _CONSUMING_MS
+        ):
+            instant: CallHistogram = {}
+            for (time_s, _), count in group[3].items():
+                instant[time_s, CELL_MIN] = instant.get((time_s, CELL_MIN), 0) + count
+            status, version = 5 if failed else 2, self._emitter.version
+            name = own[0], call.peer, own[1], call.route, "", status, lane, version, _CALLEE
+            batch.add_attempts(name, self._emitter.instance, instant)
+            batch.add_calls(name, instant)
+        self._store(traits, group, call.peer, WAITING, lane)
+
     def _add_outgoing(
-        self, traits: CallTraits, group: SpanGroup, url_address: str | None = None
+        self,
+        traits: CallTraits,
+        group: SpanGroup,
+        url_address: str | None = None,
+        named_route: str = "",
     ) -> None:
         _, failed, naming = traits
-        peer, address, route, method, status_class, lane, cluster = call_of(naming)
+        peer, address, route, method, status_class, lane, cluster, is_database, _ = call_of(naming)
         _, _, encodings, histogram, joined = group
         (namespace, service), lane = self._own, lane or self._default_lane
+        if is_database and not route:
+            route, method = method or named_route, ""
+        if is_database and peer in EMBEDDED:
+            peer = service_name(f"{peer}@{service}")
         address = cluster or address or url_address or ""
         if not peer and address:
             place, now_ms = (namespace, address, service if cluster else ""), self._batch.now_ms

@@ -67,7 +67,7 @@ def read_metrics(body: bytes, namespace: str, batch: TelemetryBatch) -> None:
         ]
         if not metrics:
             continue
-        emitter, _ = emitter_of(resource.resource, namespace, batch.check_attributes)
+        emitter, _ = emitter_of(resource.resource, namespace, batch)
         count = sum(len(points.data_points) or 1 for *_, points in metrics)
         if not batch.admits(emitter, "samples", count):
             continue
