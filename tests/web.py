@@ -33,6 +33,7 @@ from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.model import LogPosition, NodeId, Reach, ServiceKey, ShardId, check_name, valid_key
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.service import validation
+from ssgovern.service.access import Access
 from ssgovern.service.health import TargetPolicy
 from ssgovern.service.push import PushService
 from ssgovern.service.registry import RegistryService
@@ -438,6 +439,7 @@ class Site:
         checks.attach(TargetPolicy((), is_one_machine=True), self.runtime)
         self.telemetry = NearCollector(self.rig.registry)
         self.telemetry.runtime = self.runtime
+        self.telemetry.access = Access(self.runtime.wall_ms, required=False)
         self.front = HttpApp(self, hosts=("site.example",))
         self._session, _, _ = self.rig.hello("app", Wire("app"))
 

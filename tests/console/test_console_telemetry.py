@@ -43,11 +43,13 @@ class Observed:
             *("--telemetry-free-bytes", "0"),
         )
         self.registry = ssgovern.blocking.connect(self.node.address, timeout=60.0)
+        self.canary = ssgovern.blocking.connect(self.node.address, namespace="canary", timeout=60.0)
         self.http = httpx.Client(timeout=60.0)
 
     def start(self) -> None:
         self.node.start()
         self.registry.open()
+        self.canary.open()
         names = ("orders", "mail")
         self.registry.register_all([(n, Instance(id=n, host="127.0.0.2", port=80)) for n in names])
         self.registry.subscribe("mail").open()
@@ -66,6 +68,7 @@ class Observed:
     def stop(self) -> None:
         self.http.close()
         self.registry.close()
+        self.canary.close()
         self.node.kill()
 
 
@@ -161,6 +164,70 @@ def test_tabs_of_a_service_keep_a_picked_time(page: Page) -> None:
         expect(page.locator(".tabs [aria-current]")).to_have_text(tab)
         expect(page.locator("h1")).to_have_text("orders")
     expect(page.locator("#tm-window")).to_contain_text("03:00:00 – 2024-05-06 03:07:00")
+
+
+def test_a_chart_is_dragged_and_a_spike_leads_to_traces(page: Page) -> None:
+    """A drag shows that part of the range; a click on the errors opens that moment's failures."""
+    page.goto("/telemetry/services/default/stock")
+    plot = page.locator("#tm-plot-latency")
+    since, until = (int(plot.get_attribute(f"data-{e}") or "") for e in ("since", "until"))
+    box = plot.bounding_box()
+    assert box is not None
+    page.mouse.move(box["x"] + box["width"] / 2, box["y"] + 20)
+    page.mouse.down()
+    page.mouse.move(box["x"] + box["width"] / 4, box["y"] + 20)
+    page.mouse.up()
+    page.wait_for_url(re.compile("until="))
+    chosen = httpx.URL(page.url).params
+    assert int(chosen["until"]) == pytest.approx((since + until) / 2, abs=10_000)
+    assert int(chosen["range"][:-1]) == pytest.approx((until - since) / 4_000, abs=5)
+    page.locator("#tm-plot-errors").click()
+    expect(page.locator(".tabs [aria-current]")).to_have_text("Traces")
+    expect(page.get_by_label("Only failed")).to_be_checked()
+    assert since < int(httpx.URL(page.url).params["until"]) < until
+
+
+def test_figures_stand_beside_instances_and_sliders(page: Page, observed: Observed) -> None:
+    """A bad instance is red beside its buttons, and a version's figures leave its slider alone."""
+    for version, status in (("v1", 2), ("v2", 5)):
+        observed.canary.register("cart", instance_id=f"cart-{version}", port=80, version=version)
+        fields = {"is_incoming": True, "version": version, "status_class": status}
+        counted = calls("", [0.01] * 50, now_ms() - 30_000, **fields)
+        observed.send(
+            [report("cart", namespace="canary", instance=f"cart-{version}", calls=[counted])]
+        )
+    page.goto("/services/canary/default/cart?range=15m")
+    expect(page.locator("tr", has_text="cart-v2").locator(".bad")).to_have_text("■ Errors 100%")
+    expect(page.locator("tr", has_text="cart-v1")).to_contain_text("Errors 0%")
+    is_legible(page)
+    page.locator("#tab-rules").click()
+    slider = page.get_by_role("slider", name="v2")
+    slider.fill("7")
+    slider.blur()
+    observed.send(
+        [
+            report(
+                "cart", namespace="canary", calls=[calls("", [3] * 50, now_ms() - 30_000, **fields)]
+            )
+        ]
+    )
+    expect(page.locator(".side", has_text="v2").locator(".warn")).to_contain_text("p99")
+    expect(slider).to_have_value("7")
+    is_legible(page)
+    page.locator(".side", has_text="v2").get_by_role("link").click()
+    expect(page.locator("#tm-by-version tbody tr")).to_contain_text(["0%", "100%"])
+
+
+def test_a_service_has_its_own_bounds(page: Page, observed: Observed) -> None:
+    """A service that may take long is not slow, and a wrong line of the item is named."""
+    observed.send(shop(now_ms(), minutes=1, namespace="batch"))
+    lines = "payments.slow = 5s\n*.slow = 1s\nstock.failing = 50%\nweb.slow = soon\n"
+    with ssgovern.blocking.connect(observed.node.address, namespace="batch") as registry:
+        registry.configuration.publish("@ssg-all/ssg-health.properties", lines)
+    page.goto("/telemetry?ns=batch&range=15m")
+    expect(page.locator(".tm-node.ok")).to_have_count(5)
+    expect(page.locator(".tm-edge.slow, .tm-edge.failing, .tm-bad:not(span)")).to_have_count(0)
+    expect(page.locator("#tm-notice")).to_contain_text("'web.slow'")
 
 
 def test_layers_and_live_updates_keep_the_picture(page: Page, observed: Observed) -> None:

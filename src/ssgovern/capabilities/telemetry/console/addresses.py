@@ -7,11 +7,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import NamedTuple
 from urllib.parse import quote, urlencode
 
 from ssgovern import limits
+from ssgovern.capabilities.telemetry.console.bounds import NamespaceBounds
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey
 
 HOME = "/telemetry"
@@ -85,6 +86,8 @@ class PageAddress:
     parameters: tuple[tuple[str, str], ...]
     namespace: str
     ranges: tuple[str, ...]
+    bounds: NamespaceBounds = field(default=NamespaceBounds(), compare=False)
+    """The namespace's bounds, once the page has loaded them. Every macro receives the address."""
 
     @classmethod
     def of(

@@ -8,7 +8,6 @@ from ssgovern.api.http.console.rendering import Renderer, size, span
 from ssgovern.capabilities.telemetry.answers import CallFigures
 from ssgovern.capabilities.telemetry.console.addresses import RANGES_S, around
 from ssgovern.capabilities.telemetry.console.charts import ChartUnit
-from ssgovern.capabilities.telemetry.console.graph import is_failing, is_slow
 from ssgovern.capabilities.telemetry.console.texts import TEXTS
 
 NOTHING = "–"
@@ -52,6 +51,14 @@ def success(figures: CallFigures) -> str:
     return f"{math.floor(1000 * (figures.calls - figures.errors) / figures.calls) / 10:g}%"
 
 
+def errors(figures: CallFigures) -> str:
+    """Format the share of calls that failed. 0% means no error, and 100% no success."""
+    if not figures.calls:
+        return NOTHING
+    tenths = -(-1000 * figures.errors // figures.calls)
+    return f"{min(tenths, 999 + (figures.errors == figures.calls)) / 10:g}%"
+
+
 def bytes_per_s(value: float) -> str:
     """Format a throughput."""
     return f"{size(value)}/s"
@@ -89,7 +96,7 @@ def template_globals(renderer: Renderer) -> dict[str, object]:
         key = f"telemetry_{kind}_{name}"
         return renderer.say(key) if key in TEXTS else name
 
-    formats = (rate, percent, duration, success, cut, fitted, is_failing, is_slow, word, around)
+    formats = (rate, percent, duration, errors, cut, fitted, word, around)
     return {
         "tm": {
             "ranges_s": RANGES_S,

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
 from typing import Any, NamedTuple, TypeVar
 
 from markupsafe import Markup
@@ -24,9 +25,13 @@ from ssgovern.capabilities.telemetry.console.addresses import (
     PageAddress,
     TimeWindow,
 )
+from ssgovern.capabilities.telemetry.console.lookups import (
+    CollectorFacts,
+    bounds_of,
+    collector_facts,
+)
 from ssgovern.capabilities.telemetry.http import ask
 from ssgovern.capabilities.telemetry.queries import TelemetryQuery
-from ssgovern.capabilities.telemetry.sdk.collectors import COLLECTORS
 from ssgovern.capabilities.telemetry.service import NO_COLLECTOR
 from ssgovern.errors import SsGovernError
 from ssgovern.limits import NAME_CHARS_MAX
@@ -96,6 +101,15 @@ class PageVisit:
         )
         return answer
 
+    async def load_bounds(self) -> None:
+        """Put the bounds of the page's namespace into its address."""
+        bounds = await bounds_of(self.call, self.address.namespace)
+        self.address = replace(self.address, bounds=bounds)
+
+    async def collectors(self) -> CollectorFacts:
+        """Return the namespaces that the visitor may see, and the address to send telemetry to."""
+        return await collector_facts(self.site, self.call)
+
     def time_bar(self) -> Markup:
         """Render the time range of the page's data, and the controls for choosing another range."""
         return self._render("window", self.shown, self.covered or self.shown, self.now_ms)
@@ -147,13 +161,7 @@ class TelemetryPage(NamedTuple):
         """Return the page for a console."""
 
         def values(call: ConsoleCall) -> dict[str, object]:
-            names = site.summary.within(reach_of(site, call, self.action)).namespaces
-            namespaces = [each for each in names if each != COLLECTORS.namespace]
-            return {
-                **frame_values(call, self.tab, self.ranges),
-                **self.values(call),
-                "namespaces": namespaces,
-            }
+            return frame_values(call, self.tab, self.ranges) | self.values(call)
 
         return Page(
             f"telemetry_{self.template}",
@@ -173,7 +181,8 @@ class TelemetryPage(NamedTuple):
             visit = PageVisit(site, call, address)
             await self.fill(visit)
             notice = call.renderer.piece("telemetry_missing", visit.missing)
-            return self._view_of({**visit.sections, "notice": notice, "window": visit.time_bar()})
+            notice += call.renderer.piece("telemetry_bounds_fault", visit.address)
+            return await self._view_of(visit, notice)
 
         is_long = address.range_s > RANGES_S["1h"]
         found = await call.queries.fetch(
@@ -187,11 +196,12 @@ class TelemetryPage(NamedTuple):
         # Keep showing the range selector, because a shorter range may succeed.
         visit = PageVisit(site, call, address)
         visit.window()
-        notice = call.renderer.piece("telemetry_fault", fault)
-        return self._view_of({"notice": notice, "window": visit.time_bar()})
+        return await self._view_of(visit, call.renderer.piece("telemetry_fault", fault))
 
-    def _view_of(self, sections: dict[str, Markup]) -> View:
-        names = ("notice", "window", *self.sections)
+    async def _view_of(self, visit: PageVisit, notice: Markup) -> View:
+        visit.show("namespaces", "namespaces", (await visit.collectors()).namespaces)
+        sections = {**visit.sections, "notice": notice, "window": visit.time_bar()}
+        names = ("notice", "window", "namespaces", *self.sections)
         return View({f"tm-{name}": _SECTION.format(name, sections.get(name, "")) for name in names})
 
 
@@ -200,7 +210,7 @@ def frame_values(
 ) -> dict[str, object]:
     """Return the values that `telemetry_base.html` needs."""
     address = PageAddress.of(call.path, call.names, call.query, ranges)
-    return {"at": address, "names": call.names, "tab": tab, "tabs": TABS, "namespaces": ()}
+    return {"at": address, "names": call.names, "tab": tab, "tabs": TABS}
 
 
 def service_in(call: ConsoleCall) -> ServiceKey | None:

@@ -30,6 +30,21 @@ TEXTS = {
         "None of its running instances follows a shared item.",
         "它正在运行的实例都没有订阅公共配置项。",
     ),
+    "telemetry_chart_hint": (
+        "Drag on a chart to zoom in. Click a spike to see its traces.",
+        "在图上拖动可放大；点击尖峰可查看当时的链路。",
+    ),
+    "telemetry_figures_of": ("Calls in {time}: {n}", "{time} 内 {n} 次调用"),
+    "telemetry_figures_fault": ("Figures of calls are missing: {why}", "缺少调用数据：{why}"),
+    "telemetry_bounds": ("Set for a service", "按服务设置"),
+    "telemetry_bounds_text": (
+        "Write lines such as reports.slow = 30s or *.failing = 5%",
+        "每行一项，例如 reports.slow = 30s 或 *.failing = 5%",
+    ),
+    "telemetry_bounds_fault": (
+        "The item @ssg-all/ssg-health.properties is not fully used: {why}",
+        "配置项 @ssg-all/ssg-health.properties 未完全生效：{why}",
+    ),
     "telemetry_pick_time": ("Pick a time", "选择时间"),
     "telemetry_show_time": ("Show", "显示"),
     "telemetry_time_backwards": ("The end must be after the start.", "结束时间必须晚于开始时间。"),

@@ -8,13 +8,12 @@ from typing import Literal, NamedTuple
 
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.answers import CallEdge, CallFigures, CallGraph, ServiceCalls
+from ssgovern.capabilities.telemetry.console.bounds import CallBounds, NamespaceBounds
 from ssgovern.capabilities.telemetry.console.layout import Pair
 
 Condition = Literal["failing", "slow", "waiting", "ok", "idle"]
 
-FAILING_SHARE = 0.02
-SLOW_MS = 250
-"""The p99 at or above which calls count as slow."""
+_USUAL = NamespaceBounds()
 _EXPLAINING_SHARE = 0.5
 """A service counts as waiting for a callee if the callee's p99 is at least this fraction of the
 service's own p99.
@@ -34,28 +33,18 @@ class JudgedService(NamedTuple):
     """The callee that explains most of this service's p99; empty if no callee does."""
 
 
-def is_failing(figures: CallFigures) -> bool:
-    """Whether enough calls fail to deserve attention."""
-    return figures.errors >= FAILING_SHARE * figures.calls > 0
-
-
-def is_slow(figures: CallFigures) -> bool:
-    """Whether the slowest calls deserve attention."""
-    return figures.p99_ms >= SLOW_MS
-
-
-def condition_of(figures: CallFigures) -> Condition:
+def condition_of(figures: CallFigures, bounds: CallBounds) -> Condition:
     """Return the condition of a service or an edge, such as idle or failing. Only its own figures
     count, not those of the services further down the call chain.
     """
     if not figures.calls:
         return "idle"
-    if is_failing(figures):
+    if bounds.is_failing(figures):
         return "failing"
-    return "slow" if is_slow(figures) else "ok"
+    return "slow" if bounds.is_slow(figures) else "ok"
 
 
-def judged(graph: CallGraph) -> dict[str, JudgedService]:
+def judged(graph: CallGraph, bounds: NamespaceBounds = _USUAL) -> dict[str, JudgedService]:
     """Determine the condition of each service.
 
     A service that is slow only because a service that it calls is slow gets the condition
@@ -73,7 +62,7 @@ def judged(graph: CallGraph) -> dict[str, JudgedService]:
             waits[edge.caller] = edge.callee
     found = {}
     for name, calls in received.items():
-        condition = condition_of(calls)
+        condition = condition_of(calls, bounds.of(name))
         is_waiting = condition == "slow" and name in waits
         found[name] = JudgedService(
             calls, "waiting" if is_waiting else condition, waits.get(name, "")
@@ -110,7 +99,11 @@ def near(pairs: Collection[Pair], start: str, depth: int) -> dict[Pair, int]:
 
 
 def chosen(
-    hops: Mapping[Pair, int], edges: Mapping[Pair, CallEdge], top: int, shown: Collection[Pair]
+    hops: Mapping[Pair, int],
+    edges: Mapping[Pair, CallEdge],
+    top: int,
+    shown: Collection[Pair],
+    bounds: NamespaceBounds = _USUAL,
 ) -> list[Pair]:
     """Choose the `top` (caller, callee) pairs to show, preferring the nearest and busiest.
 
@@ -124,7 +117,9 @@ def chosen(
     # whenever its callee is shown.
     callers = {caller for caller, _ in hops}
     busiest = [pair for pair in busiest if pair[0] or pair[1] not in callers]
-    troubled = [p for p in busiest if p in edges and condition_of(edges[p]) != "ok"][: top // 3]
+    troubled = [
+        p for p in busiest if p in edges and condition_of(edges[p], bounds.of(p[1])) != "ok"
+    ][: top // 3]
     ranked = list(dict.fromkeys([*troubled, *busiest]))
     kept = [pair for pair in ranked[: int(top * _KEPT_RANK)] if pair in shown]
     pairs = list(dict.fromkeys([*troubled, *kept, *ranked]))[:top]

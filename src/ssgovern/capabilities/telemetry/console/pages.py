@@ -10,6 +10,7 @@ from ssgovern.api.http.console.rendering import part
 from ssgovern.api.http.console.site import Site
 from ssgovern.capabilities.telemetry.console import (
     alarms,
+    beside,
     changes,
     machines,
     records,
@@ -85,6 +86,7 @@ def add(site: Site) -> None:
         site.page(f"{HOME}{path}", page.at(site))
     site.on("GET", f"{HOME}/open-trace", _open_trace)
     alarms.add(site)
+    beside.add(site)
     changes.add(site)
 
 

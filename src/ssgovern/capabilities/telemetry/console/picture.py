@@ -8,6 +8,7 @@ from itertools import pairwise
 from typing import NamedTuple
 
 from ssgovern.capabilities.telemetry.answers import CallEdge
+from ssgovern.capabilities.telemetry.console.bounds import NamespaceBounds
 from ssgovern.capabilities.telemetry.console.graph import Condition, condition_of
 from ssgovern.capabilities.telemetry.console.layout import (
     GraphLayout,
@@ -22,6 +23,7 @@ _DENSE = NodeShape(width=168, height=40, gap_x=96, gap_y=10)
 _ROOMY_NODES_MAX, _ROOMY_LINKS_MAX = 16, 24
 _LABEL_WIDTH, _LABEL_HEIGHT = 82, 32
 _ARROW = 7
+_USUAL = NamespaceBounds()
 
 
 class DrawnEdge(NamedTuple):
@@ -63,7 +65,10 @@ def layout_of(
 
 
 def picture_of(
-    pairs: Collection[Pair], edges: Mapping[Pair, CallEdge], layout: GraphLayout
+    pairs: Collection[Pair],
+    edges: Mapping[Pair, CallEdge],
+    layout: GraphLayout,
+    bounds: NamespaceBounds = _USUAL,
 ) -> TopologyPicture:
     """Draw an arrow for each (caller, callee) pair, with its metrics if `edges` has them."""
     is_roomy = layout.shape == _ROOMY
@@ -71,7 +76,7 @@ def picture_of(
     drawn, labels = [], list[Point]()
     for pair in pairs:
         calls = edges.get(pair)
-        condition = "idle" if calls is None else condition_of(calls)
+        condition = "idle" if calls is None else condition_of(calls, bounds.of(pair[1]))
         path, places = _course(pair, layout)
         free = None
         if is_roomy and calls is not None:

@@ -11,6 +11,7 @@ from ssgovern.capabilities.rules.console.routes import rules_url
 from ssgovern.capabilities.telemetry.answers import CallPoint, CallSeriesList, NamedCalls
 from ssgovern.capabilities.telemetry.console import formats, graph
 from ssgovern.capabilities.telemetry.console.addresses import TimeWindow
+from ssgovern.capabilities.telemetry.console.bounds import CallBounds
 from ssgovern.capabilities.telemetry.console.changes import changes_in, marks_of
 from ssgovern.capabilities.telemetry.console.charts import (
     LINES_MAX,
@@ -28,8 +29,8 @@ from ssgovern.capabilities.telemetry.queries import (
 )
 from ssgovern.model import ServiceKey
 
-SECTIONS = ("advice", "cards", "charts", "routes", "neighbours")
-SPLITS = ("", "route", "version", "lane", "status")
+SECTIONS = ("advice", "cards", "charts", "versions", "routes", "neighbours")
+SPLITS = ("", "route", "version", "instance", "lane", "status")
 _NEIGHBOURS_MAX = 200
 _QUIET_MS = 60_000
 """If a service has had no calls for this long, its page shows a notice."""
@@ -50,7 +51,9 @@ def links(call: ConsoleCall) -> dict[str, object]:
 
 async def fill(visit: PageVisit) -> None:
     """Render the sections."""
+    await visit.load_bounds()
     at, key = visit.address, key_of(visit.call)
+    bounds = at.bounds.of(key.service)
     window, whole = await _series(visit, key.service)
     scope = visit.scope(window)
     calls = {**scope, "service": key.service, "caller": at.text("caller")}
@@ -60,31 +63,52 @@ async def fill(visit: PageVisit) -> None:
     size = limits.CONSOLE_PAGE
     visit.show("neighbours", "neighbours", callers[:size], callees[:size])
     if not whole.series:
-        visit.show("cards", "not_called", bool(near.edges))
+        visit.show("cards", "not_called", bool(near.edges), (await visit.collectors()).otlp_address)
         return
 
     total, last_ms = whole.series[0].total, whole.series[0].points[-1].time_ms + whole.step_ms
     versions = (await visit.ask(BreakdownQuery(**calls, by="version"))).groups
-    service = graph.judged(near).get(key.service)
+    service = graph.judged(near, at.bounds).get(key.service)
     waits_for = service.waits_for if service else ""
     quiet_ms = last_ms if window.until_ms - last_ms >= _QUIET_MS else 0
     rules = rules_url(key)
-    visit.show("advice", "advice", total, waits_for, _worst_version(versions), quiet_ms, rules)
-    visit.show("cards", "totals", total)
+    visit.show(
+        "advice",
+        "advice",
+        total,
+        bounds,
+        waits_for,
+        _worst_version(versions, bounds),
+        quiet_ms,
+        rules,
+    )
+    visit.show("cards", "totals", total, bounds)
 
-    by = at.choice("by", SPLITS)
+    # Calls are not counted by instance and route, or by instance and caller.
+    is_narrowed = bool(at.text("route") or at.text("caller"))
+    splits = [each for each in SPLITS if each != "instance" or not is_narrowed]
+    instances = (
+        []
+        if is_narrowed
+        else (await visit.ask(BreakdownQuery(**calls, by="instance", top=size))).groups
+    )
+    visit.show("versions", "versions", key, versions, instances)
+
+    by = at.choice("by", splits)
     split = whole
     if by:
         query = {**calls, "route": at.text("route"), "by": by, "top": LINES_MAX}
         split = await visit.ask(CallSeriesQuery(**query))
     # Extend the axis to the present, so that the marks of very recent changes are visible.
-    shown = window if at.number("until") else window._replace(until_ms=visit.now_ms + 1)
+    shown = window._replace(until_ms=visit.now_ms + 1)
+    if 0 < at.number("until") < visit.now_ms:
+        shown = visit.covered or window
     changed = await changes_in(visit, shown, key.service, MARKS_MAX)
     axis = TimeAxis(shown, split.step_ms, marks_of(visit, changed))
     charts = _charts(axis, split, is_split=bool(by))
     if refused := await _refused(visit, key.service, window):
         charts.append(axis.chart("refused", formats.RATES, {"": refused}))
-    visit.show("charts", "service_charts", charts, SPLITS, by, changed, key.service)
+    visit.show("charts", "service_charts", charts, splits, by, changed, key.service)
     routes = await visit.ask(BreakdownQuery(**calls, by="route", top=size))
     visit.show("routes", "routes", key.service, routes.groups, routes.more)
 
@@ -110,13 +134,15 @@ async def _series(visit: PageVisit, service: str) -> tuple[TimeWindow, CallSerie
     return window, found
 
 
-def _worst_version(versions: Sequence[NamedCalls]) -> str:
+def _worst_version(versions: Sequence[NamedCalls], bounds: CallBounds) -> str:
     """Return the version that seems to be at fault: its calls are failing or slow, while those of
     another version are fine.
 
     Otherwise return "".
     """
-    by_health = {graph.condition_of(each) == "ok": each.name for each in versions if each.name}
+    by_health = {
+        graph.condition_of(each, bounds) == "ok": each.name for each in versions if each.name
+    }
     return by_health[False] if len(by_health) == 2 else ""
 
 

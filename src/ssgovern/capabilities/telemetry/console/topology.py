@@ -10,6 +10,7 @@ from ssgovern import limits
 from ssgovern.capabilities.telemetry.answers import CallEdge, CallGraph
 from ssgovern.capabilities.telemetry.console import graph
 from ssgovern.capabilities.telemetry.console.addresses import TimeWindow
+from ssgovern.capabilities.telemetry.console.bounds import ITEM as BOUNDS_ITEM
 from ssgovern.capabilities.telemetry.console.frame import PageVisit
 from ssgovern.capabilities.telemetry.console.graph import JudgedService
 from ssgovern.capabilities.telemetry.console.layout import Pair
@@ -68,6 +69,7 @@ class TopologyPage:
 
     async def fill(self, visit: PageVisit) -> None:
         """Render the sections."""
+        await visit.load_bounds()
         at = visit.address
         window, widened, whole = await _latest_graph(visit)
         registered = visit.site.summary.within(visit.reach()).of_namespace(at.namespace)
@@ -85,7 +87,7 @@ class TopologyPage:
             whole = await _graph(visit, window, focus)
         lane, version = at.text("lane"), at.text("version")
         layer = await _graph(visit, window, focus, lane, version) if lane or version else whole
-        services, measured = graph.judged(layer), _by_pair(whole)
+        services, measured = graph.judged(layer, at.bounds), _by_pair(whole)
         # A dotted edge shows that a service subscribes to another but does not call it. Draw none
         # if the graph was truncated, because the calls may be among those that were left out.
         subscribed, is_certain = (set(), False) if whole.more else await _subscribed(visit, known)
@@ -94,7 +96,7 @@ class TopologyPage:
         hops = graph.near(pairs, around, depth) if around else dict.fromkeys(pairs, 0)
         top = int(at.choice("top", _TOPS))
         if not hops and not around:
-            visit.show("findings", "no_calls")
+            visit.show("findings", "no_calls", (await visit.collectors()).otlp_address)
             return
         picture = await self._picture(visit, hops, measured, _by_pair(layer), around, top)
         versions = graph.version_shares(layer.edges)
@@ -105,7 +107,7 @@ class TopologyPage:
         visit.show("choices", "choices", around, depth, top, tops, *_layers(whole))
         await _show_picture(visit, scene)
         counts = len(picture.edges), len(hops), whole.more
-        visit.show("caption", "caption", *counts, is_certain, graph.FAILING_SHARE, graph.SLOW_MS)
+        visit.show("caption", "caption", *counts, is_certain, BOUNDS_ITEM)
         if at.text("around") and not at.text("q"):
             near = {name for pair in hops for name in pair}
             services = {name: each for name, each in services.items() if name in near}
@@ -124,13 +126,13 @@ class TopologyPage:
         key = at.namespace, at.range, at.text("depth"), around, top, visit.reach()
         last = self._pictures.get(key)
         shown = {each.pair for each in last.edges} if last else set()
-        pairs = graph.chosen(hops, measured, top, shown)
+        pairs = graph.chosen(hops, measured, top, shown, at.bounds)
         given = pairs, [around] if around else [], last.layout if last else None
         if len(pairs) > _LAID_OUT_HERE_MAX and set(pairs) != shown:
             layout = await self._worker_queue.do("console", layout_of, *given)
         else:
             layout = layout_of(*given)
-        picture = picture_of(pairs, in_layer, layout)
+        picture = picture_of(pairs, in_layer, layout, at.bounds)
         self._pictures[key] = picture
         self._pictures.move_to_end(key)
         if len(self._pictures) > _PICTURES_MAX:

@@ -95,9 +95,19 @@
     for (const [id, html] of Object.entries(pieces)) put(id, html, !message.all);
     if (message.points && window.ssgovernCharts) ssgovernCharts.add(message.points);
     showPicked();
+    fillSlots();
+  }
+  // A capability's panel may hold the content for slots elsewhere on the page.
+  function fillSlots() {
+    const contents = new Map([...document.querySelectorAll("template[data-fills]")].map((el) => [el.dataset.fills, el.innerHTML]));
+    for (const slot of document.querySelectorAll("[data-slot]")) {
+      const html = contents.get(slot.dataset.slot) ?? "";
+      if (slot.innerHTML !== html) slot.innerHTML = html;
+    }
   }
   addEventListener("focusout", () => setTimeout(() => {
     for (const [id, html] of [...held]) put(id, html, false);
+    fillSlots();
   }, 50));
 
   // --- the stream
@@ -180,7 +190,7 @@
   addEventListener("online", open);
   addEventListener("pagehide", close);
   addEventListener("pageshow", (e) => { if (e.persisted) location.reload(); });
-  document.addEventListener("htmx:afterSettle", () => { times(document); showPicked(); if (wanted() !== address) open(); });
+  document.addEventListener("htmx:afterSettle", () => { times(document); showPicked(); fillSlots(); if (wanted() !== address) open(); });
 
   // --- actions: confirmation dialog and result toast
   function toast(text, kind) {
@@ -351,5 +361,6 @@
 
   byId("banner").querySelector("button").addEventListener("click", () => { pause = FIRST_MS; open(); });
   times(document);
+  fillSlots();
   open();
 })();

@@ -25,7 +25,7 @@
     document.documentElement.style.setProperty("--graph-width", `${Math.floor(width * (scale ?? (fitting() >= READABLE ? fitting() : wide)))}px`);
     if (sized === box) return;
     sized = box;
-    const first = [".chosen", ".slow", ".failing", ""].map((kind) => svg.querySelector(".tm-node" + kind)).find(Boolean);
+    const first = [".chosen", ".failing", ".slow", ""].map((kind) => svg.querySelector(".tm-node" + kind)).find(Boolean);
     const at = first.getBoundingClientRect(), frame = box.getBoundingClientRect();
     box.scrollBy(at.x + at.width / 2 - frame.x - frame.width / 2, at.y + at.height / 2 - frame.y - frame.height / 2);
   }
@@ -96,6 +96,7 @@
       guide.removeAttribute("visibility");
     }
     const box = Object.assign(document.createElement("div"), { className: "tm-reading", role: "status" });
+    box.dataset.at = ms;
     box.append(`${day(d)} ${minute(d)}:${two(d.getSeconds())}`);
     values.forEach((value, i) => {
       if (!value) return;

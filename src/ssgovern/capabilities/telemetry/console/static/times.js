@@ -1,4 +1,4 @@
-// Chooses a page's range of time. The address holds it as `range` and `until`.
+// Chooses a page's range of time, in the picker or on a chart. The address holds it as `range` and `until`.
 (() => {
   "use strict";
   function during(address, sinceMs, untilMs) {
@@ -24,7 +24,7 @@
     if (e.target.id === "tm-picker") e.target.toggleAttribute("data-busy", e.target.open);
   }, true);
   document.addEventListener("input", (e) => {
-    if (e.target.matches("[data-at]")) e.target.form.elements.to.setCustomValidity("");
+    if (e.target.matches("input[data-at]")) e.target.form.elements.to.setCustomValidity("");
   });
   document.addEventListener("submit", (e) => {
     const { picks, backwards } = e.target.dataset;
@@ -33,5 +33,53 @@
     const { from, to } = e.target.elements, [sinceMs, untilMs] = [from, to].map((el) => new Date(el.value).getTime());
     to.setCustomValidity(untilMs > sinceMs ? "" : backwards);
     if (to.reportValidity()) location.href = during(picks, sinceMs, untilMs);
+  });
+
+  // --- charts: a drag shows that range, and a click the traces of that step
+  const DRAG_PX = 6;
+  let drag = null;
+  const timeAt = (x) => drag.since + (drag.until - drag.since) * Math.min(1, Math.max(0, (x - drag.box.x) / drag.box.width));
+  function openTraces(plot, ms) {
+    const { traces, step, readings } = plot.dataset;
+    if (!traces) return;
+    const nearest = JSON.parse(readings).map((row) => row[1]).sort((a, b) => Math.abs(a - ms) - Math.abs(b - ms))[0];
+    // Calls are counted up to half a reporting period away from their spans.
+    if (nearest !== undefined) location.href = during(traces, nearest - 10000, nearest + Number(step) + 10000);
+  }
+  function endDrag() {
+    drag?.band.remove();
+    drag = null;
+  }
+  document.addEventListener("pointerdown", (e) => {
+    const plot = e.target.closest(".tm-drag");
+    endDrag();
+    if (!plot || e.button !== 0) return;
+    // Keep the axis, because a live update may replace the chart during the drag.
+    const band = Object.assign(document.createElement("div"), { className: "tm-band" });
+    drag = { plot, band, x: e.clientX, box: plot.getBoundingClientRect(), since: Number(plot.dataset.since), until: Number(plot.dataset.until) };
+  });
+  document.addEventListener("pointermove", (e) => {
+    if (!drag || Math.abs(e.clientX - drag.x) < DRAG_PX) return;
+    const { box, band, x } = drag, to = Math.min(box.right, Math.max(box.left, e.clientX));
+    Object.assign(band.style, { left: `${Math.min(x, to)}px`, width: `${Math.abs(to - x)}px`, top: `${box.top}px`, height: `${box.height}px` });
+    if (!band.isConnected) document.body.append(band);
+  });
+  document.addEventListener("pointerup", (e) => {
+    if (!drag) return;
+    const [from, to] = [drag.x, e.clientX].map(timeAt).sort((a, b) => a - b);
+    if (Math.abs(e.clientX - drag.x) >= DRAG_PX) {
+      const next = during(location.href, from, to);
+      for (const name of ["first", "before", "skip"]) next.searchParams.delete(name);
+      location.href = next;
+    } else if (e.pointerType === "mouse") {
+      openTraces(drag.plot, from);
+    }
+    endDrag();
+  });
+  document.addEventListener("pointercancel", endDrag);
+  document.addEventListener("keydown", (e) => {
+    const reading = document.querySelector(".tm-reading");
+    if (e.key === "Escape") endDrag();
+    if (e.key === "Enter" && reading && e.target.matches(".tm-drag")) openTraces(e.target, Number(reading.dataset.at));
   });
 })();

@@ -1,0 +1,65 @@
+"""When a service's calls count as failing or slow, and the item that changes this. Pure.
+
+The item's lines are `SERVICE.failing = 10%` and `SERVICE.slow = 30s`, where `*` is every service.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from ssgovern.capabilities.telemetry.answers import CallFigures
+
+ITEM = "@ssg-all/ssg-health.properties"
+_FAULTS_MAX = 3
+
+
+class CallBounds(NamedTuple):
+    """The share of errors, and the p99, from which calls deserve attention."""
+
+    failing_share: float = 0.02
+    slow_ms: float = 250
+
+    def is_failing(self, figures: CallFigures) -> bool:
+        """Whether enough calls fail."""
+        return figures.errors > 0 and figures.errors >= self.failing_share * figures.calls
+
+    def is_slow(self, figures: CallFigures) -> bool:
+        """Whether the slowest calls are slow enough."""
+        return figures.p99_ms >= self.slow_ms
+
+
+class NamespaceBounds(NamedTuple):
+    """The bounds of a namespace's services."""
+
+    by_service: Mapping[str, CallBounds] = {}
+    fault: str = ""
+    """Why the item, or some of its lines, could not be used."""
+
+    def of(self, service: str) -> CallBounds:
+        """Return the bounds of a service."""
+        return self.by_service.get(service) or self.by_service.get("*") or CallBounds()
+
+
+def read_bounds(text: str) -> NamespaceBounds:
+    """Parse the item. A wrong line is ignored, and named in `fault`."""
+    # Imported here, so that a node does not have to load the rule language at startup.
+    from ssgovern.capabilities.configuration.sdk.properties import properties_documents
+    from ssgovern.capabilities.rules.language.values import RuleSyntaxError, duration, share
+
+    found: dict[str, CallBounds] = {}
+    faults = []
+    lines = {key: value for each in properties_documents(text) for key, value in each.items()}
+    for key in sorted(lines, key=lambda each: not each.startswith("*.")):
+        service, _, name = key.rpartition(".")
+        before = NamespaceBounds(found).of(service)
+        try:
+            if service and name == "failing":
+                found[service] = before._replace(failing_share=share(lines[key].strip()))
+            elif service and name == "slow":
+                found[service] = before._replace(slow_ms=1000 * duration(lines[key].strip()))
+            else:
+                faults.append(f"{key!r:.80}: write SERVICE.failing or SERVICE.slow")
+        except RuleSyntaxError as error:
+            faults.append(f"{key!r:.80}: {error}")
+    return NamespaceBounds(found, "; ".join(faults[:_FAULTS_MAX]))

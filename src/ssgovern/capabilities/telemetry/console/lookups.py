@@ -1,0 +1,89 @@
+"""Cached look-ups that several pages share: a namespace's bounds, and facts about the collectors.
+
+Invariant: none of them raises for a collector or a node that fails, or waits long for one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import NamedTuple, TypeVar
+
+from ssgovern import limits
+from ssgovern.api.http.console.calls import ConsoleCall, is_granted
+from ssgovern.api.http.console.site import Site
+from ssgovern.capabilities.telemetry.answers import CollectorList
+from ssgovern.capabilities.telemetry.console.bounds import ITEM, NamespaceBounds, read_bounds
+from ssgovern.capabilities.telemetry.queries import CollectorsQuery
+from ssgovern.capabilities.telemetry.sdk.collectors import COLLECTORS
+from ssgovern.capabilities.telemetry.service import TelemetryService
+from ssgovern.errors import NotFoundError, SsGovernError, UnavailableError
+from ssgovern.model import Reach
+
+T = TypeVar("T")
+
+FRESH_S = 5.0
+_BOUNDS_BYTES_MAX = 64 << 10
+_USUAL_ADDRESS = "127.0.0.1:4318"
+
+
+class CollectorFacts(NamedTuple):
+    """The namespaces of the registry and of the collectors, and a collector's OTLP endpoint."""
+
+    namespaces: list[str]
+    otlp_address: str
+
+
+async def briefly(
+    call: ConsoleCall, cache_key: tuple[object, ...], ask: Callable[[], Awaitable[T]]
+) -> T | SsGovernError:
+    """Like `QueryCache.fetch`, but a slow answer is cached as an error.
+
+    A page that mostly shows the registry then stays live while a collector hangs.
+    """
+
+    async def in_time() -> T:
+        try:
+            async with asyncio.timeout(limits.CONSOLE_TIMEOUT_MS / 1000):
+                return await ask()
+        except TimeoutError:
+            raise UnavailableError("a node or collector did not answer in time") from None
+
+    return await call.queries.fetch(cache_key, in_time, fresh_s=FRESH_S)
+
+
+async def bounds_of(call: ConsoleCall, namespace: str) -> NamespaceBounds:
+    """Return when the services of a namespace count as failing or slow."""
+
+    async def ask() -> NamespaceBounds:
+        registry = await call.queries.cluster_client.registry(namespace)
+        try:
+            content = (await registry.configuration.get(ITEM)).content
+        except NotFoundError:
+            return NamespaceBounds()
+        if content is None or len(content) > _BOUNDS_BYTES_MAX:
+            return NamespaceBounds(fault=f"it is secret, or exceeds {_BOUNDS_BYTES_MAX} bytes")
+        return read_bounds(content.decode(errors="replace"))
+
+    found = await briefly(call, ("bounds", namespace), ask)
+    return NamespaceBounds(fault=found.message) if isinstance(found, SsGovernError) else found
+
+
+async def collector_facts(site: Site, call: ConsoleCall) -> CollectorFacts:
+    """Return the facts for a caller. Without a collector they are those of the registry alone."""
+
+    async def ask() -> CollectorList:
+        service: TelemetryService = site.backend.services["telemetry"]
+        return await service.ask(site.backend.cluster_client, CollectorsQuery(since="1m"), None)
+
+    found = await briefly(call, ("collectors",), ask)
+    collectors = [] if isinstance(found, SsGovernError) else found.collectors
+    reach = _reach_of_any(site, call)
+    names = {*site.summary.within(reach).namespaces}
+    address = collectors[0].http_address if collectors else _USUAL_ADDRESS
+    return CollectorFacts(sorted(names - {COLLECTORS.namespace}), f"http://{address}")
+
+
+def _reach_of_any(site: Site, call: ConsoleCall) -> Reach | None:
+    action = "read" if is_granted(call, "read") else "telemetry-read"
+    return None if site.access is None else site.access.reach(call.who, action)
