@@ -5,16 +5,18 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import ExitStack, closing
 from dataclasses import replace
+from functools import partial
 from http.client import HTTPConnection
 from itertools import count
 from random import Random
 from typing import Any
 from urllib.parse import quote, urlencode
 
+import grpc
 import pytest
-from callees import HttpCallee
+from callees import HttpCallee, RpcCallee
 from compiled_rules import (
     GATEWAY,
     SIDECAR,
@@ -29,6 +31,7 @@ from compiled_rules import (
 from envoys import plain_listener, running_envoy
 from waiting import wait_until
 
+from ssgovern.capabilities.proxy.compiling.clusters import RETRIES_AT_ONCE_MIN
 from ssgovern.capabilities.proxy.compiling.conditions import PATH_HEADER, route_matches
 from ssgovern.capabilities.rules.language.matching import sticky_point
 from ssgovern.capabilities.rules.language.model import NO_RULES, RuleSet
@@ -333,6 +336,45 @@ def test_a_rule_sets_attempts_causes_methods_and_budget(
         bad.seen.clear()
         assert proxy.call(path, method=method).status == bad.mode
         assert len(bad.seen) == attempts
+
+
+def test_the_budget_bounds_the_retries_in_progress(
+    proxy: Proxied, callees: list[HttpCallee]
+) -> None:
+    callees[0].mode = 503
+    rules = rules_of(call="[{retry: {backoff: 999d, budget: 7%}}]", breaker=NEVER_EJECT)
+    cluster = proxy.load(rules, [instance_of(callees[0])]).host["routes"][0]["route"]["cluster"]
+    with ExitStack() as stack:
+        for _ in range(RETRIES_AT_ONCE_MIN):
+            connection = stack.enter_context(closing(HTTPConnection("127.0.0.1", proxy.port)))
+            connection.request("GET", "/")
+        waiting = f"{cluster}.retry.upstream_rq_503: {RETRIES_AT_ONCE_MIN}\n"
+        counts = partial(proxy.envoy.admin, "/stats?filter=retry")
+        wait_until(lambda: waiting in counts(), counts)
+        assert proxy.call().status == 503
+
+
+def test_grpc_passes_through_and_is_retried_only_as_a_post(proxy: Proxied) -> None:
+    good, bad = RpcCallee("good", 200), RpcCallee("bad", 503)
+    rules = rules_of(
+        switch="[{name: shut, 'on': true, match: {rpc: a.B/Off}, answer: {status: 429}}]",
+        call="""[{match: {rpc: a.B/Get}, retry: {methods: [POST]}, balance: {by: round-robin}},
+                 {balance: {by: round-robin}}]""",
+        breaker=NEVER_EJECT,
+    )
+    with ExitStack() as stack:
+        stack.callback(good.stop)
+        stack.callback(bad.stop)
+        proxy.load(rules, [instance_of(e, metadata={"protocol": "grpc"}) for e in (good, bad)])
+        channel = stack.enter_context(grpc.insecure_channel(f"127.0.0.1:{proxy.port}"))
+
+        def codes(method: str) -> set[str]:
+            call = channel.unary_unary(f"/a.B/{method}").future
+            return {call(b"", 60).code().name for _ in range(6)}
+
+        assert codes("Get") == {"OK"}
+        assert codes("Put") == {"OK", "UNAVAILABLE"}
+        assert codes("Off") == {"UNAVAILABLE"}
 
 
 def test_time_outs_end_a_hung_attempt_but_no_event_stream(

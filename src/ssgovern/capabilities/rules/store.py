@@ -39,6 +39,7 @@ from ssgovern.capabilities.rules.language.model import (
     RuleSet,
 )
 from ssgovern.capabilities.rules.language.parsing import read_canonical
+from ssgovern.capabilities.rules.language.proxies import unobeyed
 from ssgovern.capabilities.rules.language.request import PlainRequest
 from ssgovern.capabilities.rules.language.values import suggestion
 from ssgovern.client.operating.subscribers import Delivery, Subscriber
@@ -407,6 +408,11 @@ class RuleStore:
             # Skip a client that reports no features. It either reads the item as plain text, or is
             # connected to an older node.
             if each.features and (unknown := needed - {*each.features})
+        ]
+        found += [
+            OutdatedClient(each, f"it cannot obey {', '.join(map(str, gaps))}")
+            for each in following
+            if (gaps := unobeyed(document, each.features))
         ]
         if may_read is not None and not may_read(
             ServiceKey(self._registry.namespace, self._group, document.service)

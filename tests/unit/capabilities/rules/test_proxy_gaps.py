@@ -2,15 +2,24 @@
 
 from __future__ import annotations
 
+import asyncio
+from contextlib import AsyncExitStack
 from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
 from compiled_rules import rules_of
+from nodes import config_of, run_world, serving
 
+import ssgovern
 from ssgovern import limits
+from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.commands.rules import check
 from ssgovern.capabilities.rules.language.proxies import GAPS, gaps_of, reported_by
+from ssgovern.capabilities.rules.sdk.following import RuleFeed
+from ssgovern.capabilities.rules.store import RuleStore
+from ssgovern.model import ServiceKey
+from ssgovern.sim.world.runtime import SimRuntime
 
 SPLIT = "split: [{to: {v: 1}, weight: 1}, {to: {v: 2}, weight: 1}]"
 CASES = [
@@ -73,3 +82,40 @@ def test_check_lists_the_gaps(tmp_path: Path) -> None:
     path.write_text(path.read_text().replace("canary,", "canary, sticky: path,"))
     said = CliRunner().invoke(check, ["--proxy", str(path)]).output
     assert "orders.route#canary: gRPC cannot obey sticky (the side is random)" in said
+
+
+def test_publishing_names_only_the_proxies_whose_task_a_rule_is() -> None:
+    proxies = {
+        "gateway": reported_by("gateway", serves="gateway"),
+        "inbound": reported_by("sidecar", serves="orders"),
+        "grpc": reported_by("grpc"),
+        "sdk": None,
+    }
+
+    async def life(runtime: SimRuntime) -> None:
+        async with serving(config_of(), runtime) as stage, AsyncExitStack() as stack:
+            for name, features in proxies.items():
+                client = ssgovern.connect(
+                    f"127.0.0.1:{stage.ready.port}", client_name=name, runtime=runtime
+                )
+                await stack.enter_async_context(client)
+                key = ServiceKey("default", "default", "orders")
+                feed = RuleFeed(client, key, id, features=features)
+                await feed.start()
+                stack.push_async_callback(feed.close)
+            await asyncio.sleep(1.0)
+
+            async def unable(at: str) -> dict[str, str]:
+                text = (
+                    f"{{kind: limit, service: orders, rules: [{{at: {at}, rate: 1/s, wait: 1s}}]}}"
+                )
+                found = await RuleStore(client).unable(check_text(text).document)
+                return {each.client.client_name: each.reason for each in found}
+
+            waits = "it cannot obey wait (a call over the limit is rejected at once)"
+            assert await unable("callee") == {"inbound": waits}
+            assert await unable("gateway") == {"gateway": waits}
+            skips = "it cannot obey limit (the rule is skipped)"
+            assert await unable("caller") == {"gateway": waits, "inbound": waits, "grpc": skips}
+
+    run_world(0, life)

@@ -222,6 +222,8 @@ def unobeyed(document: RuleDocument, reported: Collection[str]) -> list[ProxyGap
             return True
         return (_serving(document.service) if rule.at == "callee" else f"at-{rule.at}") in reported
 
+    if "at-caller" not in reported:
+        return []
     found = {
         gap.name: gap
         for rule, _, gap in gaps_in([document])
