@@ -31,6 +31,7 @@ from benchmarks import (
     config_cases,
     dns_cases,
     http_cases,
+    log_cases,
     nacos_cases,
     protocol_cases,
     rule_cases,
@@ -72,6 +73,7 @@ NODE = Section(
         *coexistence.CASES,
         *call_cases.CASES,
         *telemetry_cases.CASES,
+        *log_cases.CASES,
     ],
     [OurNode(), Etcd(), ZooKeeper()],
 )

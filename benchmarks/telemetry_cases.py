@@ -69,7 +69,7 @@ class _Watched:
 
 
 @contextlib.asynccontextmanager
-async def _watched(
+async def watched_node(
     bench: Bench, cores: Sequence[int], kept: Path | None = None
 ) -> AsyncIterator[_Watched]:
     """Run a node, and a collector on `cores` with the directory `kept` or a new one."""
@@ -92,7 +92,7 @@ async def _watched(
 async def spans(bench: Bench) -> list[Result]:
     """Client and server spans with 8 attributes over OTLP/HTTP, acknowledged when on disk."""
     rates = []
-    async with _watched(bench, bench.server_cores) as watched:
+    async with watched_node(bench, bench.server_cores) as watched:
         async with asyncio.TaskGroup() as tasks:
             senders = [tasks.create_task(watched.send(template(n))) for n in range(SENDERS)]
             await asyncio.sleep(bench.timing.warm_up_s)
@@ -135,7 +135,7 @@ async def queries(bench: Bench) -> list[Result]:
         ),
     ]
     results = []
-    async with _watched(bench, bench.server_cores, kept) as watched:
+    async with watched_node(bench, bench.server_cores, kept) as watched:
         for what, paths, wanted_ms in asked:
             seconds = []
             for path in paths:
@@ -244,7 +244,7 @@ async def _run_beside(bench: Bench, first: int) -> dict[Neighbour, _Slices]:
     turns = range(first, first + (1 if bench.quick else count))
     order = [_NEIGHBOURS[(turn + place) % count] for turn in turns for place in range(count)]
     async with (
-        _watched(bench, bench.load_cores) as watched,
+        watched_node(bench, bench.load_cores) as watched,
         _neighbour(watched.otlp_port, bench.load_cores) as run_slice,
     ):
         watched.sent += await run_slice("spans")

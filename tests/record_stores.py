@@ -9,9 +9,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from telemetry import CLIENT, Stores, now_ms, report, span, spans_of
+from telemetry import CLIENT, Stores, key_values, now_ms, report, span, spans_of
 
 from ssgovern.capabilities.telemetry import queries as q
+from ssgovern.capabilities.telemetry.search import SearchTerm
 from ssgovern.errors import NotFoundError
 
 ODD_TEXTS = (
@@ -151,17 +152,85 @@ class RecordStoreContract:
         assert store.bodies(text="-") == store.bodies(service="b") == []
         assert store.ask(q.LogsQuery, limit=2).more
 
+    def test_logs_are_searched_by_words_phrases_and_fields(self, store: StoreUnderTest) -> None:
+        """All terms must match: words in bodies and values, fields whole and wherever they are."""
+        thrown = {"exception.type": "KeyError", "stack": 'at "a"\nno stock left', "order": "77"}
+        bodies = "Failed", "order=778 left", '{"order": 77} no stock', "paid order=77."
+        first = {"attributes": thrown, "severity": 17, "trace_id": b"\xab" * 16}
+        second = {"attributes": {"query": "a=1&user=bob"}, "severity": 13, "lane": "gray"}
+        store.send_logs("a", {"body": bodies[0], **first}, {"body": bodies[1], **second})
+        later = [{"body": bodies[n], "time_us": store.at_ms * 1000 + n} for n in (2, 3)]
+        store.send_logs("b", *later, machine="box")
+        self.settle()
+        for text, wanted in {
+            "keyerror FAILED": [0],
+            "stock no": [2, 0],
+            '"stock left"': [0],
+            '"left stock"': [],
+            "exception": [],
+            "nno": [],
+            "order=77": [3, 2, 0],
+            "order=77 service=b": [3, 2],
+            "exception.type=KeyError": [0],
+            "exception.type=Key": [],
+            "type=KeyError": [],
+            "user=bob": [1],
+            "level=WARN lane=gray": [1],
+            "host.name=box machine=box paid": [3],
+            "host.name=bo": [],
+            "AB" * 16: [0],
+        }.items():
+            assert store.bodies(text=text) == [bodies[each] for each in wanted], text
+
+    def test_spans_are_searched_by_words_and_fields(self, store: StoreUnderTest) -> None:
+        """Names, attributes of any type, exceptions and the sender's resource are searched."""
+        thrown = {"name": "exception", "attributes": key_values({"exception.type": "KeyError"})}
+        failed = store.span(2, {"status": 500, "note": "缺货 " + "x" * 300}, events=[thrown])
+        other = store.span(2, {"status": 404, "http.route": "/a"}, at_ms=store.at_ms - 1)
+        store.send_spans("a", failed, env="prod")
+        store.send_spans("b", other)
+        self.settle()
+        for text, wanted in {
+            "WORK": [failed, other],
+            "keyerror 缺货": [failed],
+            "exception.type=KeyError env=prod": [failed],
+            "status=500": [failed],
+            "404": [other],
+            "status=50": [],
+            "route=/a service=b": [other],
+            "env=prod status=404": [],
+        }.items():
+            assert store.traces(text=text) == [each["trace_id"] for each in wanted], text
+
+    def test_the_lines_around_one_are_its_neighbours(self, store: StoreUnderTest) -> None:
+        """Neighbours are found within one microsecond and across minutes, whatever the range."""
+        early_us = (store.at_ms - 1_800_000) * 1000
+        times = [early_us + us for us in (-2, -1, *[0] * 40, 10**7, 10**8, 10**9)]
+        store.send_logs("a", *({"body": str(n), "time_us": us} for n, us in enumerate(times)))
+        self.settle()
+        lines = store.ask(q.LogsQuery, since="1h").logs[::-1]
+        assert store.bodies(since="1h", limit=6) == [str(n) for n in range(44, 38, -1)]
+        for at, wanted in {1: range(4), 20: range(18, 23), 41: range(39, 44)}.items():
+            place = {"around_us": lines[at].time_us, "around_id": lines[at].id}
+            assert store.bodies(limit=5, **place) == [str(n) for n in reversed(wanted)]
+
     def test_text_stays_text(self, store: StoreUnderTest) -> None:
         """Whatever characters a text has, it is returned unchanged and matches only itself."""
         spans = {text: store.span(name=text) for text in ODD_TEXTS}
         store.send_spans("a", *spans.values())
         store.send_logs("a", *({"body": text} for text in ODD_TEXTS))
+        store.send_logs("b", *({"body": text, "attributes": {"k": text}} for text in ODD_TEXTS))
         self.settle()
         assert store.ask(q.SpanNamesQuery, service="a").names == sorted(ODD_TEXTS)
         for text, sent in spans.items():
             assert store.traces(name=text) == [sent["trace_id"]], text
             holding = [each for each in reversed(ODD_TEXTS) if text.lower() in each.lower()]
-            assert store.bodies(text=text.upper()) == holding, text
+            phrase = str(SearchTerm("", text.upper()))
+            assert store.bodies(text=phrase, service="a") == holding, text
+            assert store.bodies(text=phrase, service="b") == holding, text
+            assert text in store.bodies(text=text), text
+            assert store.bodies(text=str(SearchTerm("k", text))) == [text], text
+            assert sent["trace_id"] in store.traces(text=phrase), text
 
     def test_a_reader_sees_only_its_namespace_and_services(self, store: StoreUnderTest) -> None:
         """Patterns of rights match whole names, and only their stars are special."""

@@ -225,6 +225,31 @@ class LogLineList(SearchAnswer):
     logs: list[LogLine]
 
 
+class LogPoint(TelemetryBody):
+    """The log lines of one step."""
+
+    time_ms: int = Field(description="start of the step")
+    levels: dict[str, int] = Field(description="the number of lines of each level")
+
+
+class LoggedException(TelemetryBody):
+    """The log lines with one type of exception."""
+
+    type: str = Field(description="`(other)` stands for the types beyond `limit`")
+    lines: int
+    services: list[str]
+    first_us: int
+    last_us: int
+
+
+class LogSummary(TelemetryAnswer):
+    """Points, oldest first, and exceptions, the most frequent first. Empty steps have no point."""
+
+    step_ms: int
+    points: list[LogPoint]
+    exceptions: list[LoggedException]
+
+
 # --- samples -------------------------------------------------------------------------------
 
 

@@ -8,6 +8,7 @@ from pydantic import BaseModel, ConfigDict, Field
 
 from ssgovern.api.http.parameters import Name, Query
 from ssgovern.capabilities.telemetry import answers, limits
+from ssgovern.capabilities.telemetry.search import SYNTAX, step_ms_for
 from ssgovern.capabilities.telemetry.time_ranges import TIME_FORMS, TIME_MS_MAX, range_ms
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import DEFAULT_NAMESPACE, check_name
@@ -149,6 +150,7 @@ class TracesQuery(RecordsQuery[answers.TraceList]):
     kind = "traces"
     answer = answers.TraceList
 
+    text: Name = Field(default="", description=SYNTAX)
     name: Name = Field(default="", description="the span's name; empty: any")
     route: Name = Field(default="", description="empty: any")
     peer: Name = Field(default="", description="the other end of the call; empty: any")
@@ -185,17 +187,46 @@ class SpanNamesQuery(TelemetryQuery[answers.SpanNames]):
     service: Name = Field(default="", description="empty: list the services")
 
 
-class LogsQuery(RecordsQuery[answers.LogLineList]):
+class LinesQuery(RecordsQuery[A]):
+    """A query about the log lines that meet all conditions."""
+
+    text: Name = Field(default="", description=SYNTAX)
+    level: Literal["", "debug", "info", "warning", "error", "fatal"] = Field(
+        default="", description="the lowest level"
+    )
+    trace_id: TraceId = Field(default="", description="16 or 32 hexadecimal digits")
+
+
+class LogsQuery(LinesQuery[answers.LogLineList]):
     """Log lines, newest first."""
 
     kind = "logs"
     answer = answers.LogLineList
 
-    text: Name = Field(default="", description="a part of the line, in any letter case")
-    level: Literal["", "debug", "info", "warning", "error", "fatal"] = Field(
-        default="", description="the lowest level"
+    around_us: int = Field(
+        default=0,
+        ge=0,
+        le=TIME_MS_MAX * 1000,
+        description="a line's `time_us`: return the lines within an hour before and after it, "
+        "whatever the range",
     )
-    trace_id: TraceId = Field(default="", description="16 or 32 hexadecimal digits")
+    around_id: Name = Field(default="", description="that line's `id`")
+
+
+class LogSummaryQuery(LinesQuery[answers.LogSummary]):
+    """The number of lines over time by level, and their exceptions by type."""
+
+    kind = "log-summary"
+    answer = answers.LogSummary
+
+    step_ms: int = Field(
+        default=0, ge=0, le=TIME_MS_MAX, description="0: a step that gives at most 100 points"
+    )
+
+    def step_ms_in(self, since_ms: int, until_ms: int) -> int:
+        """Return the step for a range, which has at most about 1,000 steps."""
+        range_ms = until_ms - since_ms
+        return max(self.step_ms or step_ms_for(range_ms), range_ms // 1_000)
 
 
 # --- samples -------------------------------------------------------------------------------
@@ -258,7 +289,7 @@ QUERIES: dict[str, type[TelemetryQuery[Any]]] = {
     each.kind: each
     for each in (
         *(ServiceCallsQuery, TopologyQuery, CallSeriesQuery, BreakdownQuery),
-        *(TracesQuery, TraceQuery, SpanNamesQuery, LogsQuery),
+        *(TracesQuery, TraceQuery, SpanNamesQuery, LogsQuery, LogSummaryQuery),
         TotalsQuery,
         *(MachinesQuery, RuntimesQuery, SampleSeriesQuery, CollectorsQuery),
     )

@@ -7,11 +7,13 @@ Nodes and commands share this module, so answers are plain JSON documents.
 from __future__ import annotations
 
 import asyncio
-from collections import OrderedDict
+import math
+from collections import Counter, OrderedDict
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from typing import Any
 
 from ssgovern.capabilities.telemetry import limits
+from ssgovern.capabilities.telemetry.search import step_ms_for
 from ssgovern.errors import (
     DeadlineExceededError,
     InvalidArgumentError,
@@ -20,7 +22,9 @@ from ssgovern.errors import (
 )
 
 Document = dict[str, Any]
+Ask = Callable[[Document], Awaitable[Document]]
 
+SUMMARY = "log-summary"
 _FIRST_SLICE_MS = 60_000
 _SLICE_FACTOR = 4
 _QUICK_S = 0.5
@@ -33,53 +37,118 @@ def check_streamable(query: Mapping[str, Any]) -> None:
         raise InvalidArgumentError("a stream has all results: leave out the limit", field="limit")
     if query.get("order") == "slowest":
         raise InvalidArgumentError("only the order `newest` can be streamed", field="order")
+    if query.get("around_us"):
+        raise InvalidArgumentError("the lines around one cannot be streamed", field="around_us")
+
+
+class SlicedSearch:
+    """A search in `logs` or `traces`, or a `log-summary`, and how far it has come.
+
+    With `most`, it ends at the first page that brings its results to that number. A slice that
+    takes less than `quick_s` is followed by a longer one.
+    """
+
+    def __init__(
+        self,
+        kind: str,
+        query: Mapping[str, Any],
+        range_ms: tuple[int, int],
+        most: int | None = None,
+        quick_s: float = _QUICK_S,
+    ) -> None:
+        self._kind, self._query, self._most, self._quick_s = kind, dict(query), most, quick_s
+        self._since_ms, self._until_ms = self.range_ms = range_ms
+        if kind == SUMMARY and not query.get("step_ms"):
+            self._query["step_ms"] = step_ms_for(self._until_ms - self._since_ms)
+        self._slice_ms, self._fastest_s = _FIRST_SLICE_MS, math.inf
+        self._limit_max = limits.TELEMETRY_RESULTS_MAX
+        self._limit = min(most or self._limit_max, self._limit_max)
+        self._shown: OrderedDict[object, None] = OrderedDict()
+        self.is_done = self._until_ms <= self._since_ms
+
+    async def next_page(self, ask: Ask) -> Document:
+        """Return the next page, which may be empty. Raises the errors of `ask`.
+
+        `more` is false if the whole range has been searched, and `progress` is the share that has.
+        After a cancellation or an error, the same slice is searched again.
+        """
+        page, start_ms = await self._ask_slice(ask)
+        if page["more"] and not page.get("next_until_ms"):
+            raise UnsupportedTypeError("this collector cannot continue a search: upgrade it")
+        if self._kind != SUMMARY:
+            page[self._kind] = [each for each in page[self._kind] if _is_new(each, self._shown)]
+        has_enough = self._most is not None and len(self._shown) >= self._most
+        next_ms = page["next_until_ms"] if page["more"] else start_ms
+        if next_ms >= self._until_ms and not has_enough:
+            # One millisecond has more results than fit on a page. A time range cannot be split any
+            # further, so skip the remaining results of that millisecond and report them missing.
+            next_ms = self._until_ms - 1
+            reason = f"the millisecond {next_ms} has more results than a page of {self._limit}"
+            page["missing"].append({"id": "search", "reason": f"{reason}: narrow the search"})
+        self._until_ms = next_ms
+        self._limit = min(self._limit + self._limit // 8 + 1, self._limit_max)
+        more = next_ms > self._since_ms
+        self.is_done = has_enough or not more
+        progress = (self.range_ms[1] - next_ms) / (self.range_ms[1] - self._since_ms)
+        return {**page, "more": more, "next_until_ms": next_ms, "progress": round(progress, 4)}
+
+    async def _ask_slice(self, ask: Ask) -> tuple[Document, int]:
+        clock, until_ms = asyncio.get_running_loop().time, self._until_ms
+        while True:
+            start_ms, began_s = max(self._since_ms, until_ms - self._slice_ms), clock()
+            # Pad the times with zeros: a number with fewer than 11 digits would be read as seconds.
+            scope = {"since": f"{start_ms:013}", "until": f"{until_ms:013}", "limit": self._limit}
+            try:
+                page = await ask({**self._query, **scope})
+            except DeadlineExceededError:
+                if until_ms - start_ms <= _FIRST_SLICE_MS:
+                    raise
+                self._slice_ms = (until_ms - start_ms) // _SLICE_FACTOR
+            except LimitExceededError:
+                if self._limit == 1:
+                    raise
+                self._limit //= 2
+            else:
+                took_s = clock() - began_s
+                # Where even the smallest query is slow, more queries would only take longer.
+                if not page["more"] and took_s < max(self._quick_s, 2 * self._fastest_s):
+                    self._slice_ms *= _SLICE_FACTOR
+                self._fastest_s = min(self._fastest_s, took_s)
+                return page, start_ms
 
 
 async def search_pages(
-    ask: Callable[[Document], Awaitable[Document]],
-    kind: str,
-    query: Mapping[str, Any],
-    since_ms: int,
-    until_ms: int,
+    ask: Ask, kind: str, query: Mapping[str, Any], since_ms: int, until_ms: int
 ) -> AsyncGenerator[Document]:
-    """Yield all results of a search, page by page. `more` is false only on the last page.
+    """Yield all pages of a `SlicedSearch`. `more` is false only on the last page."""
+    search = SlicedSearch(kind, query, (since_ms, until_ms))
+    while not search.is_done:
+        yield await search.next_page(ask)
 
-    `kind` is `logs` or `traces`. A page may be empty. Raises the errors of `ask`.
-    """
-    clock = asyncio.get_running_loop().time
-    slice_ms = _FIRST_SLICE_MS
-    limit = limits.TELEMETRY_RESULTS_MAX
-    shown: OrderedDict[object, None] = OrderedDict()
-    while until_ms > since_ms:
-        start_ms, began_s = max(since_ms, until_ms - slice_ms), clock()
-        # Pad the times with zeros: a number with fewer than 11 digits would be read as seconds.
-        scope = {"since": f"{start_ms:013}", "until": f"{until_ms:013}", "limit": limit}
-        try:
-            page = await ask({**query, **scope})
-        except DeadlineExceededError:
-            if until_ms - start_ms <= _FIRST_SLICE_MS:
-                raise
-            slice_ms = (until_ms - start_ms) // _SLICE_FACTOR
-            continue
-        except LimitExceededError:
-            if limit == 1:
-                raise
-            limit //= 2
-            continue
-        if page["more"] and not page.get("next_until_ms"):
-            raise UnsupportedTypeError("this collector cannot continue a search: upgrade it")
-        next_ms = page["next_until_ms"] if page["more"] else start_ms
-        if next_ms >= until_ms:
-            # One millisecond has more results than fit on a page. A time range cannot be split any
-            # further, so skip the remaining results of that millisecond and report them missing.
-            next_ms = until_ms - 1
-            reason = f"the millisecond {next_ms} has more results than a page of {limit}"
-            page["missing"].append({"id": "search", "reason": f"{reason}: narrow the search"})
-        if not page["more"] and clock() - began_s < _QUICK_S:
-            slice_ms *= _SLICE_FACTOR
-        until_ms, limit = next_ms, min(limit + limit // 8 + 1, limits.TELEMETRY_RESULTS_MAX)
-        results = [each for each in page[kind] if _is_new(each, shown)]
-        yield {**page, kind: results, "more": until_ms > since_ms, "next_until_ms": until_ms}
+
+def joined(kind: str, earlier: Document | None, page: Document) -> Document:
+    """Return one answer with the results of the earlier pages and of the next."""
+    if earlier is None:
+        return page
+    missing = earlier["missing"] + [e for e in page["missing"] if e not in earlier["missing"]]
+    whole = {**page, "until_ms": earlier["until_ms"], "missing": missing}
+    if kind != SUMMARY:
+        return {**whole, kind: earlier[kind] + page[kind]}
+    steps: dict[int, Counter[str]] = {}
+    for point in page["points"] + earlier["points"]:
+        steps.setdefault(point["time_ms"], Counter()).update(point["levels"])
+    groups = {each["type"]: each for each in page["exceptions"]}
+    for newer in earlier["exceptions"]:
+        older = groups.get(newer["type"], {**newer, "lines": 0})
+        groups[newer["type"]] = newer | {
+            "lines": newer["lines"] + older["lines"],
+            "services": sorted({*newer["services"], *older["services"]}),
+            "first_us": older["first_us"],
+        }
+    return whole | {
+        "points": [{"time_ms": ms, "levels": dict(levels)} for ms, levels in steps.items()],
+        "exceptions": sorted(groups.values(), key=lambda each: (-each["lines"], each["type"])),
+    }
 
 
 def _is_new(result: Document, shown: OrderedDict[object, None]) -> bool:

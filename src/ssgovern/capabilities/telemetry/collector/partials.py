@@ -18,6 +18,7 @@ from ssgovern.capabilities.telemetry.answers import (
     SpanSummary,
     TraceSpan,
 )
+from ssgovern.capabilities.telemetry.collector.log_answers import around
 from ssgovern.capabilities.telemetry.collector.writer import TelemetryWriter
 from ssgovern.capabilities.telemetry.store import records
 from ssgovern.capabilities.telemetry.store.count_reads import (
@@ -34,6 +35,8 @@ from ssgovern.capabilities.telemetry.store.levels import ReadPlan
 _SPANS_PER_TRACE = 4
 """A search reads this many spans for each trace that it should return."""
 _TRACE_LOGS_MAX = 500
+_AROUND_MS = 3_600_000
+_SAME_MS_LINES_MAX = 2_000
 _TEXT_BYTES_MAX = 8 << 20
 
 
@@ -52,6 +55,7 @@ class PartialAnswer(BaseModel):
     spans: list[TraceSpan] = []
     resources: dict[str, dict[str, str]] = {}
     logs: list[LogLine] = []
+    tallies: list[records.LogTally] = []
     names: list[str] = []
     collectors: list[CollectorState] = []
     totals: list[CallTotal] = []
@@ -100,6 +104,11 @@ def _read(
             most = _SPANS_PER_TRACE * query.limit + 1
             hits = store.search_spans(scope, query, most)
             partial.hits, partial.more = list(map(records.summary_of, hits)), len(hits) == most
+        case queries.LogsQuery() if query.around_us:
+            _add_lines_around(partial, store, scope, query)
+        case queries.LogSummaryQuery():
+            step_ms = query.step_ms_in(scope.since_ms, scope.until_ms)
+            partial.tallies = store.tally_logs(scope, query, step_ms)
         case queries.LogsQuery():
             logs = store.search_logs(scope, query, query.limit + 1)
             partial.more = len(logs) > query.limit
@@ -138,6 +147,21 @@ def _add_trace(
     logs = store.search_logs(scope, queries.LogsQuery(trace_id=trace_id), _TRACE_LOGS_MAX + 1)
     partial.more = len(kept) < len(found) or len(logs) > _TRACE_LOGS_MAX
     _add_logs(partial, logs[:_TRACE_LOGS_MAX])
+
+
+def _add_lines_around(
+    partial: PartialAnswer, store: records.RecordStore, scope: QueryScope, query: queries.LogsQuery
+) -> None:
+    at_ms, half = query.around_us // 1000, query.limit // 2 + 1
+    partial.since_ms, partial.until_ms = max(at_ms - _AROUND_MS, 0), at_ms + _AROUND_MS
+    # A range has whole milliseconds, so the line's own millisecond is read whole.
+    before = scope._replace(since_ms=partial.since_ms, until_ms=at_ms)
+    beside = scope._replace(since_ms=at_ms, until_ms=at_ms + 1)
+    after = scope._replace(since_ms=at_ms + 1, until_ms=partial.until_ms)
+    logs = store.search_logs(before, query, half)
+    logs += store.search_logs(beside, query, _SAME_MS_LINES_MAX)
+    logs += store.search_logs(after, query, half, oldest=True)
+    partial.logs = around(query, list(map(records.line_of, logs)))
 
 
 def _add_logs(partial: PartialAnswer, logs: list[records.StoredLog]) -> None:

@@ -26,7 +26,8 @@ from ssgovern.capabilities.telemetry.ingest.batch import (
 )
 from ssgovern.capabilities.telemetry.ingest.logs import SEVERITIES, LevelName
 from ssgovern.capabilities.telemetry.ingest.span_table import SpanRow
-from ssgovern.capabilities.telemetry.queries import LogsQuery, TracesQuery
+from ssgovern.capabilities.telemetry.log_text import without_colours
+from ssgovern.capabilities.telemetry.queries import LogsQuery, LogSummaryQuery, TracesQuery
 from ssgovern.capabilities.telemetry.store.database import QueryScope
 
 _KINDS: dict[int, Literal["server", "client", "producer", "consumer"]] = {
@@ -52,6 +53,19 @@ class StoredLog(NamedTuple):
 
     emitter: Emitter
     row: LogRow
+
+
+class LogTally(NamedTuple):
+    """The number of lines with one step of time, one level and one type of exception."""
+
+    time_ms: int
+    level: LevelName
+    exception: str
+    service: str
+    """Empty if `exception` is."""
+    lines: int
+    first_us: int
+    last_us: int
 
 
 class RecordsMissingError(Exception):
@@ -88,8 +102,13 @@ class RecordStore(Protocol):
     def trace(self, scope: QueryScope, trace_id: str, limit: int) -> list[StoredSpan]:
         """Return the earliest spans of a trace."""
 
-    def search_logs(self, scope: QueryScope, query: LogsQuery, limit: int) -> list[StoredLog]:
-        """Return the newest lines that match."""
+    def search_logs(
+        self, scope: QueryScope, query: LogsQuery, limit: int, *, oldest: bool = False
+    ) -> list[StoredLog]:
+        """Return the newest lines that match, or the oldest. Ids order the lines of one time."""
+
+    def tally_logs(self, scope: QueryScope, query: LogSummaryQuery, step_ms: int) -> list[LogTally]:
+        """Count the lines that match. Several tallies may have the same step, level and type."""
 
     def span_names(self, scope: QueryScope, service: str, limit: int) -> list[str]:
         """Return the names of a service's spans.
@@ -181,6 +200,14 @@ def level_of(severity: int) -> LevelName:
     return [name for name, least in SEVERITIES.items() if severity >= least][-1]
 
 
+def tally_of(
+    time_ms: int, severity: int, escaped_type: str, service: str, *numbers: int
+) -> LogTally:
+    """Return a tally from a store's row, whose type of exception is still escaped as in JSON."""
+    exception = json.loads(f'"{escaped_type}"') if escaped_type else ""
+    return LogTally(time_ms, level_of(severity), exception, service, *numbers)
+
+
 def line_of(log: StoredLog) -> LogLine:
     """Return a log line."""
     time_us, hi, lo, span, id_, _, severity, lane, body, attributes = log.row
@@ -190,9 +217,9 @@ def line_of(log: StoredLog) -> LogLine:
         service=log.emitter.service,
         instance=log.emitter.instance,
         level=level_of(severity),
-        body=body,
+        body=without_colours(body),
         trace_id=TRACE_ID.pack(hi, lo).hex() if hi or lo else "",
         span_id=_span_id(span),
         lane=lane,
-        attributes=json.loads(attributes),
+        attributes={name: without_colours(each) for name, each in json.loads(attributes).items()},
     )

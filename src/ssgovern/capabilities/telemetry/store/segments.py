@@ -19,9 +19,13 @@ import duckdb
 
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.ingest.batch import Emitter, LogRow, TelemetryBatch
-from ssgovern.capabilities.telemetry.ingest.logs import SEVERITIES
 from ssgovern.capabilities.telemetry.ingest.span_table import SpanRow, span_columns
-from ssgovern.capabilities.telemetry.queries import LogsQuery, RecordsQuery, TracesQuery
+from ssgovern.capabilities.telemetry.queries import (
+    LogsQuery,
+    LogSummaryQuery,
+    RecordsQuery,
+    TracesQuery,
+)
 from ssgovern.capabilities.telemetry.store.columns import append_columns
 from ssgovern.capabilities.telemetry.store.database import (
     Conditions,
@@ -32,8 +36,20 @@ from ssgovern.capabilities.telemetry.store.database import (
     append,
     fetch,
 )
+from ssgovern.capabilities.telemetry.store.duck_search import (
+    EMITTERS,
+    add_span_search,
+    line_conditions,
+)
 from ssgovern.capabilities.telemetry.store.levels import HOUR_S
-from ssgovern.capabilities.telemetry.store.records import StoredLog, StoredSpan, trace_numbers
+from ssgovern.capabilities.telemetry.store.matching import EXCEPTION_TYPE
+from ssgovern.capabilities.telemetry.store.records import (
+    LogTally,
+    StoredLog,
+    StoredSpan,
+    tally_of,
+    trace_numbers,
+)
 from ssgovern.capabilities.telemetry.store.trace_filter import TraceFilter
 from ssgovern.errors import SsGovernError
 
@@ -99,6 +115,14 @@ class RecordFile:
     def size_bytes(self) -> int:
         paths = self.path, self.path.with_name(f"{self.path.name}.wal"), self.filter_path
         return sum(each.stat().st_size for each in paths if each.exists())
+
+
+def _own_emitters(scope: QueryScope, query: RecordsQuery[Any] | None) -> Conditions:
+    own = Conditions()
+    own.within(scope, "service")
+    if query is not None:
+        own.equal(service=query.service, instance=query.instance, version=query.version)
+    return own
 
 
 class DuckRecords:
@@ -264,6 +288,7 @@ class DuckRecords:
             where.add("duration_us >= ?", round(query.min_ms * 1000))
         if query.max_ms:
             where.add("duration_us <= ?", round(query.max_ms * 1000))
+        add_span_search(where, query.text)
         is_newest = query.order == "newest"
         found = self._read(
             "spans",
@@ -283,16 +308,39 @@ class DuckRecords:
         found = self._read("spans", scope, None, Conditions(), order, limit, trace_id)
         return [StoredSpan(*each) for each in found]
 
-    def search_logs(self, scope: QueryScope, query: LogsQuery, limit: int) -> list[StoredLog]:
-        where = Conditions()
-        where.equal(lane=query.lane)
-        if query.level:
-            where.add("severity >= ?", SEVERITIES[query.level])
-        if query.text:
-            where.add("contains(lower(body), lower(?))", query.text)
-        order = "time_us desc", lambda row: -row[0]
+    def search_logs(
+        self, scope: QueryScope, query: LogsQuery, limit: int, *, oldest: bool = False
+    ) -> list[StoredLog]:
+        sign, way = (1, "asc") if oldest else (-1, "desc")
+        order = f"time_us {way}, id {way}", lambda row: (sign * row[0], sign * row[4])
+        where = line_conditions(query)
         found = self._read("logs", scope, query, where, order, limit, query.trace_id)
         return [StoredLog(*each) for each in found]
+
+    def tally_logs(self, scope: QueryScope, query: LogSummaryQuery, step_ms: int) -> list[LogTally]:
+        since_us, until_us = scope.since_ms * 1000, scope.until_ms * 1000
+        where, own = line_conditions(query), _own_emitters(scope, query)
+        where.add("time_us >= ? and time_us < ?", since_us, until_us)
+        if query.trace_id:
+            where.add("trace_hi = ? and trace_lo = ?", *trace_numbers(query.trace_id))
+        sql = (
+            f"with counts as (select time_us // {step_ms * 1000} * {step_ms} as step, severity,"
+            " case when contains(attributes, 'exception.type') then"
+            " regexp_extract(attributes, ?, 1) else '' end as kind, emitter, count(*) as lines,"
+            " min(time_us) as first, max(time_us) as last"
+            f" from @logs where {where} and emitter in (select id from {EMITTERS} where {own})"
+            " group by all)"
+            " select step, severity, kind, if(kind = '', '', service), sum(lines), min(first),"
+            f" max(last) from counts join (select distinct id, service from {EMITTERS})"
+            " on emitter = id group by all"
+        )
+        files, rows = self._files, list[Row]()
+        with self.database.reading() as reader:
+            for file in files:
+                if file.rows["logs"] and since_us <= file.last_us and file.first_us < until_us:
+                    own_sql = sql.replace("@", f"{file.alias}.")
+                    rows += fetch(reader, own_sql, [EXCEPTION_TYPE, *where.values, *own.values])
+        return [tally_of(*each) for each in rows]
 
     def span_names(self, scope: QueryScope, service: str, limit: int) -> list[str]:
         since_us, until_us = scope.since_ms * 1000, scope.until_ms * 1000
@@ -318,7 +366,7 @@ class DuckRecords:
         scope: QueryScope,
         query: RecordsQuery[Any] | None,
         where: Conditions,
-        order: tuple[str, Callable[[Row], int]],
+        order: tuple[str, Callable[[Row], Any]],
         limit: int,
         trace_id: str = "",
         columns: str = "*",
@@ -332,10 +380,7 @@ class DuckRecords:
         if trace := trace_numbers(trace_id) if trace_id else None:
             where.add("trace_hi = ? and trace_lo = ?", *trace)
         where.add("time_us >= ? and time_us < ?", since_us, until_us)
-        own = Conditions()
-        own.within(scope, "service")
-        if query is not None:
-            own.equal(service=query.service, instance=query.instance, version=query.version)
+        own = _own_emitters(scope, query)
         # When reading one trace, `materialized` makes DuckDB select the rows by trace id first. A
         # trace has few rows, so the other conditions are cheaper to apply afterwards.
         hint = "materialized" if query is None else "not materialized"
@@ -365,12 +410,13 @@ class DuckRecords:
                     f" (select id from {file.alias}.emitters where {own})"
                     f" order by {order[0]} limit {limit}"
                 )
+                sql = sql.replace(EMITTERS, f"{file.alias}.emitters")
                 found = fetch(reader, sql, [*where.values * len(scans), *own.values])
                 if unknown := {row[_EMITTER] for row in found} - emitters.keys():
                     ids = ", ".join(map(str, unknown))
                     sql = f"select * from {file.alias}.emitters where id in ({ids})"
                     emitters |= {row[0]: Emitter(*row[1:]) for row in fetch(reader, sql)}
                 rows = sorted(rows + found, key=order[1])[:limit]
-                if len(rows) == limit and order[0] == "time_us desc":
+                if len(rows) == limit and order[0].startswith("time_us desc"):
                     since_us = rows[-1][0]
         return ((emitters[row[_EMITTER]], row) for row in rows)

@@ -28,17 +28,27 @@ from ssgovern.capabilities.telemetry.ingest.batch import (
     hashed,
 )
 from ssgovern.capabilities.telemetry.ingest.logs import SEVERITIES
-from ssgovern.capabilities.telemetry.queries import LogsQuery, RecordsQuery, TracesQuery
-from ssgovern.capabilities.telemetry.store.database import QueryScope, re2_literal, regex_of
+from ssgovern.capabilities.telemetry.queries import (
+    LinesQuery,
+    LogsQuery,
+    LogSummaryQuery,
+    RecordsQuery,
+    TracesQuery,
+)
+from ssgovern.capabilities.telemetry.store.database import QueryScope, regex_of
+from ssgovern.capabilities.telemetry.store.logsql_search import line_filters, span_pipes
+from ssgovern.capabilities.telemetry.store.matching import EXCEPTION_TYPE
 from ssgovern.capabilities.telemetry.store.records import (
+    LogTally,
     RecordsMissingError,
     StoredLog,
     StoredSpan,
     level_of,
+    tally_of,
     trace_numbers,
 )
 from ssgovern.capabilities.telemetry.store.remote import RemoteSystem
-from ssgovern.errors import SsGovernError, StorageFailedError, UnavailableError
+from ssgovern.errors import LimitExceededError, SsGovernError, StorageFailedError, UnavailableError
 from ssgovern.model.hosts import is_loopback
 
 T = TypeVar("T")
@@ -144,7 +154,8 @@ class VictoriaRecords:
         if query.max_ms:
             filters.append(f"duration_us:<={round(query.max_ms * 1000)}")
         order = "_time" if query.order == "newest" else "duration_us"
-        pipes = f"delete otlp | sort by ({order} desc) limit {limit}"
+        search = span_pipes(query.text, _emitter_filters(scope))
+        pipes = f"{search}delete otlp | sort by ({order} desc) limit {limit}"
         return self._select(scope, filters, pipes, _span_of)
 
     def trace(self, scope: QueryScope, trace_id: str, limit: int) -> list[StoredSpan]:
@@ -152,16 +163,9 @@ class VictoriaRecords:
         spans = self._select(scope, filters, f"sort by (_time) limit {limit}", _span_of)
         if not spans:
             return spans
-        # The emitter of each span (the process that sent it) is described in a separate entry. That
-        # entry's time is when it arrived, which may be shortly before the spans or long after them.
-        # So search a wider time range for it.
-        early_s = _EMITTER_REPEAT_S + limits.TELEMETRY_FUTURE_S
-        scope = scope._replace(
-            since_ms=spans[0].row[0] // 1000 - (early_s + 1) * 1000,
-            until_ms=spans[-1].row[0] // 1000 + (limits.TELEMETRY_PAST_S + 1) * 1000,
-        )
+        times = scope._replace(since_ms=spans[0].row[0] // 1000, until_ms=spans[-1].row[0] // 1000)
         ids = {str(span.row[5]) for span in spans}
-        filters = [*_filters("emitter", scope), f"emitter:in({', '.join(ids)})"]
+        filters = [_emitter_filters(times), f"emitter:in({', '.join(ids)})"]
         pipes = f"uniq by (emitter, otlp) limit {len(ids)}"
         resources = dict(self._select(scope, filters, pipes, _resource_of))
         return [
@@ -169,15 +173,24 @@ class VictoriaRecords:
             for emitter, row in spans
         ]
 
-    def search_logs(self, scope: QueryScope, query: LogsQuery, limit: int) -> list[StoredLog]:
-        filters = _filters("log", scope, query)
-        if query.trace_id:
-            filters += _equal(trace_id=query.trace_id.lower().zfill(32))
-        if query.level:
-            filters.append(f"severity:>={SEVERITIES[query.level]}")
-        if query.text:
-            filters += [f"_msg:~{_quoted('(?i)' + re2_literal(query.text))}", "-blank:=1"]
-        return self._select(scope, filters, f"sort by (_time desc) limit {limit}", _log_of)
+    def search_logs(
+        self, scope: QueryScope, query: LogsQuery, limit: int, *, oldest: bool = False
+    ) -> list[StoredLog]:
+        pipes = f"sort by (_time, id) {'' if oldest else 'desc '}limit {limit}"
+        return self._select(scope, _line_filters(scope, query), pipes, _log_of)
+
+    def tally_logs(self, scope: QueryScope, query: LogSummaryQuery, step_ms: int) -> list[LogTally]:
+        pipes = (
+            f"extract_regexp {_quoted(EXCEPTION_TYPE)} from attributes"
+            ' | format if (kind:*) "<service>" as origin'
+            f" | stats by (_time:{step_ms}ms, severity, kind, origin)"
+            " count() as lines, min(_time) as earliest, max(_time) as latest"
+            f" | limit {limits.TELEMETRY_ROWS_MAX + 1}"
+        )
+        tallies = self._select(scope, _line_filters(scope, query), pipes, _tally_of)
+        if len(tallies) > (most := limits.TELEMETRY_ROWS_MAX):
+            raise LimitExceededError("too many types of exceptions: narrow the search", limit=most)
+        return tallies
 
     def span_names(self, scope: QueryScope, service: str, limit: int) -> list[str]:
         filters = _filters("span", scope) + _equal(service=service)
@@ -274,9 +287,20 @@ def _number(span_id: str) -> int:
     return int.from_bytes(bytes.fromhex(span_id), signed=True)
 
 
+def _us(time: str) -> int:
+    return (datetime.fromisoformat(time) - _EPOCH) // timedelta(microseconds=1)
+
+
+def _tally_of(entry: Entry) -> LogTally:
+    return tally_of(
+        _us(entry["_time"]) // 1000, int(entry["severity"]), entry.get("kind", ""),
+        entry.get("origin", ""), int(entry["lines"]), _us(entry["earliest"]), _us(entry["latest"]),
+    )  # fmt: skip
+
+
 def _place(entry: Entry) -> tuple[int, int, int, int]:
     """Return an entry's time, trace id and span id, which begin both span rows and log rows."""
-    time_us = (datetime.fromisoformat(entry["_time"]) - _EPOCH) // timedelta(microseconds=1)
+    time_us = _us(entry["_time"])
     return time_us, *trace_numbers(entry.get("trace_id", "")), _number(entry.get("span_id", ""))
 
 
@@ -330,3 +354,25 @@ def _filters(kind: str, scope: QueryScope, query: RecordsQuery[Any] | None = Non
             service=query.service, instance=query.instance, version=query.version, lane=query.lane
         )
     return filters
+
+
+def _line_filters(scope: QueryScope, query: LinesQuery[Any]) -> list[str]:
+    filters = _filters("log", scope, query)
+    if query.trace_id:
+        filters += _equal(trace_id=query.trace_id.lower().zfill(32))
+    if query.level:
+        filters.append(f"severity:>={SEVERITIES[query.level]}")
+    return filters + line_filters(query.text, _emitter_filters(scope))
+
+
+def _emitter_filters(scope: QueryScope) -> str:
+    """Return the filters for the entries that describe the emitters of a range's records.
+
+    Such an entry has the time of its arrival: shortly before the records, or long after them.
+    """
+    early_s = _EMITTER_REPEAT_S + limits.TELEMETRY_FUTURE_S + 1
+    wider = scope._replace(
+        since_ms=scope.since_ms - early_s * 1000,
+        until_ms=scope.until_ms + (limits.TELEMETRY_PAST_S + 1) * 1000,
+    )
+    return " ".join(_filters("emitter", wider))
