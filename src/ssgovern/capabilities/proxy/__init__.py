@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from ssgovern.capability import Capability, LazyModule
 
 if TYPE_CHECKING:
+    import ssgovern.capabilities.proxy.commands.gateway
     import ssgovern.capabilities.proxy.commands.proxy
 
     here = ssgovern.capabilities.proxy
@@ -18,6 +19,10 @@ def _describe() -> Capability[None, None]:
     return Capability(
         "proxy",
         commands={
+            "gateway": (
+                lambda: here.commands.gateway.gateway,
+                "Expose services to requests from outside, through Envoy.",
+            ),
             "proxy": (
                 lambda: here.commands.proxy.proxy,
                 "Govern the HTTP calls of a program in any language.",

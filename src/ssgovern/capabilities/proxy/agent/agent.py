@@ -97,8 +97,9 @@ class Agent:
         assert self._failure is not None, "it is set before the event"
         raise self._failure
 
-    def start_envoy(self, envoy: EnvoySupervisor, ports: Iterable[tuple[str, int]]) -> None:
+    async def start_envoy(self, envoy: EnvoySupervisor, ports: Iterable[tuple[str, int]]) -> None:
         """Start or take over Envoy, which is to listen at `ports`. Raises ConfigError."""
+        await envoy.stop_if_drained()
         if envoy.pid is None:
             for host, port in ports:
                 _check_free(host, port)

@@ -64,7 +64,7 @@ async def agent_for(
                 find_envoy(plan.envoy), directory, service, announce, concurrency=1
             )
             inbound = [ports.inbound[:2]] if ports.inbound else []
-            agent.start_envoy(envoy, [("127.0.0.1", ports.outbound), *inbound])
+            await agent.start_envoy(envoy, [("127.0.0.1", ports.outbound), *inbound])
             layout = SidecarLayout(*ports, directory.learning_socket)
             sidecar = replace(proxy, kind="sidecar", has_inbound=has_inbound)
             steering = await agent.steer(sidecar, layout)

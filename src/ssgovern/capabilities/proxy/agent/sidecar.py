@@ -91,10 +91,13 @@ class SidecarLayout(_Unprepared):
         is_label = called.form == "label"
         if called.service:
             steering.follow(name, "callee" if is_label else "host")
-        with suppress(TimeoutError):
-            async with asyncio.timeout(FIRST_LIST_S if is_label else FIRST_LIST_OF_HOST_S):
-                await steering.wait_for(lambda: steering.is_answered(name))
-        if name not in self._names or (is_label and not steering.is_answered(name)):
+        await _answered(steering, name, FIRST_LIST_OF_HOST_S)
+        may_be_service = is_label or steering.is_listed(name)
+        if may_be_service and not await _answered(
+            steering, name, FIRST_LIST_S - FIRST_LIST_OF_HOST_S
+        ):
+            return False
+        if name not in self._names:
             return False
         self._names[name] = True
         steering.recompose()
@@ -127,6 +130,13 @@ class SidecarLayout(_Unprepared):
                     return _response(b"307 Temporary Redirect", b"", location)
         body = f"ss-govern: no node has answered whether {name} is a service.\n"
         return _response(b"503 Service Unavailable", body.encode())
+
+
+async def _answered(steering: Steering, name: str, timeout_s: float) -> bool:
+    with suppress(TimeoutError):
+        async with asyncio.timeout(timeout_s):
+            await steering.wait_for(lambda: steering.is_answered(name))
+    return steering.is_answered(name)
 
 
 class _FirstCall:

@@ -90,6 +90,11 @@ class ServiceSource:
     def __repr__(self) -> str:
         return f"<ServiceSource {self.key} known={self._is_known}>"
 
+    @property
+    def is_listed(self) -> bool:
+        """Whether the name has instances, even if its rules are not known yet."""
+        return self._view is not None and bool(self._view.documents)
+
     def state(self) -> ServiceState | None:
         """Return the newest state, or None if a part of it is not known yet."""
         instances = self._context.hosts.resolved(self._listed) if self._is_known else None
@@ -198,7 +203,7 @@ class ServiceSource:
 
     def on_change(self, _change: Change) -> None:
         """Handle a new list of instances."""
-        if self._view is not None and self._view.documents:
+        if self.is_listed:
             self._has_instances.set()
         if self._pairing is not None:
             self._pairing.step()

@@ -143,6 +143,10 @@ class Steering:
         followed = self._followed.get(name)
         return followed is None or followed.state is not None or followed.source.is_absent
 
+    def is_listed(self, name: str) -> bool:
+        """Whether a name has instances, even if it is not compiled yet."""
+        return name in self._followed and self._followed[name].source.is_listed
+
     def recompose(self) -> None:
         """Ask the layout for its resources again."""
         self._is_stale = True
@@ -259,7 +263,9 @@ class Steering:
         if self._patience_ends_s is not None and now_s >= self._patience_ends_s:
             self._patience_ends_s = None
             names = ", ".join(sorted(self._awaited)[:5]) or self.compiler.proxy.service
-            self._context.announce(f"still waiting for what is needed to serve {names}")
+            obstacle = self._context.registry.capability("rules").watches.obstacle
+            reason = obstacle and f": {obstacle}"
+            self._context.announce(f"still waiting for the rules or instances of {names}{reason}")
         is_patient = self._patience_ends_s is not None or self._keeps_its_own()
         if self._coming is None or (is_patient and (self._awaited or not self._layout.is_prepared)):
             return False

@@ -24,6 +24,7 @@ class AgentDirectory:
         self.learning_socket = path / "names.sock"
         self.admin_socket = path / "admin.sock"
         self.bootstrap = path / "envoy.json"
+        """Removed when Envoy's drain begins."""
         self.envoy_lock = path / "envoy.pid"
         """Locked for as long as Envoy lives, so a pid in a locked file is never a stale one."""
 

@@ -67,6 +67,11 @@ class EnvoySupervisor:
             lock.seek(0)
             return int(lock.read())
 
+    async def stop_if_drained(self) -> None:
+        """End an Envoy whose agent was killed during `drain`: its ports would never open again."""
+        if not self._directory.bootstrap.exists():
+            await self.stop()
+
     def start(self) -> None:
         """Take over the directory's Envoy, or start one. Raises ConfigError."""
         pid = self.pid
@@ -142,6 +147,7 @@ class EnvoySupervisor:
 
     async def drain(self, timeout_s: float) -> None:
         """Refuse new connections, and wait for the requests in flight."""
+        self._directory.bootstrap.unlink(missing_ok=True)
         try:
             # The first makes each answer close its connection; the second closes the ports.
             await self.admin("/drain_listeners?graceful", "POST")
@@ -172,7 +178,7 @@ class EnvoySupervisor:
         for number in (signal.SIGTERM, signal.SIGKILL):
             if (pid := self.pid) is not None:
                 with suppress(ProcessLookupError):
-                    os.kill(pid, number)
+                    os.killpg(pid, number)
             with suppress(TimeoutError):
                 async with asyncio.timeout(_EXIT_S):
                     return await self._ended()

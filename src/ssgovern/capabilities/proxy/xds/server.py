@@ -117,8 +117,8 @@ class AdsServer:
         return min((each.confirmed for each in self._streams), default=absent)
 
     async def wait_confirmed(self) -> None:
-        """Wait until every client has answered for the present generation."""
-        generation = self.generation
+        """Wait until every client has answered for the present generation, or else the first."""
+        generation = max(self.generation, 1)
         while self.confirmed < generation:
             self._progress.clear()
             await self._progress.wait()

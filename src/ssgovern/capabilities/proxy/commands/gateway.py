@@ -1,0 +1,168 @@
+"""`gateway`: run Envoy as the way in from outside, steered by the rules of kind `entry`."""
+
+from __future__ import annotations
+
+import ipaddress
+from pathlib import Path
+
+import click
+
+from ssgovern.capabilities.proxy.agent.agent import Agent
+from ssgovern.capabilities.proxy.agent.gateway import GatewayLayout
+from ssgovern.capabilities.proxy.agent.hosts import HostNames, is_address
+from ssgovern.capabilities.proxy.agent.source import AgentContext
+from ssgovern.capabilities.proxy.commands.options import agent_client, directory_for, envoy_options
+from ssgovern.capabilities.proxy.compiling.model import ProxyIdentity
+from ssgovern.capabilities.proxy.entries.credentials import CredentialWatcher
+from ssgovern.capabilities.proxy.entries.gateway import GatewayOptions
+from ssgovern.capabilities.proxy.envoy.binary import find_envoy
+from ssgovern.capabilities.proxy.envoy.supervisor import EnvoySupervisor
+from ssgovern.capabilities.rules.language.items import check_service
+from ssgovern.capabilities.rules.language.proxies import reported_by
+from ssgovern.cli.connection import ConnectionReport
+from ssgovern.cli.options import Target, client_command, pairs
+from ssgovern.cli.run.lifetime import StopSignals, announcer, first
+from ssgovern.errors import ConfigError
+from ssgovern.model import ServiceKey, check_key
+
+_TLS_PORT = 8443
+_PORT = click.IntRange(1, 65535)
+_HELP = """\b
+Examples:
+  ss-govern gateway --port 8080
+  ss-govern gateway --host 0.0.0.0 --port 80 --tls-port 443 --certificates /etc/certificates
+Nothing is exposed until a rule of kind `entry` says so: see docs/gateway.md.
+\b
+Envoy is restarted if it ends. It goes on serving if this command is killed, and the same command
+then takes it over. SIGTERM and Ctrl-C wait for requests in flight, and end both.
+"""
+
+
+def _networks(
+    ctx: click.Context, param: click.Parameter, given: tuple[str, ...]
+) -> tuple[str, ...]:
+    try:
+        return tuple(str(ipaddress.ip_network(each, strict=False)) for each in given)
+    except ValueError as error:
+        raise click.BadParameter(f"{error}; an example is 10.0.0.0/8", ctx, param) from None
+
+
+@click.command(epilog=_HELP)
+@click.option("-p", "--port", type=_PORT, help="Port for HTTP.  [default: 8080, without TLS only]")
+@click.option(
+    "--host",
+    default="127.0.0.1",
+    show_default=True,
+    metavar="ADDRESS",
+    help="Address to listen at; 0.0.0.0 for all.",
+)
+@click.option(
+    "--certificates",
+    type=click.Path(exists=True, file_okay=False, path_type=Path),
+    metavar="DIR",
+    help="Certificates and keys for HTTPS. New files take effect without a restart.",
+)
+@click.option("--tls-port", type=_PORT, help=f"Port for HTTPS.  [default: {_TLS_PORT}]")
+@click.option(
+    "--trusted-proxies",
+    multiple=True,
+    callback=_networks,
+    metavar="NETWORK",
+    help="Believe X-Forwarded-For from these load balancers. Repeatable.",
+)
+@click.option(
+    "--access-log",
+    type=click.Path(dir_okay=False, allow_dash=True, resolve_path=True),
+    metavar="FILE|-",
+    help="Write a line of JSON for each request; - is standard output.",
+)
+@click.option(
+    "--service", default="gateway", show_default=True, help="The service whose entries it serves."
+)
+@click.option("--zone", default="", help="Zone, for rules that prefer nearby instances.")
+@click.option(
+    "-m",
+    "--meta",
+    multiple=True,
+    callback=pairs,
+    metavar="KEY=VALUE",
+    help="Label for `caller-labels` and trials of rules. Repeatable.",
+)
+@click.option(
+    "--concurrency",
+    type=click.IntRange(1, 1024),
+    help="Envoy's worker threads.  [default: one for each core]",
+)
+@click.option(
+    "--grace",
+    "grace_s",
+    type=click.FloatRange(min=0.0),
+    default=20.0,
+    show_default=True,
+    metavar="SECONDS",
+    help="Time for requests in flight after SIGTERM.",
+)
+@envoy_options
+@client_command
+async def gateway(
+    target: Target,
+    port: int | None,
+    host: str,
+    certificates: Path | None,
+    tls_port: int | None,
+    trusted_proxies: tuple[str, ...],
+    access_log: str | None,
+    service: str,
+    zone: str,
+    meta: dict[str, str],
+    concurrency: int | None,
+    grace_s: float,
+    envoy: str | None,
+    state_dir: Path | None,
+) -> None:
+    """Expose services to requests from outside, through Envoy."""
+    if not is_address(host):
+        raise click.BadParameter(f"{host!r} is no IP address", param_hint="--host")
+    if certificates is None and tls_port is not None:
+        raise click.UsageError("--tls-port needs --certificates DIR")
+    if certificates is None:
+        port = port or 8080
+    elif (tls_port := tls_port or _TLS_PORT) == port:
+        raise click.UsageError("--port and --tls-port must differ; leave out --port for HTTPS only")
+    key = ServiceKey(target.namespace, target.group_name, service)
+    check_key(key)
+    check_service(service)
+    options = GatewayOptions(host, port, tls_port, trusted_proxies, access_log or "")
+    ports = {scheme: each for scheme, each in (("http", port), ("https", tls_port)) if each}
+    labels = {**meta, "zone": zone} if zone else meta
+    announce = announcer(target)
+    credentials = CredentialWatcher(certificates, lambda: steering.recompose())
+    if certificates is not None and not credentials.current.certificates:
+        raise ConfigError(f"{certificates} holds no certificate with its key: see docs/gateway.md")
+    directory = directory_for(state_dir, host, min(ports.values()))
+    supervisor = EnvoySupervisor(
+        find_envoy(envoy), directory, service, announce, concurrency=concurrency
+    )
+    report = ConnectionReport("the gateway keeps serving what it knows", announce)
+    registry = agent_client(target, directory, "ss-govern gateway", zone, report.on_state_change)
+    features = reported_by("gateway", serves=service)
+    context = AgentContext(registry, key, labels, features, HostNames(announce), announce)
+
+    async def serve() -> None:
+        await agent.wait_serving()
+        shown = f"[{host}]" if ":" in host else host
+        urls = " and ".join(f"{scheme}://{shown}:{each}" for scheme, each in ports.items())
+        announce(f"{service} serves {urls}")
+        if not steering.rules.entries:
+            announce(f"nothing is exposed until {service} has rules of kind `entry`")
+        await agent.wait_failed()
+
+    with directory.held(), StopSignals() as stop:
+        async with registry, Agent(context, directory) as agent:
+            with report.while_needed():
+                await agent.start_envoy(supervisor, [(host, each) for each in ports.values()])
+                proxy = ProxyIdentity(kind="gateway", service=service, labels=labels)
+                steering = await agent.steer(proxy, GatewayLayout(options, credentials))
+                agent.spawn(credentials.run())
+                await first(serve(), agent.wait_failed(), stop.requested.wait())
+                await first(supervisor.drain(grace_s), stop.forced.wait())
