@@ -113,6 +113,47 @@ class RecordStoreContract:
         with pytest.raises(NotFoundError):
             store.ask(q.TraceQuery, trace_id="f" * 16)
 
+    def test_a_callee_without_spans_has_its_callers(self, store: StoreUnderTest) -> None:
+        """A dead service and a database have traces and statements; a poll is not slow."""
+        root = store.span(2, {"http.route": "/o"}, ms=900)
+        below = {"trace_id": root["trace_id"], "parent_span_id": root["span_id"]}
+        dead = store.span(CLIENT, {"peer.service": "pay"}, status={"code": 2}, **below)
+        statements = [
+            store.span(CLIENT, {"db.system": "mysql", "db.statement": text}, ms=ms, **below)
+            for text, ms in (("SELECT 1", 400), ("SELECT 2", 200), ("COMMIT", 5))
+        ]
+        poll = store.span(5, {"messaging.operation": "receive"}, ms=990)
+        store.send_spans("web", root, dead, poll, *statements)
+        self.settle()
+        assert store.traces(service="pay", failed=True) == [root["trace_id"]]
+        assert store.traces(service="pay", visible=["pay"]) == []
+        for service in ("mysql", "web"):
+            assert store.traces(service=service, order="slowest") == [root["trace_id"]]
+        found = store.ask(q.StatementsQuery, service="mysql").statements
+        assert [(e.statement, e.calls, e.mean_ms, e.max_ms) for e in found] == [
+            ("SELECT ?", 2, 300, 400),
+            ("COMMIT", 1, 5, 5),
+        ]
+        hops = store.ask(q.CallTreeQuery, service="web", route="GET /o").hops
+        assert [(e.service, e.calls) for e in hops] == [("web", 1), ("mysql", 3), ("pay", 1)]
+
+    def test_a_large_trace_keeps_its_failures(self, store: StoreUnderTest) -> None:
+        """A late and short failed span is returned with its ancestors and its links."""
+        root = store.span(ms=900, at_ms=store.at_ms - 900)
+        ids = {"trace_id": root["trace_id"], "parent_span_id": root["span_id"]}
+        steps = [store.span(1, at_ms=store.at_ms - 800, **ids) for _ in range(2_100)]
+        parent = store.span(1, ms=2, **ids)
+        link = {"trace_id": b"\x07" * 16, "span_id": b"\x08" * 8}
+        ids["parent_span_id"] = parent["span_id"]
+        failed = store.span(1, ms=1, status={"code": 2}, links=[link], **ids)
+        store.send_spans("job", root, *steps, parent, failed)
+        self.settle()
+        trace = store.ask(q.TraceQuery, trace_id=root["trace_id"].hex())
+        assert (len(trace.spans), trace.more) == (2_000, True)
+        kept = [each.span_id for each in (trace.spans[0], *trace.spans[-2:])]
+        assert kept == [each["span_id"].hex() for each in (root, parent, failed)]
+        assert [(e.trace_id, e.span_id) for e in trace.spans[-1].links] == [("07" * 16, "08" * 8)]
+
     def test_spans_are_found_by_each_condition(self, store: StoreUnderTest) -> None:
         """Each condition selects exactly its spans, in the order that was asked for."""
         slow = store.span(2, {"http.route": "/a"}, ms=1000, at_ms=store.at_ms - 60_000)

@@ -27,7 +27,7 @@ from waiting import wait_until
 
 from ssgovern.capabilities.telemetry.answers import CollectorState
 from ssgovern.capabilities.telemetry.collector.federation import encoded_answer, parse_question
-from ssgovern.capabilities.telemetry.collector.merging import merged
+from ssgovern.capabilities.telemetry.collector.merging import follow_up, merged
 from ssgovern.capabilities.telemetry.collector.partials import PartialAnswer, read_partial
 from ssgovern.capabilities.telemetry.collector.writer import Stored, TelemetryWriter
 from ssgovern.capabilities.telemetry.ingest.deliveries import Signal, TelemetryDelivery
@@ -152,13 +152,18 @@ class Stores:
     def ask(self, query: TelemetryQuery[Any], *others: Stores, visible: Any = None) -> Any:
         """Answer a query for this collector and others."""
         question = query.question(self.now_ms, visible)
-        return merged(query, [e.part(query, question) for e in (self, *others)], [], self.now_ms)
+        return self._merged(query, question, (self, *others))
+
+    def _merged(self, query: TelemetryQuery[Any], question: Question, every: Any) -> Any:
+        partials = [each.part(query, question) for each in every]
+        if (second := follow_up(query, partials)) is not None:
+            return self._merged(second, question, every)
+        return merged(query, partials, [], self.now_ms)
 
     def answer(self, encoded: bytes) -> bytes:
         """Answer a node's question."""
         query, question = parse_question(encoded)
-        answer = merged(query, [self.part(query, question)], [], self.now_ms)
-        return encoded_answer(query, answer)
+        return encoded_answer(query, self._merged(query, question, [self]))
 
     def losses(self) -> dict[tuple[str, str], int]:
         """Return the counted losses by what and why."""

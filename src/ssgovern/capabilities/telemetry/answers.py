@@ -6,6 +6,8 @@ from typing import Literal
 
 from pydantic import BaseModel, ConfigDict, Field
 
+from ssgovern.capabilities.telemetry.peers import PeerKind
+
 
 class TelemetryBody(BaseModel):
     """Part of an answer. Unknown fields are ignored, because a collector may be newer."""
@@ -57,6 +59,7 @@ class ServiceCalls(CallFigures):
 
     service: str
     reports: bool = Field(description="false: only its callers or callees know of it")
+    kind: PeerKind = "service"
 
 
 class ServiceCallsList(TelemetryAnswer):
@@ -186,12 +189,20 @@ class SpanEvent(TelemetryBody):
     attributes: dict[str, str]
 
 
+class SpanLink(TelemetryBody):
+    """A span that caused another without being its parent, such as the sending of a message."""
+
+    trace_id: str
+    span_id: str
+
+
 class TraceSpan(SpanSummary):
     """A whole span."""
 
     message: str = Field(description="why it failed")
     attributes: dict[str, str]
     events: list[SpanEvent]
+    links: list[SpanLink] = []
     resource: str = Field(description="a key of the trace's `resources`")
 
 
@@ -248,6 +259,52 @@ class LogSummary(TelemetryAnswer):
     step_ms: int
     points: list[LogPoint]
     exceptions: list[LoggedException]
+
+
+class SlowStatement(TelemetryBody):
+    """A statement's calls among the slowest ones; faster calls are not counted."""
+
+    statement: str = Field(description="with `?` for literals; the span's name if it has none")
+    callers: list[str]
+    calls: int
+    errors: int
+    mean_ms: float
+    max_ms: float
+    trace_id: str = Field(description="of the slowest call")
+    span_id: str
+
+
+class StatementList(TelemetryAnswer):
+    """Statements, the slowest first."""
+
+    statements: list[SlowStatement]
+    examined: int = Field(description="how many of the slowest calls were read")
+
+
+class CallHop(TelemetryBody):
+    """The calls to one route of one service, made for the preceding hop of smaller depth."""
+
+    depth: int
+    service: str
+    route: str
+    calls: int
+    per_request: float
+    errors: int
+    mean_ms: float
+    share: float = Field(
+        description="of the requests' time, from 0 to 1, with the hops below it; parallel calls "
+        "of one hop count once"
+    )
+    own_share: float = Field(description="the same without the hops below it")
+    is_queued: bool = Field(description="behind a queue, so requests do not wait for it")
+    trace_id: str = Field(description="of a failed call if there is one, or else the slowest")
+
+
+class CallTree(TelemetryAnswer):
+    """The hops of a route: the route itself first, and each hop before those below it."""
+
+    requests: int = Field(description="how many sampled requests were added up")
+    hops: list[CallHop]
 
 
 # --- samples -------------------------------------------------------------------------------

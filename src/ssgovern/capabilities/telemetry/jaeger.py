@@ -117,9 +117,9 @@ class JaegerLog(JaegerBody):
 
 
 class JaegerReference(JaegerBody):
-    """A span's parent."""
+    """A span's parent, or one of its links."""
 
-    ref_type: Literal["CHILD_OF"] = "CHILD_OF"
+    ref_type: Literal["CHILD_OF", "FOLLOWS_FROM"] = "CHILD_OF"
     trace_id: str
     span_id: str
 
@@ -195,11 +195,12 @@ def _span_of(
     logs = [(each.time_us, {"event": each.name, **each.attributes}) for each in span.events]
     logs += [(e.time_us, {**e.attributes, "level": e.level, "message": e.body}) for e in lines]
     parent = JaegerReference(trace_id=span.trace_id, span_id=span.parent_id)
+    links = [JaegerReference(ref_type="FOLLOWS_FROM", **dict(each)) for each in span.links]
     return JaegerSpan(
         trace_id=span.trace_id,
         span_id=span.span_id,
         operation_name=span.name,
-        references=[parent] if span.parent_id else [],
+        references=[parent, *links] if span.parent_id else links,
         start_time=span.start_us,
         duration=span.duration_us,
         tags=_tags(texts) + [JaegerTag(key="error", type="bool", value=True)] * span.failed,

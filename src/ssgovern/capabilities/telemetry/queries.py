@@ -159,6 +159,52 @@ class TracesQuery(RecordsQuery[answers.TraceList]):
     max_ms: float = Field(default=0, ge=0, le=1e9, description="0: no upper bound")
     order: Literal["newest", "slowest"] = "newest"
 
+    @property
+    def includes_callers(self) -> bool:
+        """Whether the spans of calls to `service` match too, because it may have none itself."""
+        return bool(self.service) and not (self.instance or self.version or self.peer)
+
+    @property
+    def is_about_latency(self) -> bool:
+        """Whether it looks for slow spans, among which a wait for messages does not belong."""
+        return self.order == "slowest" or self.min_ms > 0
+
+
+class StatementsQuery(TelemetryQuery[answers.StatementList]):
+    """The statements among the slowest calls to a database."""
+
+    kind = "statements"
+    action = "telemetry-read"
+    answer = answers.StatementList
+
+    service: Name = Field(min_length=1, description="the database, as the topology names it")
+    caller: Name = Field(default="", description="empty: all")
+    top: int = Field(default=20, ge=1, le=200, description="maximum number of results")
+
+
+class CallTreeQuery(TelemetryQuery[answers.CallTree]):
+    """The calls that a route's requests cause, summed over sampled traces."""
+
+    kind = "call-tree"
+    action = "telemetry-read"
+    answer = answers.CallTree
+
+    service: Name = Field(min_length=1, description="the service that receives the requests")
+    route: Name = Field(default="", description="with or without its method; empty: all")
+    limit: int = Field(default=200, ge=1, le=500, description="the most requests to add up")
+
+
+class ChosenTracesQuery(CallTreeQuery):
+    """The second step of a call tree, in which collectors return the spans of its requests."""
+
+    kind = "call-tree-spans"
+
+    requests: str = Field(
+        pattern=r"^[0-9a-f]{48}(,[0-9a-f]{48})*$",
+        max_length=49 * 500,
+        description="each request's trace id and span id",
+    )
+
 
 class TraceRange(TelemetryQuery[answers.WholeTrace]):
     """The range in which to look for a trace."""
@@ -290,6 +336,7 @@ QUERIES: dict[str, type[TelemetryQuery[Any]]] = {
     for each in (
         *(ServiceCallsQuery, TopologyQuery, CallSeriesQuery, BreakdownQuery),
         *(TracesQuery, TraceQuery, SpanNamesQuery, LogsQuery, LogSummaryQuery),
+        *(StatementsQuery, CallTreeQuery, ChosenTracesQuery),
         TotalsQuery,
         *(MachinesQuery, RuntimesQuery, SampleSeriesQuery, CollectorsQuery),
     )

@@ -75,8 +75,8 @@ def test_databases_have_operations_and_embedded_ones_an_owner(stores: Stores) ->
 def test_environments_are_not_merged(stores: Stores) -> None:
     """Each but production is a namespace, unless the sender names one or may not write there."""
 
-    def send(environment: str, resource: Any = {}, **options: Any) -> None:
-        resource = {"deployment.environment.name": environment, **resource}
+    def send(environment: str, resource: Any = (), **options: Any) -> None:
+        resource = {"deployment.environment.name": environment, **dict(resource)}
         stores.send("traces", spans_of("a", span(), resource=resource), **options)
 
     send("Production")

@@ -17,6 +17,7 @@ from ssgovern.capabilities.telemetry.collector.histograms import (
 )
 from ssgovern.capabilities.telemetry.collector.views import counted_once
 from ssgovern.capabilities.telemetry.ingest.batch import CallView
+from ssgovern.capabilities.telemetry.peers import kind_of_peer
 from ssgovern.capabilities.telemetry.store.count_reads import CallTally
 
 Pair = tuple[str, str]
@@ -56,6 +57,7 @@ def _services(calls: MergedCalls, names: Collection[str]) -> list[answers.Servic
         answers.ServiceCalls(
             service=name,
             reports=name in reporting,
+            kind="service" if name in reporting else kind_of_peer(name),
             **calls.figures(one_view(received.get(name, ()), CALLEES_FIRST)),
         )
         for name in names

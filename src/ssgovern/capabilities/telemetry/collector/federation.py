@@ -18,7 +18,7 @@ from ssgovern.capabilities.telemetry.answers import (
 )
 from ssgovern.capabilities.telemetry.collector.exposition import exposition_of
 from ssgovern.capabilities.telemetry.collector.membership import CollectorMembership
-from ssgovern.capabilities.telemetry.collector.merging import merged
+from ssgovern.capabilities.telemetry.collector.merging import follow_up, merged
 from ssgovern.capabilities.telemetry.collector.partials import PartialAnswer, read_partial
 from ssgovern.capabilities.telemetry.collector.writer import TelemetryWriter
 from ssgovern.capabilities.telemetry.exchange import PARTIAL_PATH, AnswerBytes, post
@@ -84,6 +84,11 @@ class Federation:
     async def _answer(self, query: TelemetryQuery[A], question: Question) -> A:
         with self._answers.share() as reserve:
             partials, missing = await self._gather(query, question, reserve)
+            if (second := await self._in_thread(follow_up, query, partials)) is not None:
+                changes = {"kind": second.kind, "query": second.model_dump(exclude_defaults=True)}
+                query, question = second, question.model_copy(update=changes)
+                partials, also = await self._gather(query, question, reserve)
+                missing = list({each.id: each for each in missing + also}.values())
             return await self._in_thread(merged, query, partials, missing, self._wall_ms())
 
     async def _gather(

@@ -7,7 +7,7 @@ from typing import Any, TypeVar, cast
 
 from ssgovern.capabilities.telemetry import answers, queries
 from ssgovern.capabilities.telemetry.alarms.parts import PartsQuery
-from ssgovern.capabilities.telemetry.collector import call_answers
+from ssgovern.capabilities.telemetry.collector import call_answers, log_answers, span_answers
 from ssgovern.capabilities.telemetry.collector.histograms import grouped
 from ssgovern.capabilities.telemetry.collector.partials import PartialAnswer
 from ssgovern.capabilities.telemetry.collector.totals import BOUNDS_S
@@ -42,11 +42,19 @@ def merged(
         fields = _traces(query, partials)
     elif isinstance(query, queries.TraceQuery):
         fields = _trace(query, partials, is_complete=not missing)
+    elif isinstance(query, queries.LogsQuery) and query.around_us:
+        fields = {"logs": log_answers.around(query, _logs(partials))}
+    elif isinstance(query, queries.LogSummaryQuery):
+        counted = [each for partial in partials for each in partial.tallies]
+        step_ms = query.step_ms_in(since_ms, until_ms)
+        fields = log_answers.summary_fields(counted, step_ms, query.limit)
     elif isinstance(query, queries.LogsQuery):
         logs = _logs(partials)[::-1]
         unlisted_us = [each.time_us for each in logs[query.limit :]]
         unlisted_us += [partial.logs[-1].time_us for partial in partials if partial.more]
         fields = {"logs": logs[: query.limit], **_continuation(unlisted_us)}
+    elif isinstance(query, queries.StatementsQuery | queries.CallTreeQuery):
+        fields = span_answers.fields_of(query, (e for partial in partials for e in partial.hits))
     elif isinstance(query, queries.SpanNamesQuery):
         fields = {"names": sorted({name for partial in partials for name in partial.names if name})}
     else:
@@ -60,6 +68,16 @@ def merged(
     fields["more"] = fields.get("more", False) or any(partial.more for partial in partials)
     answer = query.answer(since_ms=since_ms, until_ms=until_ms, missing=list(missing), **fields)
     return cast("A", answer)
+
+
+def follow_up(
+    query: queries.TelemetryQuery[A], partials: Sequence[PartialAnswer]
+) -> queries.TelemetryQuery[A] | None:
+    """Return a second query whose partials give the answer, if these only prepare it."""
+    if type(query) is not queries.CallTreeQuery:
+        return None
+    hits = (each for partial in partials for each in partial.hits)
+    return cast("queries.TelemetryQuery[A] | None", span_answers.chosen_requests(query, hits))
 
 
 def _of_calls(query: queries.CallsQuery[Any], calls: call_answers.MergedCalls) -> dict[str, Any]:
@@ -93,7 +111,7 @@ def _traces(query: queries.TracesQuery, partials: Sequence[PartialAnswer]) -> di
         key=lambda each: -(each.start_us if query.order == "newest" else each.duration_us),
     )
     by_trace = list(grouped(hits, lambda each: each.trace_id).values())
-    traces = list(map(_trace_summary, by_trace[: query.limit]))
+    traces = [_trace_summary(some, query.service) for some in by_trace[: query.limit]]
     if query.order == "slowest":
         return {"traces": traces, "more": len(by_trace) > query.limit}
     unlisted_us = [some[0].start_us for some in by_trace[query.limit :]]
@@ -101,9 +119,10 @@ def _traces(query: queries.TracesQuery, partials: Sequence[PartialAnswer]) -> di
     return {"traces": traces, **_continuation(unlisted_us)}
 
 
-def _trace_summary(hits: Sequence[answers.SpanSummary]) -> answers.TraceSummary:
+def _trace_summary(hits: Sequence[answers.SpanSummary], service: str) -> answers.TraceSummary:
     # Summarize the trace by its longest matching span, because that span is nearest to the root.
-    longest = max(hits, key=lambda each: each.duration_us)
+    # Prefer the service's own spans to those of its callers.
+    longest = max(hits, key=lambda each: (each.service == service, each.duration_us))
     _, failed_in = max(((e.start_us, e.service) for e in hits if e.failed), default=(0, ""))
     return answers.TraceSummary(**dict(longest), failed_in=failed_in)
 

@@ -18,6 +18,7 @@ from ssgovern.capabilities.telemetry.answers import (
     SpanSummary,
     TraceSpan,
 )
+from ssgovern.capabilities.telemetry.collector import span_reads
 from ssgovern.capabilities.telemetry.collector.log_answers import around
 from ssgovern.capabilities.telemetry.collector.writer import TelemetryWriter
 from ssgovern.capabilities.telemetry.store import records
@@ -115,6 +116,13 @@ def _read(
             _add_logs(partial, logs)
         case queries.TraceQuery():
             _add_trace(partial, store, scope, query.trace_id)
+        case queries.StatementsQuery():
+            partial.hits = span_reads.slowest_calls(store, scope, query)
+        case queries.ChosenTracesQuery():
+            partial.hits = span_reads.spans_of_requests(store, scope, query)
+            partial.more = len(partial.hits) == span_reads.TREE_SPANS_MAX
+        case queries.CallTreeQuery():
+            partial.hits = span_reads.sampled_requests(store, scope, query)
         case queries.SpanNamesQuery():
             partial.names = store.span_names(scope, query.service, limits.TELEMETRY_SPAN_NAMES_MAX)
             partial.more = len(partial.names) == limits.TELEMETRY_SPAN_NAMES_MAX
@@ -136,16 +144,15 @@ def _add_trace(
 ) -> None:
     # Extend the range into the future, to find the newest spans of a sender whose clock is ahead.
     scope = scope._replace(until_ms=scope.until_ms + limits.TELEMETRY_FUTURE_S * 1000)
-    found = store.trace(scope, trace_id, limits.TELEMETRY_TRACE_SPANS_MAX + 1)
-    kept = found[
-        : _fitting([len(each.row[-1]) for each in found[: limits.TELEMETRY_TRACE_SPANS_MAX]])
-    ]
+    found, is_cut = span_reads.trace_spans(store, scope, trace_id)
+    found.sort(key=lambda each: not each.row[9])  # Failed spans are the last to be left out.
+    kept = found[: _fitting([len(each.row[-1]) for each in found])]
     partial.spans, partial.resources = (
         list(map(records.whole_span, kept)),
         records.resources_of(kept),
     )
     logs = store.search_logs(scope, queries.LogsQuery(trace_id=trace_id), _TRACE_LOGS_MAX + 1)
-    partial.more = len(kept) < len(found) or len(logs) > _TRACE_LOGS_MAX
+    partial.more = is_cut or len(kept) < len(found) or len(logs) > _TRACE_LOGS_MAX
     _add_logs(partial, logs[:_TRACE_LOGS_MAX])
 
 

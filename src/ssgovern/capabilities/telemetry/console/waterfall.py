@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from ssgovern.capabilities.telemetry.answers import TraceSpan
+from ssgovern.capabilities.telemetry.span_trees import parents_of
 
 _GAP_US_MIN, _GAP_FACTOR = 1_000_000, 20
 """The thresholds above which an empty stretch between spans is cut out of the time axis.
@@ -52,7 +53,7 @@ def waterfall(spans: Sequence[TraceSpan]) -> list[WaterfallRow]:
 
     `spans` must be sorted by start time.
     """
-    parents = _parents(spans)
+    parents = parents_of(spans)
     children: defaultdict[int | None, list[int]] = defaultdict(list)
     for index, parent in enumerate(parents):
         children[parent].append(index)
@@ -79,21 +80,6 @@ def waterfall(spans: Sequence[TraceSpan]) -> list[WaterfallRow]:
             stack += reversed(below)
             first_us, end_us = min(first_us, row.start_us), max(end_us, row.end_us)
     return [each._replace(start_us=each.start_us - first_us) for each in rows.values()]
-
-
-def _parents(spans: Sequence[TraceSpan]) -> list[int | None]:
-    """Return the index of each span's parent.
-
-    A server span that has the same id as a client span is that client span's child.
-    """
-    clients = {each.span_id: index for index, each in enumerate(spans) if each.kind == "client"}
-    by_id = clients | {e.span_id: index for index, e in enumerate(spans) if e.kind != "client"}
-    return [
-        clients[each.span_id]
-        if each.kind == "server" and each.span_id in clients
-        else by_id.get(each.parent_id)
-        for each in spans
-    ]
 
 
 def _near(span: TraceSpan, first_us: int, end_us: int, offset_us: int = 0) -> int:

@@ -13,6 +13,7 @@ from ssgovern.capabilities.telemetry.answers import (
     LogLine,
     MissingCollector,
     SpanEvent,
+    SpanLink,
     SpanSummary,
     TraceSpan,
 )
@@ -68,6 +69,23 @@ class LogTally(NamedTuple):
     last_us: int
 
 
+class SpanChoice(NamedTuple):
+    """Conditions on spans. An empty field selects all."""
+
+    trace_ids: Sequence[str] = ()
+    span_ids: Sequence[int] = ()
+    service: str = ""
+    peer: str = ""
+    kinds: Sequence[int] = ()
+    routes: Sequence[str] = ()
+    """The span's route or its name is one of these."""
+    failed: bool = False
+    is_newest_first: bool = False
+    """Otherwise the longest come first."""
+    is_whole: bool = True
+    """Whether to read the encoded span."""
+
+
 class RecordsMissingError(Exception):
     """Part of a distributed store is down. Retry with `accepts_gaps` to read the rest."""
 
@@ -97,10 +115,16 @@ class RecordStore(Protocol):
         """
 
     def search_spans(self, scope: QueryScope, query: TracesQuery, limit: int) -> list[StoredSpan]:
-        """Return the first spans that match, in the query's order."""
+        """Return the first spans that match, in the query's order.
+
+        See `TracesQuery.includes_callers` for whose spans these are.
+        """
 
     def trace(self, scope: QueryScope, trace_id: str, limit: int) -> list[StoredSpan]:
         """Return the earliest spans of a trace."""
+
+    def choose_spans(self, scope: QueryScope, choice: SpanChoice, limit: int) -> list[StoredSpan]:
+        """Return the first spans that match. Their emitters may lack `resource`."""
 
     def search_logs(
         self, scope: QueryScope, query: LogsQuery, limit: int, *, oldest: bool = False
@@ -182,6 +206,11 @@ def whole_span(span: StoredSpan) -> TraceSpan:
         message=whole.status.message,
         attributes=texts_of(whole.attributes),
         events=events,
+        links=[
+            SpanLink(trace_id=each.trace_id.hex(), span_id=each.span_id.hex())
+            for each in whole.links
+            if (len(each.trace_id), len(each.span_id)) == (16, 8) and any(each.trace_id)
+        ],
         resource=_span_id(span.row[5]),
     )
 

@@ -20,6 +20,7 @@ import duckdb
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.ingest.batch import Emitter, LogRow, TelemetryBatch
 from ssgovern.capabilities.telemetry.ingest.span_table import SpanRow, span_columns
+from ssgovern.capabilities.telemetry.peers import WAITING
 from ssgovern.capabilities.telemetry.queries import (
     LogsQuery,
     LogSummaryQuery,
@@ -45,6 +46,7 @@ from ssgovern.capabilities.telemetry.store.levels import HOUR_S
 from ssgovern.capabilities.telemetry.store.matching import EXCEPTION_TYPE
 from ssgovern.capabilities.telemetry.store.records import (
     LogTally,
+    SpanChoice,
     StoredLog,
     StoredSpan,
     tally_of,
@@ -288,7 +290,13 @@ class DuckRecords:
             where.add("duration_us >= ?", round(query.min_ms * 1000))
         if query.max_ms:
             where.add("duration_us <= ?", round(query.max_ms * 1000))
+        if query.includes_callers:
+            own = f"emitter in (select id from {EMITTERS} where service = ?)"
+            where.add(f"kind in (3, 4) and peer = ? or {own}", query.service, query.service)
+            query = query.model_copy(update={"service": ""})
         add_span_search(where, query.text)
+        if query.is_about_latency:
+            where.add("route != ?", WAITING)
         is_newest = query.order == "newest"
         found = self._read(
             "spans",
@@ -306,6 +314,36 @@ class DuckRecords:
     def trace(self, scope: QueryScope, trace_id: str, limit: int) -> list[StoredSpan]:
         order = "time_us", lambda row: row[0]
         found = self._read("spans", scope, None, Conditions(), order, limit, trace_id)
+        return [StoredSpan(*each) for each in found]
+
+    def choose_spans(self, scope: QueryScope, choice: SpanChoice, limit: int) -> list[StoredSpan]:
+        where = Conditions()
+        where.equal(peer=choice.peer)
+        traces = list(map(trace_numbers, choice.trace_ids))
+        for column, numbers in (
+            ("trace_hi", {high for high, _ in traces}),
+            ("trace_lo", {low for _, low in traces}),
+            ("span", choice.span_ids),
+            ("kind", choice.kinds),
+        ):
+            if numbers:
+                where.add(f"{column} in ({', '.join(map(str, numbers))})")
+        if choice.routes:
+            where.add("list_contains(?, route) or list_contains(?, name)", *[choice.routes] * 2)
+        if choice.failed:
+            where.add("failed")
+        found = self._read(
+            "spans",
+            scope,
+            RecordsQuery(service=choice.service),
+            where,
+            ("time_us desc", lambda row: -row[0])
+            if choice.is_newest_first
+            else ("duration_us desc", lambda row: -row[8]),
+            limit,
+            choice.trace_ids[0] if len(traces) == 1 else "",
+            "*" if choice.is_whole else "* replace (''::blob as encoded)",
+        )
         return [StoredSpan(*each) for each in found]
 
     def search_logs(

@@ -28,6 +28,7 @@ from ssgovern.capabilities.telemetry.ingest.batch import (
     hashed,
 )
 from ssgovern.capabilities.telemetry.ingest.logs import SEVERITIES
+from ssgovern.capabilities.telemetry.peers import WAITING
 from ssgovern.capabilities.telemetry.queries import (
     LinesQuery,
     LogsQuery,
@@ -41,6 +42,7 @@ from ssgovern.capabilities.telemetry.store.matching import EXCEPTION_TYPE
 from ssgovern.capabilities.telemetry.store.records import (
     LogTally,
     RecordsMissingError,
+    SpanChoice,
     StoredLog,
     StoredSpan,
     level_of,
@@ -153,6 +155,8 @@ class VictoriaRecords:
             filters.append(f"duration_us:>={round(query.min_ms * 1000)}")
         if query.max_ms:
             filters.append(f"duration_us:<={round(query.max_ms * 1000)}")
+        if query.is_about_latency:
+            filters.append(f"-route:={_quoted(WAITING)}")
         order = "_time" if query.order == "newest" else "duration_us"
         search = span_pipes(query.text, _emitter_filters(scope))
         pipes = f"{search}delete otlp | sort by ({order} desc) limit {limit}"
@@ -172,6 +176,23 @@ class VictoriaRecords:
             StoredSpan(emitter._replace(resource=resources.get(row[5], b"")), row)
             for emitter, row in spans
         ]
+
+    def choose_spans(self, scope: QueryScope, choice: SpanChoice, limit: int) -> list[StoredSpan]:
+        filters = _filters("span", scope) + _equal(service=choice.service, peer=choice.peer)
+        for name, values in (
+            ("trace_id", [each.lower().zfill(32) for each in choice.trace_ids]),
+            ("span_id", [SPAN_ID.pack(each).hex() for each in choice.span_ids]),
+            ("kind", list(map(str, choice.kinds))),
+        ):
+            if values:
+                filters.append(f"{name}:in({', '.join(map(_quoted, values))})")
+        if routes := ", ".join(map(_quoted, choice.routes)):
+            filters.append(f"(route:in({routes}) or name:in({routes}))")
+        if choice.failed:
+            filters.append("failed:=1")
+        order = "_time" if choice.is_newest_first else "duration_us"
+        pipes = f"{'' if choice.is_whole else 'delete otlp | '}sort by ({order} desc) limit {limit}"
+        return self._select(scope, filters, pipes, _span_of)
 
     def search_logs(
         self, scope: QueryScope, query: LogsQuery, limit: int, *, oldest: bool = False
@@ -349,7 +370,10 @@ def _filters(kind: str, scope: QueryScope, query: RecordsQuery[Any] | None = Non
         filters.append(f"service:~{_quoted(f'^(?:{regex_of(scope.visible)})$')}")
     elif scope.visible is not None:
         filters.append("service:in()")
-    if query is not None:
+    if isinstance(query, TracesQuery) and query.includes_callers:
+        name = _quoted(query.service)
+        filters += [f"(service:={name} or (kind:in(3, 4) peer:={name}))", *_equal(lane=query.lane)]
+    elif query is not None:
         filters += _equal(
             service=query.service, instance=query.instance, version=query.version, lane=query.lane
         )

@@ -1,0 +1,95 @@
+"""Spans are added up into call trees and slow statements, and a trace is folded and searched."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+from telemetry import CLIENT, NOW_MS, SERVER, Stores, span, spans_of
+
+from ssgovern.capabilities.telemetry import queries as q
+from ssgovern.capabilities.telemetry.collector.span_reads import shape_of
+
+AT_MS = NOW_MS - 60_000
+SQL = {"db.system": "mysql"}
+KAFKA = {"messaging.system": "kafka", "messaging.destination.name": "paid"}
+
+
+@pytest.fixture
+def stores(tmp_path: Path) -> Iterator[Stores]:
+    with closing(Stores(tmp_path / "one")) as opened:
+        yield opened
+
+
+def _child(parent: Any, kind: int, attributes: Any, start: int, ms: int, **fields: Any) -> Any:
+    ids = {"trace_id": parent["trace_id"], "parent_span_id": parent["span_id"]}
+    return span(kind, attributes, ms=ms, at_ms=AT_MS + start, **ids, **fields)
+
+
+def _request(front: Stores, back: Stores, method: str = "POST", **failure: Any) -> Any:
+    """Send a request of 100 ms: 60 in `orders`, with 3 statements, and 2 parallel calls of 20."""
+    root = span(SERVER, {"http.route": "/buy", "http.method": method}, ms=100, at_ms=AT_MS)
+    inner = _child(root, 1, {}, 0, 90)
+    call = _child(inner, CLIENT, {"server.address": "10.0.0.1"}, 0, 60)
+    pays = [_child(root, CLIENT, {"peer.service": "pay"}, 60, 20, **failure) for _ in range(2)]
+    sent = _child(root, 4, KAFKA, 80, 5)
+    front.send("traces", spans_of("web", root, inner, call, *pays, sent))
+    served = _child(call, SERVER, {"http.route": "/o"}, 5_000, 55, name="GET /o")
+    selects = [_child(served, CLIENT, SQL, 5_000 + 10 * n, 10, name="SELECT") for n in range(3)]
+    back.send("traces", spans_of("orders", served, *selects))
+    back.send("traces", spans_of("mail", _child(sent, 5, KAFKA, 900, 700)))
+    return root
+
+
+def test_a_call_tree_adds_up_hops_across_collectors(stores: Stores, tmp_path: Path) -> None:
+    """Parallel calls count once, queued work not at all, and neither does a span kept as slow."""
+    with closing(Stores(tmp_path / "other")) as other:
+        _request(stores, other)
+        failed = _request(stores, other, status={"code": 2})
+        _request(stores, other, "GET")
+        kept = {"http.route": "/buy", "http.method": "POST", "ssg.kept": "slow"}
+        stores.send("traces", spans_of("web", span(SERVER, kept, ms=900)))
+        query = q.CallTreeQuery(service="web", route="POST /buy")
+        tree, limited = stores.ask(query, other), stores.ask(query, other, visible=["web"])
+    assert tree.requests == 2
+    assert [
+        (e.depth, e.service, e.route, e.per_request, e.errors, e.share, e.own_share, e.is_queued)
+        for e in tree.hops
+    ] == [
+        (0, "web", "POST /buy", 1, 0, 1, 0.15, False),
+        (1, "orders", "GET /o", 1, 0, 0.6, 0.3, False),
+        (2, "mysql", "SELECT", 3, 0, 0.3, 0.3, False),
+        (1, "pay", "work", 2, 2, 0.2, 0.2, False),
+        (1, "kafka", "paid", 1, 0, 0.05, 0.05, False),
+        (2, "mail", "paid", 1, 0, 0, 0, True),
+    ]
+    assert tree.hops[3].trace_id == failed["trace_id"].hex()
+    assert "mysql" not in {each.service for each in limited.hops}
+    assert stores.ask(q.CallTreeQuery(service="web", route="/none")).hops == []
+
+
+def test_spans_that_are_their_own_ancestors_end(stores: Stores) -> None:
+    """A cycle of parents is followed once."""
+    root = span(SERVER, at_ms=AT_MS)
+    call = _child(root, CLIENT, SQL, 0, 5)
+    stores.send("traces", spans_of("web", root | {"parent_span_id": call["span_id"]}, call))
+    assert [each.calls for each in stores.ask(q.CallTreeQuery(service="web")).hops] == [1, 1]
+
+
+@pytest.mark.parametrize(
+    ("statement", "shape"),
+    [
+        (
+            "SELECT a1 FROM t2\n WHERE x = 'it''s' AND y > 1.5",
+            "SELECT a1 FROM t2 WHERE x = ? AND y > ?",
+        ),
+        ("DELETE FROM t WHERE id IN (1, 2,3) OR a = $1", "DELETE FROM t WHERE id IN (?) OR a = $1"),
+        ("INSERT INTO t VALUES ('cut sho", "INSERT INTO t VALUES (?"),
+    ],
+)
+def test_a_statement_loses_its_literals(statement: str, shape: str) -> None:
+    """Calls that differ only in their values are one statement."""
+    assert shape_of(statement) == shape
